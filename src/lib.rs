@@ -3,7 +3,6 @@
 pub mod api;
 pub mod auth;
 pub mod bench;
-pub mod broker;
 pub mod cli;
 pub mod client;
 pub mod config;
@@ -12,7 +11,6 @@ pub mod hooks;
 pub mod listeners;
 pub mod logins;
 pub mod messages;
-pub mod mqtt;
 pub mod node;
 pub mod outbound;
 pub mod telemetry;

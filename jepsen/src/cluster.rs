@@ -11,7 +11,7 @@ use std::thread;
 use std::time::Duration;
 
 use rookery::client::{Client, ClientError, Options, Scheme, ServerUrl, Trust};
-use rookery::mqtt::codec::Connack;
+use rookery_broker::mqtt::codec::Connack;
 use rustix::process::Signal;
 use serde::Deserialize;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rookery::client::Scheme;
 use rookery::client::{Client, Event, message};
-use rookery::mqtt::codec::{PacketId, QoS};
+use rookery_broker::mqtt::codec::{PacketId, QoS};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};

@@ -29,8 +29,8 @@ use tonic::{Code, Request, Status};
 use super::serve::{BOUNDS, Bounds, Protocol, serve_within};
 use super::*;
 use crate::auth::{Sealer, Verifier, new_api_token};
-use crate::broker::core::Settings;
 use crate::messages::fake::Fake;
+use rookery_broker::core::Settings;
 
 mod access;
 mod accounts;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use rookery_cluster::clock::{Clock, Moment, SystemClock};
 
-use crate::mqtt::codec::{Disconnect, Packet, ReasonCode};
+use rookery_broker::mqtt::codec::{Disconnect, Packet, ReasonCode};
 
 use super::credentials::Fresh;
 use super::options::BenchOptions;

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Read, Write};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-use crate::mqtt::codec::{ReasonCode, Version};
+use rookery_broker::mqtt::codec::{ReasonCode, Version};
 
 use super::BenchError;
 use super::setup::Link;

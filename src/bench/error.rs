@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// What ended a run.
 #[derive(Debug, thiserror::Error)]

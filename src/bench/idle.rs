@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rookery_cluster::clock::{Clock, SystemClock};
 
-use crate::mqtt::codec::{Disconnect, Packet, QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{Disconnect, Packet, QoS, ReasonCode};
 
 use super::options::BenchOptions;
 use super::process::memory;

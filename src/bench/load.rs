@@ -6,7 +6,7 @@ use hdrhistogram::Histogram;
 use mio::{Events, Poll, Token};
 use rookery_cluster::clock::{Clock, Moment, SystemClock};
 
-use crate::mqtt::codec::{QoS, Version};
+use rookery_broker::mqtt::codec::{QoS, Version};
 
 use super::conn::{Conn, SCRATCH_BYTES};
 use super::flow::Flow;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use crate::mqtt::codec::Version;
+use rookery_broker::mqtt::codec::Version;
 
 use super::{BenchError, wild};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::mqtt::codec::{
+use rookery_broker::mqtt::codec::{
     Connack, Connect, MAX_PACKET, Packet, PacketId, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version,
     decode, encode, split,
 };

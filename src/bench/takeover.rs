@@ -6,7 +6,7 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use rookery_cluster::clock::{Clock, Moment, SystemClock};
 
-use crate::mqtt::codec::{Packet, ReasonCode};
+use rookery_broker::mqtt::codec::{Packet, ReasonCode};
 
 use super::churn::{Span, join, measure};
 use super::options::BenchOptions;

@@ -2,7 +2,7 @@
 //! the hot loop go through the codec.)
 
 use crate::client::message;
-use crate::mqtt::codec::{DecodeError, Packet, PacketId, Publish, QoS, Version, encode};
+use rookery_broker::mqtt::codec::{DecodeError, Packet, PacketId, Publish, QoS, Version, encode};
 
 use super::options::STAMP_BYTES;
 

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::Failure;
 use crate::api::rfc3339;
 use crate::client::{ClientError, Options, Trust};
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// Reasons that may pass without any action.
 const PASSING: &[ReasonCode] = &[

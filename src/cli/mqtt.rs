@@ -11,7 +11,7 @@ use super::connect::{DEV_DIR, dev_info, read_file, variable};
 use super::explain::explain;
 use crate::client::{Client, ClientError, Options, ServerUrl, Trust};
 use crate::dev::DevInfo;
-use crate::mqtt::codec::{QoS, Version};
+use rookery_broker::mqtt::codec::{QoS, Version};
 
 /// The server, and the client's identity.
 #[derive(Debug, Args)]

@@ -17,8 +17,8 @@ use super::plain::{plain, plain_json};
 use super::serve::stop_signal;
 use crate::auth::Lifetime;
 use crate::client::{Client, ClientError, Event, Options};
-use crate::mqtt::codec::Publish;
 use crate::telemetry::tell;
+use rookery_broker::mqtt::codec::Publish;
 
 /// Pause before the first attempt to reconnect. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);

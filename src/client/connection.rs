@@ -8,7 +8,7 @@ use rookery_cluster::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Sleep;
 
-use crate::mqtt::codec::{MAX_PACKET, Packet, Sender, Version, decode, encode, split};
+use rookery_broker::mqtt::codec::{MAX_PACKET, Packet, Sender, Version, decode, encode, split};
 
 use super::ClientError;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use crate::mqtt::codec::{DecodeError, EncodeError, PacketType, ReasonCode};
+use rookery_broker::mqtt::codec::{DecodeError, EncodeError, PacketType, ReasonCode};
 
 /// What went wrong. The connection has ended, except after [`ClientError::Failed`] and [`ClientError::Encode`].
 #[derive(Debug, thiserror::Error)]

@@ -21,7 +21,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::net::{BoxStream, Stream};
 
-use crate::mqtt::codec::{
+use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Unsubscribe, Version,
 };

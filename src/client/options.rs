@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::mqtt::codec::{Version, Will};
+use rookery_broker::mqtt::codec::{Version, Will};
 
 use super::ClientError;
 

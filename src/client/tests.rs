@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, 
 use tokio_tungstenite::tungstenite::http::header::SEC_WEBSOCKET_PROTOCOL;
 
 use super::*;
-use crate::mqtt::codec::{MAX_PACKET, Sender, Suback, decode, encode, split};
+use rookery_broker::mqtt::codec::{MAX_PACKET, Sender, Suback, decode, encode, split};
 
 /// A server for one client, whose packets and answers the test decides.
 pub struct Script {

@@ -8,8 +8,9 @@ use super::error::ConfigError;
 use super::values::Values;
 
 /// The crates whose code writes log lines in a node: Rookery's own and libraries.
-const CRATES: [&str; 18] = [
+const CRATES: [&str; 19] = [
     "rookery",
+    "rookery_broker",
     "rookery_cluster",
     "rookery_raft",
     "axum",
@@ -28,6 +29,9 @@ const CRATES: [&str; 18] = [
     "tower",
     "tungstenite",
 ];
+
+/// Other names for modules, which settings may use.
+const ALIASES: [(&str, &str); 2] = [("rookery::broker", "rookery_broker"), ("rookery::mqtt", "rookery_broker::mqtt")];
 
 /// The log, on standard error.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +68,7 @@ impl LogConfig {
         let (good, misread): (Vec<&str>, Vec<&str>) =
             parts.into_iter().partition(|part| !simple || means_something(part));
         let level = if good.is_empty() { default_level().to_owned() } else { good.join(",") };
+        let level = ALIASES.iter().fold(level, |level, (alias, module)| level.replace(alias, module));
         Ok(Self { level, misread: misread.into_iter().map(str::to_owned).collect(), format })
     }
 
@@ -94,6 +99,12 @@ mod tests {
     fn log(level: &str) -> LogConfig {
         let set = [("ROOKERY_LOG_LEVEL".into(), level.into())];
         Config::load(None, set, &Flags::default()).unwrap().log
+    }
+
+    #[test]
+    fn modules_of_the_workers_keep_their_released_names() {
+        let level = log("rookery::broker::worker=debug,rookery::mqtt=trace").level;
+        assert_eq!(level, "rookery_broker::worker=debug,rookery_broker::mqtt=trace");
     }
 
     #[test]

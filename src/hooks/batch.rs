@@ -13,7 +13,7 @@ use serde::de::{Deserializer as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::broker::core::HookMessage;
+use rookery_broker::core::HookMessage;
 
 /// What is wrong with a payload that is neither a string nor an array of bytes.
 const NO_PAYLOAD: &str = "the payload is neither a text nor bytes";

@@ -15,7 +15,7 @@ use super::queue::{Batch, Health, Next, Queue};
 use super::stats::Outcome;
 use super::{Arrived, Inbox, Parts, batch};
 use crate::auth::{SigningKey, signing_key};
-use crate::broker::core::Verdict;
+use rookery_broker::core::Verdict;
 
 /// A broker with messages that wait for its hook, or with a hook that fails.
 #[derive(Default)]

@@ -14,9 +14,9 @@ use super::batch::{self, Decision};
 use super::queue::{BATCH_BYTES, Batch};
 use super::stats::{Fate, HookStats, Outcome};
 use crate::auth::SigningKey;
-use crate::broker::core::{HookMessage, Verdict};
-use crate::broker::{Mail, Mailbox};
 use crate::outbound::{CONNECT_TIMEOUT, Method, OutboundError, Request};
+use rookery_broker::core::{HookMessage, Verdict};
+use rookery_broker::{Mail, Mailbox};
 
 /// Time limit of a request, with the wait for its permit.
 const DEADLINE: Duration = Duration::from_secs(10);

@@ -26,9 +26,9 @@ use tokio::task::JoinSet;
 
 pub use self::stats::HookStats;
 use crate::auth::Sealer;
-use crate::broker::Mailbox;
-use crate::broker::core::HookMessage;
 use crate::outbound::{Outbound, OutboundError, Request, Response};
+use rookery_broker::Mailbox;
+use rookery_broker::core::HookMessage;
 
 /// Sends requests to hooks.
 pub trait Web: Send + Sync + 'static {
@@ -106,7 +106,7 @@ impl Hooks {
         Self { inbox, stats, _task: task }
     }
 
-    /// Asks about `messages`. The answers come to `answer` as [`crate::broker::Mail::Hooked`], for one publisher in the
+    /// Asks about `messages`. The answers come to `answer` as [`rookery_broker::Mail::Hooked`], for one publisher in the
     /// order of its messages.
     pub fn ask(&self, answer: Arc<Mailbox>, messages: Vec<HookMessage>) {
         self.stats.arrived(messages.len());

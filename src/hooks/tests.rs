@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use super::hook::ACCOUNT_REQUESTS;
 use super::*;
 use crate::auth::generate_key;
-use crate::broker::Mail;
-use crate::broker::core::Verdict;
+use rookery_broker::Mail;
+use rookery_broker::core::Verdict;
 
 pub(super) const A: BrokerId = BrokerId(1);
 const B: BrokerId = BrokerId(2);

@@ -18,10 +18,10 @@ use super::handshake::{Arrived, shake};
 use super::proxy::read_header;
 use super::tls::ClientTls;
 use super::{Bounds, Failure, ListenerStats, Refusal, setting};
-use crate::broker::core::Transport;
-use crate::broker::transport::Movable;
-use crate::broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
 use crate::config::Network;
+use rookery_broker::core::Transport;
+use rookery_broker::transport::Movable;
+use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
 
 /// Pause after an accept error. File descriptors become free when connections end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

@@ -11,8 +11,8 @@ use tokio_rustls::server::TlsStream;
 use super::Failure;
 use super::tls::ClientTls;
 use super::websocket::websocket;
-use crate::broker::core::Transport;
-use crate::broker::transport::{Incoming, Movable};
+use rookery_broker::core::Transport;
+use rookery_broker::transport::{Incoming, Movable};
 
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {

@@ -30,9 +30,9 @@ use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-use crate::broker::core::Transport;
-use crate::broker::{Mailbox, Seats, Tally};
 use crate::config::{LimitsConfig, ListenersConfig, Network, why_not};
+use rookery_broker::core::Transport;
+use rookery_broker::{Mailbox, Seats, Tally};
 
 use self::accept::Listener;
 pub use self::stats::{Failure, ListenerStats, Refusal};

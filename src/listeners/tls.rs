@@ -10,7 +10,7 @@ use rustls::ServerConfig;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{ResolvesServerCert, ServerSessionMemoryCache};
 
-use crate::broker::core::Transport;
+use rookery_broker::core::Transport;
 
 /// The protocol that a client's list of protocols (ALPN) must have: `mqtt` for MQTT over TLS, `http/1.1` for WebSocket.
 /// A client without a list is accepted, because few MQTT libraries send one.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::{Messages, Published, Refused, Room};
 use crate::auth::visitor_id;
-use crate::broker::core::Admitted;
 use crate::client::{Client, Event};
-use crate::mqtt::codec::{Publish, QoS, ReasonCode, RetainHandling, SubscribeFilter};
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode, RetainHandling, SubscribeFilter};
 
 /// Longest time that a program may wait for an answer.
 pub const MOST_PATIENCE: Duration = Duration::from_secs(120);

@@ -9,11 +9,11 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::shares::Place;
 use super::{Messages, Refused};
-use crate::broker::Mail;
-use crate::broker::core::{Admitted, Transport};
-use crate::broker::transport::Incoming;
 use crate::client::Client;
-use crate::mqtt::codec::{Connect, Version};
+use rookery_broker::Mail;
+use rookery_broker::core::{Admitted, Transport};
+use rookery_broker::mqtt::codec::{Connect, Version};
+use rookery_broker::transport::Incoming;
 
 /// Bytes that may wait in each direction between the worker and the HTTP response.
 const PIPE_BYTES: usize = 64 << 10;

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::fmt;
 
 use crate::client::ClientError;
-use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::Ending;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::session::Ending;
 
 /// A refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,13 +9,13 @@ use rookery_cluster::topics::Acl;
 use tokio::task::JoinSet;
 
 use super::*;
-use crate::broker::Mail;
-use crate::broker::core::Settings;
-use crate::broker::transport::Incoming;
 use crate::client::tests::Script;
-use crate::mqtt::codec::{
+use rookery_broker::Mail;
+use rookery_broker::core::Settings;
+use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
 };
+use rookery_broker::transport::Incoming;
 
 /// The client's credential.
 pub const SECRET: &str = "the.clients.token";

@@ -26,9 +26,9 @@ use rookery_cluster::rng::SharedRng;
 use tokio::sync::{Semaphore, watch};
 
 use crate::auth::Denied;
-use crate::broker::Mailbox;
-use crate::broker::core::{Admitted, AuthRequest};
 use pace::Pace;
+use rookery_broker::Mailbox;
+use rookery_broker::core::{Admitted, AuthRequest};
 use shares::Shares;
 
 pub use ask::{Asked, MOST_PATIENCE};

@@ -7,9 +7,9 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId};
 
 use super::Refused;
-use crate::broker::core::{Admitted, Settings};
-use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::Rates;
+use rookery_broker::core::{Admitted, Settings};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::session::Rates;
 
 /// Most clients whose pace is remembered. If there are more, the one that was quiet for the longest time is forgotten.
 const MAX_CLIENTS: usize = 4096;

@@ -7,12 +7,12 @@ use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use tokio::sync::oneshot;
 
 use super::{Messages, Refused};
-use crate::broker::Mail;
-use crate::broker::core::{Admitted, ProgramPublish};
-use crate::mqtt::codec::{
+use rookery_broker::Mail;
+use rookery_broker::core::{Admitted, ProgramPublish};
+use rookery_broker::mqtt::codec::{
     EncodeError, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode_publish, encode, split,
 };
-use crate::mqtt::session::allow;
+use rookery_broker::mqtt::session::allow;
 
 /// Messages of one request that may wait for their acknowledgements.
 const AT_ONCE: usize = 256;

@@ -8,8 +8,8 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId};
 
 use super::{Messages, Refused};
-use crate::broker::core::Admitted;
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// Most connections of one client at one time: subscriptions, and requests that wait for answers.
 pub(super) const CONNECTIONS: usize = 32;

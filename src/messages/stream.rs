@@ -12,9 +12,9 @@ use std::num::NonZeroU16;
 use super::connect::Inside;
 use super::{Messages, Refused};
 use crate::auth::{lasting_visitor_id, visitor_id};
-use crate::broker::core::Admitted;
 use crate::client::Event;
-use crate::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
 
 /// How many of the newest messages come again after a break.
 const HELD: u16 = 100;

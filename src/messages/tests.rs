@@ -7,10 +7,10 @@ use super::fake::{Fake, subscribed};
 use super::room::{MOST, UNIT};
 use super::shares::CONNECTIONS;
 use super::*;
-use crate::broker::core::Settings;
 use crate::client::message;
 use crate::client::tests::Script;
-use crate::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
+use rookery_broker::core::Settings;
+use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
 
 const FROM: std::net::SocketAddr = std::net::SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 

@@ -9,7 +9,7 @@ use rookery_cluster::topics::Acl;
 
 use super::limits::settings_of;
 use crate::auth::{Certified, Denied, Verified, still_certified, still_valid, visitor_still_valid};
-use crate::broker::core::{Admitted, Certificate};
+use rookery_broker::core::{Admitted, Certificate};
 
 /// Admits a client with a token, which may also have a certificate.
 pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certified>) -> Result<Admitted, Denied> {

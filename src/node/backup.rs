@@ -20,8 +20,8 @@ use tokio::sync::oneshot;
 use super::services::NodeServices;
 use crate::api::{BackupAsked, BackupPart};
 use crate::auth::{Sealer, reseal, reseal_client_authority};
-use crate::broker::Mail;
-use crate::broker::core::CopyCursor;
+use rookery_broker::Mail;
+use rookery_broker::core::CopyCursor;
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };

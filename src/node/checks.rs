@@ -10,9 +10,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::services::NodeServices;
 use crate::auth::{Denied, Reason, client_of_password};
-use crate::broker::core::{AuthRequest, ConnKey};
-use crate::broker::{Mail, Mailbox};
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::core::{AuthRequest, ConnKey};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Mail, Mailbox};
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
 const TASKS: usize = 2;

@@ -12,8 +12,8 @@ use rookery_cluster::limits::CLAIM_TIMEOUT;
 use tokio::sync::oneshot;
 
 use super::services::NodeServices;
-use crate::broker::Mail;
-use crate::broker::core::PAST_CONNECTIONS;
+use rookery_broker::Mail;
+use rookery_broker::core::PAST_CONNECTIONS;
 
 /// How long a node may take to answer. The others' answers do not wait for it any longer.
 const ANSWER: Duration = Duration::from_secs(3);

@@ -9,7 +9,7 @@ use rookery_cluster::ids::{BrokerId, NodeId, WorkerId};
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::store::Store;
 
-use crate::broker::core::{Bulletin, Facts, Figures, Watched};
+use rookery_broker::core::{Bulletin, Facts, Figures, Watched};
 
 /// One for each worker; the clones share their data. The lock is held only for a look-up.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::limits::{self, settings_of};
 use super::services::NodeServices;
 use super::stores::Stores;
-use crate::broker::Mail;
+use rookery_broker::Mail;
 
 /// Keeps the addresses of the other nodes as the metadata has them, and starts the replicas of session shards that are
 /// placed here. Runs from the start, because a node without addresses reaches nobody.

@@ -16,12 +16,12 @@ use super::admin::Admin;
 use super::hooks;
 use crate::api::{ClusterView, administered_until};
 use crate::auth::Verifier;
-use crate::broker::core::{DropReason, Dropped};
-use crate::broker::{Accountant, WorkerStats};
 use crate::hooks::HookStats;
 use crate::listeners::reload::ReloadStats;
 use crate::listeners::{Counters, ListenerStats};
 use crate::telemetry::{Health, Page};
+use rookery_broker::core::{DropReason, Dropped};
+use rookery_broker::{Accountant, WorkerStats};
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
 const DROP_REASONS: [DropReason; 19] = [
@@ -189,7 +189,7 @@ fn links(peers: &TlsPeerChannels, page: &mut Page) {
 
 fn workers(life: &LifeStats, page: &mut Page) {
     let stats: Vec<_> = life.workers.iter().map(WorkerStats::read).collect();
-    let sum = |of: fn(&crate::broker::core::Stats) -> u64| stats.iter().map(|(s, _)| of(s)).sum::<u64>();
+    let sum = |of: fn(&rookery_broker::core::Stats) -> u64| stats.iter().map(|(s, _)| of(s)).sum::<u64>();
     page.gauges(
         "rookery_connections",
         "Connections of clients, by worker.",

@@ -20,8 +20,8 @@ pub(super) use self::offers::{leave, offered};
 pub(super) use self::saved::{SessionSaver, take_up};
 use super::limits::settings_of;
 use super::services::NodeServices;
-use crate::broker::Mail;
-use crate::broker::core::{Admitted, Entrusted, Whereabouts};
+use rookery_broker::Mail;
+use rookery_broker::core::{Admitted, Entrusted, Whereabouts};
 
 /// Most sessions that this node takes over at one time.
 const AT_ONCE: usize = 256;

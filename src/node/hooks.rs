@@ -8,10 +8,10 @@ use rookery_cluster::metadata::{Broker, HookRules, Level, State};
 use super::services::NodeServices;
 use super::threads::Threads;
 use crate::auth::Sealer;
-use crate::broker::core::{HookMessage, HookTopics, Verdict};
-use crate::broker::{Mail, Mailbox};
 use crate::hooks::{HookStats, Hooks, Parts};
 use crate::telemetry::Page;
+use rookery_broker::core::{HookMessage, HookTopics, Verdict};
+use rookery_broker::{Mail, Mailbox};
 
 /// Asks hooks for this node's workers.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl NodeHooks {
         Ok(())
     }
 
-    /// See [`crate::broker::Services::ask_hook`].
+    /// See [`rookery_broker::Services::ask_hook`].
     pub fn ask(&self, answer: Arc<Mailbox>, messages: Vec<HookMessage>) {
         match self.running.get() {
             Some((hooks, _)) => hooks.ask(answer, messages),

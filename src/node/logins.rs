@@ -11,11 +11,11 @@ use rookery_cluster::pki::subject_of;
 use super::checks::Check;
 use super::services::{NameOf, NodeServices, broker_of_name};
 use crate::auth::{Denied, LoginMemory, LoginRequest, Verified, check_token};
-use crate::broker::Mail;
-use crate::broker::core::AuthRequest;
 use crate::logins::{KeySets, LONGEST_ASK, Place, Places, ask};
-use crate::mqtt::codec::ReasonCode;
 use crate::outbound::Outbound;
+use rookery_broker::Mail;
+use rookery_broker::core::AuthRequest;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// An answer is remembered for at least this long. The check that asked needs it once more.
 const LEAST_AGE_MS: u64 = 5000;

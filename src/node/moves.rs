@@ -14,10 +14,10 @@ use tokio::sync::oneshot;
 
 use super::services::NodeServices;
 use super::{backup, clients, homes};
-use crate::broker::core::Fetched;
-use crate::broker::{Answer, Mail};
+use rookery_broker::core::Fetched;
+use rookery_broker::{Answer, Mail};
 
-/// See [`crate::broker::Services::fetch`].
+/// See [`rookery_broker::Services::fetch`].
 pub(super) fn fetch(services: Arc<NodeServices>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer) {
     if services.metadata.view().is_expired(home.life) {
         return answer(Fetched::Gone);
@@ -28,7 +28,7 @@ pub(super) fn fetch(services: Arc<NodeServices>, worker: WorkerId, home: Home, a
     services.control.clone().spawn(async move { answer(fetched(&services, here, home, asked).await) });
 }
 
-/// See [`crate::broker::Services::recall`].
+/// See [`rookery_broker::Services::recall`].
 pub(super) fn recall(services: Arc<NodeServices>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
     let here = services.life().map(|life| Home { life, worker });
     // One task for each waiting CONNECT; it has a deadline of its own.

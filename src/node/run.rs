@@ -39,11 +39,11 @@ use super::stores::Stores;
 use super::threads::Threads;
 use super::{NodeError, card, distant, follow, found, homes, recover, sealing_key};
 use crate::api::{Service, Tools};
-use crate::broker::{Accountant, Mail, Mailbox, Stop, Worker, WorkerConfig};
 use crate::config::Config;
 use crate::listeners::reload::ReloadStats;
 use crate::listeners::{Bounds, Listeners};
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Accountant, Mail, Mailbox, Stop, Worker, WorkerConfig};
 
 /// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
 /// expires.

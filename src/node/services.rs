@@ -23,10 +23,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::auth::{Denied, Verified, Verifier, certified};
-use crate::broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
-use crate::broker::{Answer, Mail, Mailbox, Services, SharedQuota};
-use crate::mqtt::codec::ReasonCode;
 use crate::outbound::Outbound;
+use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 
 use super::admission::{admit, admit_certified, still_admits};
 use super::catch_up::CatchUp;

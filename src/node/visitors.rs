@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use super::limits::settings_of;
 use super::services::NodeServices;
 use crate::auth::{Denied, api_token_kid, credential_kid};
-use crate::broker::core::{Admitted, AuthRequest, View as _};
-use crate::broker::{Mailbox, Services as _};
 use crate::messages::{Gate, Ticket};
+use rookery_broker::core::{Admitted, AuthRequest, View as _};
+use rookery_broker::{Mailbox, Services as _};
 
 /// The beginning of a ticket. No credential begins with it.
 const TICKET: &str = "http ticket ";

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rookery::client::{Client, ClientError, Event};
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::{DEADLINE, until};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -34,7 +34,7 @@ async fn t11_mqttjs_with_a_client_id_reaches_another_node() {
     let info = cluster.info();
     let [(id, token), other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
     let mut subscriber = connect(&cluster, 3, other).await;
-    subscriber.subscribe(&[("example-topic", rookery::mqtt::codec::QoS::AtMostOnce)]).await.expect("subscribes");
+    subscriber.subscribe(&[("example-topic", rookery_broker::mqtt::codec::QoS::AtMostOnce)]).await.expect("subscribes");
     let (host, port) = split(&info.node(1).mqtts);
     let mut first = Talker::start(
         node("first.js")

@@ -2,7 +2,7 @@
 //! 3.1.1.
 
 use rookery::client::{Client, Scheme};
-use rookery::mqtt::codec::{QoS, Version};
+use rookery_broker::mqtt::codec::{QoS, Version};
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, Talker, credentials, next_message, output, three};

@@ -1,7 +1,7 @@
 //! Retained messages: published on one node, delivered to subscribers on another, also after nodes were killed.
 
 use rookery::client::{Client, Event};
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::cluster::DEADLINE;
 use tokio::time::timeout;
 

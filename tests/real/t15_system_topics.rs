@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use rookery::client::{Client, ClientError, Scheme};
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 
 use crate::harness::{Running, connect, next_message, refusal, three};
 

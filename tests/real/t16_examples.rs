@@ -1,6 +1,6 @@
 //! The examples of the documentation for other languages than JavaScript (t11) and Python (t12).
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use tokio::process::Command;
 
 use crate::clients::{all, built};

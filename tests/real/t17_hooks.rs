@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use rookery::client::{Client, ClientError, Event, Scheme, message};
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use tokio::process::Command;
 
 use crate::harness::{Running, Talker, connect, credentials, next_message, output, script, three, tool};

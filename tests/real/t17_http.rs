@@ -1,7 +1,7 @@
 //! Messages over HTTP, with the commands of the manual.
 
 use rookery::client::{Client, Event};
-use rookery::mqtt::codec::{Publish, QoS};
+use rookery_broker::mqtt::codec::{Publish, QoS};
 use tokio::process::Command;
 
 use crate::harness::{Talker, connect, credentials, output, three};

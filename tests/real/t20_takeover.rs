@@ -1,6 +1,6 @@
 //! P3: a client that connects to another node takes its client ID over. The older connection gets its DISCONNECT first.
 
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 
 use crate::harness::{connect, credentials, ended, next_message, three};
 

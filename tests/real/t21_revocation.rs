@@ -1,7 +1,7 @@
 //! P2: the revocation of a token closes its connection on any node. No node admits the token until the revocation is
 //! withdrawn.
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use rookery_jepsen::cluster::until;
 

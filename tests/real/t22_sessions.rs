@@ -1,7 +1,7 @@
 //! Sessions that outlive their connections, on whichever node the client returns. And wills, whichever node dies.
 
 use rookery::client::{Client, Options, Scheme};
-use rookery::mqtt::codec::{Connack, MessageProperties, QoS, ReasonCode, Will};
+use rookery_broker::mqtt::codec::{Connack, MessageProperties, QoS, ReasonCode, Will};
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
 

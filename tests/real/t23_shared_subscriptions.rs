@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use rookery::client::{Client, Event};
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::cluster::DEADLINE;
 
 use crate::harness::{Running, connect, next_message, three};

@@ -1,6 +1,6 @@
 //! Nodes that are stopped properly lose nothing of their sessions, whether or not other nodes run.
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 use crate::harness::{connect, credentials, next_message, three};
 use crate::t22_sessions::{session, settled};

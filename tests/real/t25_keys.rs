@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 

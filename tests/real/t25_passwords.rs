@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::cluster::until;
 use serde_json::Value;
 

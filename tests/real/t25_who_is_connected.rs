@@ -1,6 +1,6 @@
 //! Administrators see the clients of all nodes from any node, and disconnect them.
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::Cluster;
 use serde_json::{Value, json};
 

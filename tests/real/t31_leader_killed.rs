@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::cluster::until;
 
 use crate::harness::{Running, connect, credentials, next_message, three};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::cluster::until;
 
 use crate::harness::{connect, credentials, next_message, refusal, three};

@@ -7,7 +7,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Output;
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
 use tokio::process::Command;

@@ -1,6 +1,6 @@
 //! A malformed packet ends its own connection and no other, with the standard's reason code if there is one.
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

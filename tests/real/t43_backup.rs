@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 
 use rookery::client::Client;
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
 use tokio::io::AsyncWriteExt as _;

@@ -6,7 +6,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
 use serde_json::Value;

@@ -50,7 +50,7 @@ async fn t60_each_request_may_go_to_another_node() {
     let token = issued["till"].as_str().expect("a token").to_owned();
     let (mut till, _) = cluster.connect(2, "till", &token).await.expect("is admitted");
     ask(3, Method::POST, &format!("/shop/brokers/orders/revocations?jti={token}"), Value::Null).await;
-    assert_eq!(ended(&mut till).await, rookery::mqtt::codec::ReasonCode::NOT_AUTHORIZED);
+    assert_eq!(ended(&mut till).await, rookery_broker::mqtt::codec::ReasonCode::NOT_AUTHORIZED);
     ask(1, Method::DELETE, "/shop/brokers/orders", Value::Null).await;
     ask(2, Method::DELETE, "/shop", Value::Null).await;
 }

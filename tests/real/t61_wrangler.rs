@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use tokio::process::Command;
 
 use crate::harness::{Running, Talker, connect, ended, folder, output, refusal, script, split, three, tool};

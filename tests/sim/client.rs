@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery::broker::core::{ConnKey, Transport};
-use rookery::mqtt::codec::{
+use rookery_broker::core::{ConnKey, Transport};
+use rookery_broker::mqtt::codec::{
     Ack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter,
     Unsubscribe, Version, decode, encode, split,
 };

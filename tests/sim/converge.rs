@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery::mqtt::codec::{QoS, Version};
+use rookery_broker::mqtt::codec::{QoS, Version};
 use rookery_cluster::ids::GroupId;
 use rookery_cluster::limits::RETAINED_COMPARE_EVERY;
 

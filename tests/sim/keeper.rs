@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery::mqtt::codec::{
+use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, MessageProperties, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Unsubscribe, Version, Will,
 };

@@ -1,6 +1,6 @@
 //! Random actions of clients that keep their sessions. At the end of a run, all of them must be served.
 
-use rookery::mqtt::codec::{QoS, Version};
+use rookery_broker::mqtt::codec::{QoS, Version};
 
 use crate::client::{Phase, SockId};
 use crate::keeper::{LONG, Terms};

@@ -1,6 +1,6 @@
 //! Clients that publish retained messages, and those that come at the end to see what is left.
 
-use rookery::mqtt::codec::{MessageProperties, Packet, Publish, QoS, Version};
+use rookery_broker::mqtt::codec::{MessageProperties, Packet, Publish, QoS, Version};
 
 use crate::client::{Phase, SockId};
 use crate::oracle::{MsgId, Retain};

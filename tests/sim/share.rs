@@ -1,7 +1,7 @@
 //! Clients that share subscriptions. Each connection is a member of one group or more, and of nothing else; a
 //! subscription's identifier says which group a message is for.
 
-use rookery::mqtt::codec::{Packet, QoS, Subscribe, SubscribeFilter, Version};
+use rookery_broker::mqtt::codec::{Packet, QoS, Subscribe, SubscribeFilter, Version};
 use rookery_cluster::ids::NodeId;
 
 use crate::client::{Phase, SockId};

@@ -4,8 +4,8 @@
 use std::io::IoSlice;
 use std::time::Duration;
 
-use rookery::broker::core::{ConnKey, Input};
-use rookery::mqtt::codec::{Packet, ReasonCode, Sender, decode, split};
+use rookery_broker::core::{ConnKey, Input};
+use rookery_broker::mqtt::codec::{Packet, ReasonCode, Sender, decode, split};
 use rookery_cluster::ids::NodeLife;
 use rookery_cluster::limits::RELEASE_FLUSH;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rookery::broker::core::ConnKey;
+use rookery_broker::core::ConnKey;
 use rookery_cluster::ids::{NodeId, NodeLife};
 
 use crate::client::SockId;

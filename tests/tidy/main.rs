@@ -79,6 +79,7 @@ fn module_of(path: &str) -> Option<&'static Module> {
 fn crate_root(name: &str) -> Option<&'static str> {
     Some(match name {
         "rookery" => "src",
+        "rookery_broker" => "broker/src",
         "rookery_cluster" => "cluster/src",
         "rookery_raft" => "cluster/raft/src",
         "rookery_proto" => "proto/src",

@@ -77,8 +77,8 @@ const DISK: &str = "cluster/src/disk";
 const HANDLE: &str = "cluster/src/handle";
 const HEAVY: &str = "cluster/src/heavy";
 const IDS: &str = "cluster/src/ids";
-const CLIENTS: &str = "src/broker/core/clients";
-const KEYS: &str = "src/broker/core/keys";
+const CLIENTS: &str = "broker/src/core/clients";
+const KEYS: &str = "broker/src/core/keys";
 const LEASES: &str = "cluster/src/leases";
 const LIMITS: &str = "cluster/src/limits";
 const LOG: &str = "cluster/src/log";
@@ -92,15 +92,15 @@ const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
 const RETAINED: &str = "cluster/src/retained";
 const RETAINED_STORE: &str = "cluster/src/retained/store";
-const ROUTES: &str = "src/broker/core/routes";
+const ROUTES: &str = "broker/src/core/routes";
 const RNG: &str = "cluster/src/rng";
 const SAVED: &str = "cluster/src/saved";
 const SESSIONS: &str = "cluster/src/sessions";
-const STATS: &str = "src/broker/core/stats";
-const TENANTS: &str = "src/broker/core/tenants";
-const VIEW: &str = "src/broker/core/view";
+const STATS: &str = "broker/src/core/stats";
+const TENANTS: &str = "broker/src/core/tenants";
+const VIEW: &str = "broker/src/core/view";
 const TOPICS: &str = "cluster/src/topics";
-const CODEC: &str = "src/mqtt/codec";
+const CODEC: &str = "broker/src/mqtt/codec";
 
 const fn pure(path: &'static str, crates: &'static [&'static str], uses: &'static [&'static str]) -> Module {
     Module { path, kind: Kind::Pure, crates, uses }
@@ -224,23 +224,23 @@ pub const MODULES: &[Module] = &[
     ),
     // the broker, pure part
     pure("src/lib", &[], &[]),
-    pure("src/mqtt", &[], &[]),
+    pure("broker/src/mqtt", &[], &[]),
     pure(CODEC, &[], &[]),
-    pure("src/mqtt/session", &["postcard"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC]),
+    pure("broker/src/mqtt/session", &["postcard"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC]),
     // The owners of a worker's state. They do not know the handlers in `core`, which call them. Nor do they know each
     // other, except that `clients` uses the matches of `tenants`.
     pure(KEYS, &[], &[]),
-    pure(STATS, &[], &["src/mqtt/session"]),
-    pure(VIEW, &[], &[CLOCK, IDS, RETAINED, TOPICS, CODEC, "src/mqtt/session", STATS]),
-    pure(ROUTES, &["slab"], &[CLOCK, HANDLE, IDS, LIMITS, TOPICS, CODEC, "src/mqtt/session", KEYS]),
-    pure(TENANTS, &["slab"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC, "src/mqtt/session", KEYS, STATS]),
+    pure(STATS, &[], &["broker/src/mqtt/session"]),
+    pure(VIEW, &[], &[CLOCK, IDS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", STATS]),
+    pure(ROUTES, &["slab"], &[CLOCK, HANDLE, IDS, LIMITS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS]),
+    pure(TENANTS, &["slab"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS, STATS]),
     pure(
         CLIENTS,
         &["slab"],
-        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, TOPICS, CODEC, "src/mqtt/session", KEYS, TENANTS, VIEW],
+        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", KEYS, TENANTS, VIEW],
     ),
     pure(
-        "src/broker/core",
+        "broker/src/core",
         &[],
         &[
             CLOCK,
@@ -250,7 +250,7 @@ pub const MODULES: &[Module] = &[
             RETAINED,
             TOPICS,
             CODEC,
-            "src/mqtt/session",
+            "broker/src/mqtt/session",
             KEYS,
             STATS,
             VIEW,
@@ -263,14 +263,14 @@ pub const MODULES: &[Module] = &[
     pure("src/text", &[], &[]),
     driver("src/config", &["clap", "toml", "tracing_subscriber"], &[LIMITS, METADATA, "src/text"]),
     driver(
-        "src/broker",
+        "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, RETAINED_STORE, "src/broker/core", CODEC],
+        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
     ),
     driver(
         "src/listeners",
         &["futures_util", "parking_lot", "rustix", "rustls", "socket2", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, LIMITS, PKI, "src/broker", "src/broker/core", "src/config"],
+        &[CLOCK, LIMITS, PKI, "broker/src", "broker/src/core", "src/config"],
     ),
     driver(
         "src/auth",
@@ -298,7 +298,7 @@ pub const MODULES: &[Module] = &[
         &[CLOCK, PROTO, RNG, "src/client", CODEC],
     ),
     pure("src/hooks/queue", &[], &[CLOCK, IDS]),
-    pure("src/hooks/batch", &["base64", "serde_json"], &["src/broker/core"]),
+    pure("src/hooks/batch", &["base64", "serde_json"], &["broker/src/core"]),
     driver(
         "src/hooks",
         &["base64", "futures_util", "parking_lot", "tokio"],
@@ -308,8 +308,8 @@ pub const MODULES: &[Module] = &[
             IDS,
             METADATA,
             "src/auth",
-            "src/broker",
-            "src/broker/core",
+            "broker/src",
+            "broker/src/core",
             "src/hooks/batch",
             "src/hooks/queue",
             "src/outbound",
@@ -329,10 +329,10 @@ pub const MODULES: &[Module] = &[
             RNG,
             TOPICS,
             CODEC,
-            "src/mqtt/session",
+            "broker/src/mqtt/session",
             "src/auth",
-            "src/broker",
-            "src/broker/core",
+            "broker/src",
+            "broker/src/core",
             "src/client",
         ],
     ),
@@ -363,7 +363,7 @@ pub const MODULES: &[Module] = &[
             "src/logins",
             "src/outbound",
             TOPICS,
-            "src/broker/core",
+            "broker/src/core",
             "src/messages",
         ],
     ),
@@ -375,7 +375,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/api/rest",
         &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
-        &[CLOCK, IDS, LIMITS, METADATA, CODEC, "src/api", "src/auth", "src/broker/core", "src/messages"],
+        &[CLOCK, IDS, LIMITS, METADATA, CODEC, "src/api", "src/auth", "broker/src/core", "src/messages"],
     ),
     driver(
         "src/api/serve",
@@ -420,8 +420,8 @@ pub const MODULES: &[Module] = &[
             "src/api",
             "src/api/serve",
             "src/auth",
-            "src/broker",
-            "src/broker/core",
+            "broker/src",
+            "broker/src/core",
             "src/config",
             "src/listeners",
             "src/messages",

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::source::code_of;
 use super::{File, files, is_test, report};
 
-const CORE: &str = "src/broker/core/";
+const CORE: &str = "broker/src/core/";
 
 /// The handlers of a worker's core: the modules that handle events. Each may call only those before it.
 const HANDLERS: &[&str] = &[

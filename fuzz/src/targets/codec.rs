@@ -1,7 +1,7 @@
 //! Packets. If a packet can be decoded, it can be encoded, and decoding that gives the same packet.
 
 use bytes::BytesMut;
-use rookery::mqtt::codec::{Packet, Sender, Version, decode, encode, split};
+use rookery_broker::mqtt::codec::{Packet, Sender, Version, decode, encode, split};
 
 use super::{ensure, head};
 use crate::{MAX_INPUT, corpus};

@@ -4,9 +4,9 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-use rookery::broker::core::Outbound;
-use rookery::broker::transport::{Incoming, Read};
 use rookery::listeners::websocket::websocket;
+use rookery_broker::core::Outbound;
+use rookery_broker::transport::{Incoming, Read};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{ensure, head};

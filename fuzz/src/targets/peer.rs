@@ -1,8 +1,8 @@
 //! What other nodes and workers send to a worker: batches of publishes, wills, moved sessions, retained messages.
 
 use bytes::Bytes;
-use rookery::broker::core::{Fetched, Input, Via};
-use rookery::mqtt::codec::{Packet, Publish, QoS, Version};
+use rookery_broker::core::{Fetched, Input, Via};
+use rookery_broker::mqtt::codec::{Packet, Publish, QoS, Version};
 use rookery_cluster::handle::{FiringWill, Home, Run, SessionGrant};
 use rookery_cluster::ids::{Incarnation, NodeId, NodeLife, SessionId, WillName, WorkerId};
 use rookery_cluster::retained::Time;

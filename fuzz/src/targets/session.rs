@@ -1,6 +1,6 @@
 //! A client that sends any bytes. Another client of the same worker must not notice it.
 
-use rookery::mqtt::codec::{Packet, PacketId, Publish, QoS, Subscribe, SubscribeFilter, Version};
+use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, Subscribe, SubscribeFilter, Version};
 
 use super::head;
 use super::world::{World, bytes_of, connect_bytes};

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery::broker::core::{
+use rookery_broker::core::{
     Admitted, ConnKey, Core, Effect, Fetched, Input, Retaining, Settings, Transport, Unkept, View,
 };
-use rookery::mqtt::codec::{
+use rookery_broker::mqtt::codec::{
     Connect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version, decode, encode,
     split,
 };

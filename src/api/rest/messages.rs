@@ -34,10 +34,10 @@ use crate::api::action::{BrokerRef, account};
 use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::service::{Barred, Call, Service, Shown};
 use crate::auth::Denied;
-use crate::broker::core::Admitted;
 use crate::messages::Refused;
-use crate::mqtt::codec::ReasonCode;
 pub use document::describe;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
 use crate::api::rights::permit_messages;
 use crate::auth::{Denied, looks_like_api_token};
-use crate::broker::core::{Admitted, AuthRequest};
 use crate::messages::Messages;
+use rookery_broker::core::{Admitted, AuthRequest};
 
 /// What a request shows, and where.
 #[derive(Clone, Copy, Debug)]

@@ -10,7 +10,7 @@ use super::*;
 use crate::api::rest::respond;
 use crate::client::message;
 use crate::messages::fake::SECRET;
-use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{PacketId, QoS, ReasonCode};
 
 const LONG: &str = "/client/v4/accounts/00000000000000000000000000000001/pubsub/namespaces/demo/brokers/hello";
 
@@ -160,7 +160,7 @@ async fn who_may_not_publish_is_told_why() {
 async fn messages_become_events() {
     let world = World::with_broker().await;
     let packet_id = PacketId::new(7);
-    let arrived = crate::mqtt::codec::Publish { packet_id, ..message("own/a", "21.5\n", QoS::AtLeastOnce) };
+    let arrived = rookery_broker::mqtt::codec::Publish { packet_id, ..message("own/a", "21.5\n", QoS::AtLeastOnce) };
     world.gate.waiting.lock().push(arrived);
     let path = format!("/subscribe/own/%23?session=s&access_token={SECRET}");
     let serve = world.gate.serve();

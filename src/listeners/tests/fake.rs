@@ -14,11 +14,11 @@ use rookery_cluster::handle::{
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::store::Store;
 
-use crate::broker::core::{
+use rookery_broker::core::{
     Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Quota, Settings, Tally, Transport, Verdict, View,
 };
-use crate::broker::{Answer, Mail, Mailbox, Services};
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Answer, Mail, Mailbox, Services};
 
 type Owner = (BrokerId, ClientId);
 

@@ -5,7 +5,7 @@ use tokio::task::JoinSet;
 
 use super::super::websocket::websocket;
 use super::*;
-use crate::broker::transport::{Incoming, Offence, Read};
+use rookery_broker::transport::{Incoming, Offence, Read};
 
 const REQUEST: &str = "GET /mqtt HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\

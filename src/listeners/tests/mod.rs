@@ -30,10 +30,10 @@ use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 
 use super::*;
-use crate::broker::core::{Settings, Stats};
-use crate::broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
 use crate::client::{Client, Event, Options, Trust};
-use crate::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version, encode};
+use rookery_broker::core::{Settings, Stats};
+use rookery_broker::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version, encode};
+use rookery_broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
 
 use self::fake::Fake;
 

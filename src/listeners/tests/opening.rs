@@ -5,7 +5,7 @@ use std::net::TcpListener as StdListener;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 #[tokio::test]
 async fn a_port_in_use_is_named_and_nothing_is_started() {

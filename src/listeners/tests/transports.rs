@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::http::{HeaderValue, StatusCode};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::*;
-use crate::mqtt::codec::{QoS, Sender, decode, split};
+use rookery_broker::mqtt::codec::{QoS, Sender, decode, split};
 
 #[tokio::test]
 async fn a_round_trip_over_each_transport() {

@@ -7,10 +7,10 @@ use rookery_cluster::handle::{Holder, InterestChange};
 
 use super::fake::{BROKER, PEER};
 use super::*;
-use crate::broker::core::DropReason;
 use crate::client::{ClientError, message as publish};
-use crate::mqtt::codec::{Connect, Packet, QoS, Version, encode};
-use crate::mqtt::session::Dropped;
+use rookery_broker::core::DropReason;
+use rookery_broker::mqtt::codec::{Connect, Packet, QoS, Version, encode};
+use rookery_broker::mqtt::session::Dropped;
 
 /// Connects a subscriber of `t/#` to one worker, then a publisher to the other.
 async fn on_two_workers(world: &World, transport: Transport) -> (Client, Client) {

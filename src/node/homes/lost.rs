@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 
 use super::super::services::NodeServices;
 use super::{AT_ONCE, Coming, take_in, worker_for};
-use crate::broker::Mail;
-use crate::broker::core::Whereabouts;
+use rookery_broker::Mail;
+use rookery_broker::core::Whereabouts;
 
 /// How often this node looks for such sessions.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

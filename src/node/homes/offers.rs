@@ -19,9 +19,9 @@ use tokio::task::JoinSet;
 use super::super::moves::fetched;
 use super::super::services::NodeServices;
 use super::{Coming, take_in};
-use crate::broker::Mail;
-use crate::broker::core::{Fetched, Whereabouts};
-use crate::mqtt::codec::ReasonCode;
+use rookery_broker::Mail;
+use rookery_broker::core::{Fetched, Whereabouts};
+use rookery_broker::mqtt::codec::ReasonCode;
 
 /// How long a stopping node waits for others to take its sessions over. It writes the rest to its disk. A container is
 /// killed ten seconds after it was told to stop.

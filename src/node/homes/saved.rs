@@ -15,8 +15,8 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::super::services::NodeServices;
 use super::{AT_ONCE, Coming, take_in};
-use crate::broker::Save;
-use crate::broker::core::Whereabouts;
+use rookery_broker::Save;
+use rookery_broker::core::Whereabouts;
 
 /// Roughly how many bytes of saved sessions are loaded at one time.
 const READ_BYTES: usize = 4 << 20;

@@ -17,8 +17,8 @@ use rookery_cluster::metadata::Preset;
 use rookery_cluster::topics::Acl;
 
 use super::*;
-use crate::broker::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
-use crate::mqtt::codec::{
+use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
+use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Sender, Subscribe, SubscribeFilter,
     Version, decode, encode, split,
 };

@@ -6,7 +6,7 @@
 //! sent; in between the server may or may not deliver. What is dropped for a subscriber's bounds is accepted too
 //! (R8): the simulated bounds are never met.
 
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_cluster::ids::NodeLife;
 
 use crate::client::SockId;

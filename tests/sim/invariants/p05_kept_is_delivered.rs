@@ -4,7 +4,7 @@
 //! Limits of this check: queue and in-flight messages are lost with the session's home. After that, only messages that
 //! are published once the client is back must arrive. Bounds of queues are never reached here.
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_cluster::topics;
 
 use crate::keeper::Keeper;

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 use crate::client::SockId;
 use crate::keeper::WILLS;

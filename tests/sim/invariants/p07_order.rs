@@ -4,7 +4,7 @@
 //! QoS of delivery is part of the key, since a subscriber that changes its subscription's QoS gets two orders, one for
 //! each. A QoS 1 message may be repeated if its publisher sent it again, but these publishers never do.
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 use crate::client::SockId;
 use crate::oracle::MsgId;

@@ -4,7 +4,7 @@
 //! acknowledged with success, or when its connection is still open; QoS 0 only when its connection is still open,
 //! at a node that has dropped nothing: what was on the way from a connection or node that ended may be lost.
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 use crate::client::SockId;
 use crate::oracle::MsgId;

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery::mqtt::codec::{MAX_PACKET, Publish, QoS, ReasonCode, Sender, Version, decode_publish, split};
+use rookery_broker::mqtt::codec::{MAX_PACKET, Publish, QoS, ReasonCode, Sender, Version, decode_publish, split};
 use rookery_cluster::ids::{NodeId, NodeLife};
 use rookery_cluster::retained::Record;
 use rookery_cluster::topics;

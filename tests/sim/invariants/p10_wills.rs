@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::ids::NodeLife;
 
 use super::p06_once::Receiver;

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery::broker::core::{ConnKey, DropReason, Dropped};
-use rookery::mqtt::codec::{Packet, Publish, QoS, ReasonCode, Sender, Version, decode, split};
+use rookery_broker::core::{ConnKey, DropReason, Dropped};
+use rookery_broker::mqtt::codec::{Packet, Publish, QoS, ReasonCode, Sender, Version, decode, split};
 use rookery_cluster::ids::{NodeId, NodeLife};
 use rookery_cluster::topics;
 

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use rookery::broker::core::origin;
+use rookery_broker::core::origin;
 use rookery_cluster::forward::inbox::{Arrival, Inbox};
 use rookery_cluster::forward::outbox::{Outbox, Progress, Reply, cost};
 use rookery_cluster::handle::{Run, SendError};

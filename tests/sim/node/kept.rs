@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use rookery::broker::core::{ConnKey, Effect, Fetched, Input};
+use rookery_broker::core::{ConnKey, Effect, Fetched, Input};
 use rookery_cluster::claims::protocol::query::Query;
 use rookery_cluster::claims::protocol::stream::Urgency;
 use rookery_cluster::handle::{ClaimEvent, FiringWill, Holder, Home, KeptSession, SessionAsked, SubscriptionChanges};

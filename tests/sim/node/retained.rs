@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-use rookery::broker::core::{Batch, ConnKey, Input, Retaining, Unkept};
+use rookery_broker::core::{Batch, ConnKey, Input, Retaining, Unkept};
 use rookery_cluster::clock::{Clock, Moment, UnixMillis};
 use rookery_cluster::disk::MemDisk;
 use rookery_cluster::handle::{Holder, Replicas, Run};

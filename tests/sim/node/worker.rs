@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery::broker::core::{
+use rookery_broker::core::{
     Admitted, AuthRequest, Batch, ConnKey, Core, Effect, Fetched, Input, Settings, Transport, Via, View, origin,
 };
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{ClaimEvent, FiringWill, Holder, InterestChange, Run, SendError};
 use rookery_cluster::ids::{BrokerId, NodeId, NodeLife, WorkerId};

@@ -20,7 +20,7 @@ mod shared;
 
 use std::time::Duration;
 
-use rookery::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 use rookery_cluster::ids::{GroupId, NodeId};
 
 use crate::client::{Phase, SockId};

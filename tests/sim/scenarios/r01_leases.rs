@@ -1,6 +1,6 @@
 //! R1: one lease per node guards all its claims.
 
-use rookery::mqtt::codec::{QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_cluster::ids::GroupId;
 
 use super::*;

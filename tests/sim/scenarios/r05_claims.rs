@@ -1,6 +1,6 @@
 //! R5: the identity of a claim.
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::*;
 

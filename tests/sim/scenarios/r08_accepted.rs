@@ -21,7 +21,7 @@ fn r08_a_slow_subscriber_holds_back_nobody() {
 #[test]
 fn r08_a_narrow_subscriber_gets_all_in_order() {
     let mut s = Scene::new(3);
-    let narrow = s.0.connect_as("ann", ONE, rookery::mqtt::codec::Version::V5, "ann", Some(1));
+    let narrow = s.0.connect_as("ann", ONE, rookery_broker::mqtt::codec::Version::V5, "ann", Some(1));
     s.must("connected", 1000, |w| w.socks.get(narrow).up());
     s.0.subscribe(narrow, &[("t", QoS::AtLeastOnce)]);
     s.must("subscribed", 1000, |w| w.socks.get(narrow).subacks.contains_key("t"));

@@ -1,6 +1,6 @@
 //! R9: no false acknowledgement, and none left open.
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::*;
 

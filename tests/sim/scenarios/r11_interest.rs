@@ -1,6 +1,6 @@
 //! R11: interest, and the barrier that SUBACK waits for.
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Shared subscriptions: one member of each group gets a message (MQTT 5 §4.8.2).
 
-use rookery::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::*;
 use crate::oracle::MsgId;
@@ -64,7 +64,7 @@ fn shared_what_a_member_leaves_goes_to_another() {
 #[test]
 fn shared_what_waits_for_a_member_that_leaves_goes_to_another() {
     let mut s = Scene::new(3);
-    let narrow = s.0.connect_as("gil", TWO, rookery::mqtt::codec::Version::V5, "gil", Some(1));
+    let narrow = s.0.connect_as("gil", TWO, rookery_broker::mqtt::codec::Version::V5, "gil", Some(1));
     s.must("connected", 1000, |w| w.socks.get(narrow).up());
     s.0.join(narrow, TWO_ALL, QoS::AtLeastOnce);
     s.must("it is a member", 1000, |w| w.socks.get(narrow).subacks.len() == 1);
@@ -83,7 +83,7 @@ fn shared_what_waits_for_a_member_that_leaves_goes_to_another() {
 #[test]
 fn shared_what_waits_behind_another_group_is_not_lost() {
     let mut s = Scene::new(3);
-    let narrow = s.0.connect_as("gil", TWO, rookery::mqtt::codec::Version::V5, "gil", Some(1));
+    let narrow = s.0.connect_as("gil", TWO, rookery_broker::mqtt::codec::Version::V5, "gil", Some(1));
     s.must("connected", 1000, |w| w.socks.get(narrow).up());
     for group in [ONE_A, THREE_C] {
         s.0.join(narrow, group, QoS::AtLeastOnce);

@@ -12,7 +12,7 @@ use super::Visit;
 use super::fields::PATIENCE;
 use super::publish::message;
 use crate::messages::Asked;
-use crate::mqtt::codec::Publish;
+use rookery_broker::mqtt::codec::Publish;
 
 /// The type of an answer that does not say what it is.
 const BYTES: &str = "application/octet-stream";

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::super::given::Given;
-use crate::mqtt::codec::{MessageProperties, PayloadFormat, Publish, QoS};
+use rookery_broker::mqtt::codec::{MessageProperties, PayloadFormat, Publish, QoS};
 
 /// A message. Members that are missing have the value of the URL's parameters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -11,7 +11,7 @@ use super::body::read;
 use super::note::{Note, usual};
 use super::{Visit, code};
 use crate::messages::{Published, Refused, Room};
-use crate::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
+use rookery_broker::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
 
 /// Largest body with several messages, bytes.
 const MAX_LINES_BYTES: usize = 4 << 20;

@@ -19,7 +19,7 @@ use super::fields::KEPT;
 use super::note::Note;
 use crate::api::awake::Awake;
 use crate::messages::{Arrived, Kept, Messages, Refused, Subscription, Wanted};
-use crate::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::QoS;
 
 /// A response without events gets a comment this often. So both sides notice a broken connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -2,7 +2,7 @@
 //! also works without the others.
 
 use super::*;
-use crate::mqtt::codec::{MessageProperties, Will};
+use rookery_broker::mqtt::codec::{MessageProperties, Will};
 
 #[test]
 fn qos_1_and_2_are_refused_with_0x9b() {

@@ -4,7 +4,7 @@ use rookery_cluster::ids::SessionId;
 
 use super::rows::refused_in_each_way;
 use super::*;
-use crate::mqtt::codec::{MessageProperties, Will};
+use rookery_broker::mqtt::codec::{MessageProperties, Will};
 
 fn allowed(publish: &[&str], subscribe: &[&str]) -> World {
     let owned = |filters: &[&str]| filters.iter().map(ToString::to_string).collect::<Vec<_>>();

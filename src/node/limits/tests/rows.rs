@@ -4,8 +4,8 @@ use rookery_cluster::ids::SessionId;
 use rookery_cluster::limits::CONNECT_DEADLINE;
 
 use super::*;
-use crate::broker::core::Watch;
-use crate::mqtt::codec::Unsubscribe;
+use rookery_broker::core::Watch;
+use rookery_broker::mqtt::codec::Unsubscribe;
 
 mod retained;
 mod subscribers;

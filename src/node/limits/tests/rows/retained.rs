@@ -6,7 +6,7 @@ use rookery_cluster::handle::Replicas;
 use rookery_cluster::retained::{Bounds, Record, Source, Stamp, Table, Time};
 
 use super::*;
-use crate::broker::core::{DropReason, Retaining, Unkept};
+use rookery_broker::core::{DropReason, Retaining, Unkept};
 
 /// A store that holds one message, `kept`.
 #[derive(Debug)]

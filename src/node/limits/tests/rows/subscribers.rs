@@ -1,7 +1,7 @@
 //! "Subscribers per topic": the limit counts the subscribers of all nodes.
 
 use super::*;
-use crate::broker::SharedQuota;
+use rookery_broker::SharedQuota;
 
 #[test]
 fn subscribers_per_topic() {

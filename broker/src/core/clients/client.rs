@@ -1,0 +1,300 @@
+//! A client that was admitted, and its session.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{KeptSession, Retained};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
+use rookery_cluster::limits::PUBLISH_TIMEOUT;
+
+use super::answers::{Answer, Counting, Persisting};
+use super::meter::Meter;
+use super::reads::Reads;
+use crate::core::keys::TenantIndex;
+use crate::core::tenants::Matches;
+use crate::core::view::Admitted;
+use crate::mqtt::codec::Connect;
+use crate::mqtt::session::{Owed, Session, Settings};
+
+/// SUBACKs and UNSUBACKs of one connection that may wait. Each may have as many filters as fit into a packet.
+pub(super) const PENDING_ANSWERS: usize = 8;
+/// A client remembers only matches with at most this many receivers: each client may keep a different one in memory.
+const RECENT_RECEIVERS: usize = 16;
+/// The shard decides when a session expires, and shard time stands still without a leader. If the shard never answers,
+/// this worker deletes the session this long after its expiry.
+const EXPIRY_GRACE: Duration = Duration::from_secs(30);
+
+/// A session that may outlive its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Durable {
+    /// The session's ID in its shard.
+    pub id: SessionId,
+    /// How long it outlives the connection, seconds; 0 if it ends with the connection.
+    pub expiry: u32,
+}
+
+/// A client that was admitted, connected or not.
+#[derive(Debug)]
+pub struct Client {
+    pub(super) session: Session,
+    pub(super) admitted: Admitted,
+    nonce: Nonce,
+    epoch: Epoch,
+    tenant: TenantIndex,
+    /// The filters of its subscriptions, with the `$share` prefix of shared ones.
+    pub(super) filters: BTreeSet<Arc<str>>,
+    /// Its session in the shard, if the shard keeps one.
+    durable: Option<Durable>,
+    /// SUBACKs and UNSUBACKs that wait.
+    pub(super) answers: Vec<Answer>,
+    /// Changes of subscriptions that the shard has yet to store.
+    pub(super) persisting: Option<Persisting>,
+    /// A SUBSCRIBE that waits for the other nodes' counts.
+    pub(super) counting: Option<Box<Counting>>,
+    /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
+    pub(super) counted: BTreeSet<Arc<str>>,
+    /// The last topic that the client published to, and its matches. Publishers often use one topic.
+    recent: Option<Recent>,
+    /// Retained messages of this client that may lack confirmations, with the numbers of their acknowledgements.
+    unconfirmed: Vec<(u64, Arc<Retained>)>,
+    /// Subscriptions whose retained messages the client has yet to get.
+    pub(super) reads: Reads,
+    /// When it last published a message that other workers or nodes must accept.
+    forwarded: Option<Moment>,
+    /// If the session moved here: how many wills had reached this worker before.
+    wills_before: Option<u64>,
+    /// When a session without a connection is deleted.
+    parked_until: Option<Moment>,
+    pub(super) meter: Meter,
+}
+
+#[derive(Debug)]
+struct Recent {
+    topic: Box<str>,
+    generation: u64,
+    matches: Rc<Matches>,
+}
+
+impl Client {
+    /// A client without subscriptions. `granted`: its claim.
+    pub fn new(
+        session: Session,
+        admitted: Admitted,
+        granted: (Nonce, Epoch),
+        tenant: TenantIndex,
+        durable: Option<Durable>,
+    ) -> Self {
+        let (nonce, epoch) = granted;
+        Self {
+            session,
+            admitted,
+            nonce,
+            epoch,
+            tenant,
+            filters: BTreeSet::new(),
+            durable,
+            answers: Vec::new(),
+            persisting: None,
+            counting: None,
+            counted: BTreeSet::new(),
+            recent: None,
+            unconfirmed: Vec::new(),
+            reads: Reads::default(),
+            forwarded: None,
+            wills_before: None,
+            parked_until: None,
+            meter: Meter::default(),
+        }
+    }
+
+    /// This new connection's client takes over the session of `kept`.
+    pub fn resuming(self, kept: Self, connect: &Connect, now: Moment) -> Self {
+        let Self { mut session, filters, recent, unconfirmed, wills_before, counted, reads, .. } = kept;
+        session.reconnect(connect, &self.admitted.settings, now);
+        Self { session, filters, recent, unconfirmed, wills_before, reads, counted, ..self }
+    }
+
+    /// Its client ID.
+    pub fn id(&self) -> &ClientId {
+        &self.admitted.client
+    }
+
+    /// Its tenant's ID in the cluster.
+    pub fn broker(&self) -> BrokerId {
+        self.admitted.broker
+    }
+
+    /// Its tenant's index on this worker.
+    pub fn tenant(&self) -> TenantIndex {
+        self.tenant
+    }
+
+    /// Its tenant's settings.
+    pub fn settings(&self) -> &Arc<Settings> {
+        &self.admitted.settings
+    }
+
+    /// The result of its authentication.
+    pub fn admitted(&self) -> &Admitted {
+        &self.admitted
+    }
+
+    /// The nonce of its claim.
+    pub fn nonce(&self) -> Nonce {
+        self.nonce
+    }
+
+    /// The epoch of its claim; 0 if the client was never served here.
+    pub fn epoch(&self) -> Epoch {
+        self.epoch
+    }
+
+    /// Notes a later epoch.
+    pub fn raise_epoch(&mut self, epoch: Epoch) {
+        self.epoch = self.epoch.max(epoch);
+    }
+
+    /// Its session, if it may outlive the connection.
+    pub fn durable(&self) -> Option<Durable> {
+        self.durable
+    }
+
+    /// Whether it has the session `id`.
+    pub fn has_session(&self, id: SessionId) -> bool {
+        self.durable.is_some_and(|durable| durable.id == id)
+    }
+
+    /// Identifies its session in the cluster, if it may outlive the connection.
+    pub fn kept_session(&self) -> Option<KeptSession> {
+        let (broker, client) = (self.broker(), self.id().clone());
+        self.durable.map(|durable| KeptSession { broker, client, session: durable.id })
+    }
+
+    /// Its protocol state.
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Its protocol state.
+    pub fn session_mut(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    /// The filters of its subscriptions.
+    pub fn filters(&self) -> &BTreeSet<Arc<str>> {
+        &self.filters
+    }
+
+    /// Replaces the filters of its subscriptions.
+    pub fn set_filters(&mut self, filters: BTreeSet<Arc<str>>) {
+        self.filters = filters;
+    }
+
+    /// Removes and returns the filters of its subscriptions.
+    pub fn take_filters(&mut self) -> BTreeSet<Arc<str>> {
+        mem::take(&mut self.filters)
+    }
+
+    /// Adds a subscription.
+    pub fn subscribed(&mut self, filter: Arc<str>) {
+        self.filters.insert(filter);
+    }
+
+    /// Removes a subscription; `None` if there was none.
+    pub fn unsubscribed(&mut self, filter: &str) -> Option<Arc<str>> {
+        self.filters.take(filter)
+    }
+
+    /// The remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have
+    /// this `generation`.
+    pub fn recent_matches(&self, generation: u64, topic: &str) -> Option<Rc<Matches>> {
+        let recent = self.recent.as_ref().filter(|it| it.generation == generation && *it.topic == *topic)?;
+        Some(recent.matches.clone())
+    }
+
+    /// Remembers the matches of `topic` for the next publish.
+    pub fn remember_matches(&mut self, generation: u64, topic: &str, matches: &Rc<Matches>) {
+        let small = matches.receivers.len() <= RECENT_RECEIVERS;
+        self.recent = small.then(|| Recent { topic: topic.into(), generation, matches: matches.clone() });
+    }
+
+    /// Notes that the client published a message that other workers or nodes must accept.
+    pub fn forwarded(&mut self, now: Moment) {
+        self.forwarded = Some(now);
+    }
+
+    /// Whether other workers or nodes may still have to accept its publishes.
+    pub fn may_be_owed(&self, now: Moment) -> bool {
+        self.forwarded.is_some_and(|at| now.since(at) < PUBLISH_TIMEOUT)
+    }
+
+    /// The session moves to this worker, which `wills` wills have reached so far.
+    pub fn moves_here(&mut self, wills: u64) {
+        self.wills_before = Some(wills);
+    }
+
+    /// How many wills had reached this worker when the session moved here, if it did.
+    pub fn wills_before(&self) -> Option<u64> {
+        self.wills_before
+    }
+
+    /// The connection is gone, and the session is kept for `expiry` seconds. Without `expiry`, only its shard can end
+    /// it.
+    pub fn park(&mut self, now: Moment, expiry: Option<u32>) {
+        self.session.park();
+        self.reads.park(&mem::take(&mut self.answers), &self.filters);
+        self.persisting = None;
+        let expiry = expiry.filter(|expiry| *expiry != u32::MAX);
+        self.parked_until = expiry.map(|expiry| now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE);
+    }
+
+    /// Whether this worker must delete the session by itself.
+    pub fn is_expired(&self, now: Moment) -> bool {
+        self.parked_until.is_some_and(|until| now >= until)
+    }
+
+    /// Whether nothing is read from the client for now.
+    pub(super) fn waits(&self) -> bool {
+        self.persisting.is_some() || self.counting.is_some() || self.session.paused() || self.meter.waits()
+    }
+
+    pub(super) fn pending_answers(&self) -> usize {
+        self.answers.len()
+    }
+
+    /// The acknowledgement `number` also waits until `needed` other nodes have confirmed `message` (P9).
+    pub fn need_confirmations(&mut self, number: u64, needed: u16, message: Arc<Retained>) {
+        self.session.acks.need(number, needed);
+        if needed == 0 {
+            return;
+        }
+        // Acknowledged messages are removed here, or at the next tick.
+        if self.unconfirmed.len() >= 2 * self.session.acks.len() {
+            self.forget_confirmed();
+        }
+        self.unconfirmed.push((number, message));
+    }
+
+    /// Forgets retained messages whose publishes were acknowledged.
+    fn forget_confirmed(&mut self) {
+        let Self { unconfirmed, session, .. } = self;
+        unconfirmed.retain(|(number, _)| session.acks.owed(*number) != Owed::Nothing);
+    }
+
+    /// Whether a retained message of the client lacks confirmations although nobody is left who could send one. It must
+    /// be sent again.
+    pub(super) fn lacks_confirmations(&mut self) -> bool {
+        self.forget_confirmed();
+        self.unconfirmed.iter().any(|(number, _)| self.session.acks.owed(*number) == Owed::Unconfirmed)
+    }
+
+    /// The retained messages that must be sent again, with the numbers of their acknowledgements.
+    pub fn unconfirmed(&self) -> Vec<(u64, Arc<Retained>)> {
+        let lacks = |(number, _): &&(u64, Arc<Retained>)| self.session.acks.owed(*number) == Owed::Unconfirmed;
+        self.unconfirmed.iter().filter(lacks).cloned().collect()
+    }
+}

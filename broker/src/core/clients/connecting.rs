@@ -1,0 +1,258 @@
+//! The phases of a connection, from CONNECT to its end.
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use rookery_cluster::clock::Moment;
+use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
+
+use super::connection::{Claiming, Conn, Importing, Phase};
+use super::{Client, Clients};
+use crate::core::keys::ConnKey;
+use crate::core::view::{Admitted, AuthRequest};
+use crate::mqtt::codec::{Connect, Packet, Version};
+
+/// A connection's phase, as far as it matters for ending the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Progress {
+    /// No CONNECT has arrived.
+    Greeting,
+    /// A CONNECT of this version waits for its CONNACK.
+    Connecting(Version),
+    /// The client is served.
+    Active,
+    /// There is no socket, or it is being closed.
+    Over,
+}
+
+/// What is left to clean up after a connection has ended.
+#[derive(Debug)]
+pub enum Remains {
+    /// Nothing.
+    Nothing,
+    /// A claim that was requested.
+    Claim(BrokerId, ClientId, Nonce),
+    /// A session that was on its way here, and the number of bytes that were buffered for the client.
+    Importing(Box<Importing>, usize),
+    /// A client, and the number of bytes that were buffered for it.
+    Client(Box<Client>, usize),
+}
+
+impl Clients {
+    /// The connection's progress; `None` if it is gone.
+    pub fn progress(&self, key: ConnKey) -> Option<Progress> {
+        let conn = self.conn(key)?;
+        Some(match &conn.phase {
+            Phase::Greeting => Progress::Greeting,
+            Phase::Active(_) => Progress::Active,
+            Phase::Parked(_) | Phase::Closing => Progress::Over,
+            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Importing(_) => {
+                conn.connect().map_or(Progress::Over, |connect| Progress::Connecting(connect.version))
+            }
+        })
+    }
+
+    /// Whether the connection closes once its output is written.
+    pub fn is_closing(&self, key: ConnKey) -> bool {
+        self.conn(key).is_none_or(|conn| matches!(conn.phase, Phase::Closing))
+    }
+
+    /// Whether the client has sent DISCONNECT.
+    pub fn has_left(&self, key: ConnKey) -> bool {
+        self.conn(key).is_some_and(|conn| conn.left)
+    }
+
+    /// The client sent DISCONNECT.
+    pub fn leaves(&mut self, key: ConnKey) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.left = true;
+        }
+    }
+
+    /// The client showed these certificates in the TLS handshake.
+    pub fn certified(&mut self, key: ConnKey, certificates: Arc<[Bytes]>) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.certificates = Some(certificates);
+        }
+    }
+
+    /// A CONNECT arrived. Returns the credentials that must be checked; `None` if the connection is gone.
+    pub fn authenticate(&mut self, key: ConnKey, connect: Connect) -> Option<AuthRequest> {
+        let conn = self.conn_mut(key)?;
+        let request = AuthRequest {
+            server_name: conn.server_name.clone(),
+            client_id: connect.client_id.clone(),
+            user_name: connect.user_name.clone(),
+            password: connect.password.clone(),
+            certificates: conn.certificates.take(),
+            from: conn.from,
+        };
+        conn.phase = Phase::Authenticating(Box::new(Connect { password: None, ..connect }));
+        Some(request)
+    }
+
+    /// The CONNECT whose token is being checked.
+    pub fn authenticating(&self, key: ConnKey) -> Option<&Connect> {
+        match &self.conn(key)?.phase {
+            Phase::Authenticating(connect) => Some(connect),
+            _ => None,
+        }
+    }
+
+    /// The token is valid. Returns the nonce for a claim on the client ID; `None` if no token was being checked.
+    pub fn claim(&mut self, now: Moment, key: ConnKey, worker: WorkerId, admitted: Admitted) -> Option<Nonce> {
+        let nonce = self.new_nonce(worker);
+        let conn = self.conn_mut(key)?;
+        match mem::replace(&mut conn.phase, Phase::Closing) {
+            Phase::Authenticating(connect) => {
+                conn.phase = Phase::Claiming(Box::new(Claiming { connect, admitted, nonce, since: now }));
+            }
+            other => {
+                conn.phase = other;
+                return None;
+            }
+        }
+        self.claims.insert(nonce, key);
+        Some(nonce)
+    }
+
+    /// A nonce for a claim of this worker.
+    pub fn new_nonce(&mut self, worker: WorkerId) -> Nonce {
+        self.next_nonce += 1;
+        Nonce(u64::from(worker.0) << 48 | self.next_nonce)
+    }
+
+    /// The connection of this claim, from the request to the release.
+    pub fn by_claim(&self, nonce: Nonce) -> Option<ConnKey> {
+        self.claims.get(&nonce).copied()
+    }
+
+    /// How many claims are known.
+    #[cfg(test)]
+    pub fn claims(&self) -> usize {
+        self.claims.len()
+    }
+
+    /// Whether the connection releases its claim once its output is flushed.
+    pub fn is_releasing(&self, key: ConnKey, nonce: Nonce) -> bool {
+        self.conn(key).is_some_and(|conn| conn.releasing == Some(nonce))
+    }
+
+    /// The authentication result of a connection that waits for its claim.
+    pub fn claiming(&self, key: ConnKey) -> Option<&Admitted> {
+        match &self.conn(key)?.phase {
+            Phase::Claiming(claiming) => Some(&claiming.admitted),
+            _ => None,
+        }
+    }
+
+    /// The CONNECT must be refused although the client was authenticated. Returns the client's MQTT version.
+    pub fn unclaim(&mut self, key: ConnKey) -> Option<Version> {
+        let conn = self.conn_mut(key)?;
+        let Phase::Claiming(claiming) = &conn.phase else { return None };
+        let (nonce, version) = (claiming.nonce, claiming.connect.version);
+        conn.phase = Phase::Greeting;
+        self.claims.remove(&nonce);
+        Some(version)
+    }
+
+    /// The claim is granted: [`Clients::import`] or [`Clients::activate`] comes next.
+    pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted)> {
+        let conn = self.conn_mut(key)?;
+        match mem::replace(&mut conn.phase, Phase::Closing) {
+            Phase::Claiming(claiming) => Some((claiming.connect, claiming.admitted)),
+            other => {
+                conn.phase = other;
+                None
+            }
+        }
+    }
+
+    /// Waits until the client's session has arrived.
+    pub fn import(&mut self, key: ConnKey, importing: Importing) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.phase = Phase::Importing(Box::new(importing));
+        }
+    }
+
+    /// As [`Clients::import`], for a session without a connection. Returns its key.
+    pub fn import_parked(&mut self, now: Moment, importing: Importing) -> ConnKey {
+        let key = self.next_key();
+        self.table.insert(Conn::without_socket(key, now, Phase::Importing(Box::new(importing))));
+        key
+    }
+
+    /// The connection's client, while its session is on its way here.
+    pub fn importing(&mut self, key: ConnKey) -> Option<&mut Importing> {
+        match &mut self.conn_mut(key)?.phase {
+            Phase::Importing(importing) => Some(importing),
+            _ => None,
+        }
+    }
+
+    /// The session has arrived, or is lost: [`Clients::activate`] comes next.
+    pub fn take_importing(&mut self, key: ConnKey) -> Option<Importing> {
+        let conn = self.conn_mut(key)?;
+        match mem::replace(&mut conn.phase, Phase::Closing) {
+            Phase::Importing(importing) => Some(*importing),
+            other => {
+                conn.phase = other;
+                None
+            }
+        }
+    }
+
+    /// Removes a session that [`Clients::import_parked`] added.
+    pub fn remove_importing(&mut self, key: ConnKey) -> Option<Importing> {
+        let importing = self.take_importing(key)?;
+        self.table.remove(key.index as usize);
+        Some(importing)
+    }
+
+    /// Answers the CONNECT with `connack` and serves the client from now on.
+    pub fn activate(&mut self, key: ConnKey, version: Version, connack: &Packet, client: Box<Client>) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.write(version, connack);
+            let owner = (client.broker(), client.id().clone());
+            conn.phase = Phase::Active(client);
+            self.served.insert(owner, key);
+        }
+    }
+
+    /// Ends the connection's service, and leaves only its output. `flush_first`: its claim is released after the output
+    /// is flushed.
+    pub fn retire(&mut self, key: ConnKey, flush_first: bool) -> Remains {
+        let Some(conn) = self.conn_mut(key) else { return Remains::Nothing };
+        if matches!(conn.phase, Phase::Parked(_)) {
+            return Remains::Nothing;
+        }
+        conn.unread = BytesMut::new();
+        let buffered = mem::take(&mut conn.accounted);
+        let (remains, nonce) = match mem::replace(&mut conn.phase, Phase::Closing) {
+            Phase::Claiming(claiming) => {
+                let Admitted { broker, client, .. } = claiming.admitted;
+                self.claims.remove(&claiming.nonce);
+                return Remains::Claim(broker, client, claiming.nonce);
+            }
+            Phase::Active(client) => {
+                let nonce = client.nonce();
+                (Remains::Client(client, buffered), nonce)
+            }
+            Phase::Importing(importing) => {
+                let nonce = importing.client().nonce();
+                (Remains::Importing(importing, buffered), nonce)
+            }
+            Phase::Greeting | Phase::Authenticating(_) | Phase::Parked(_) | Phase::Closing => return Remains::Nothing,
+        };
+        if flush_first {
+            conn.releasing = Some(nonce);
+        } else {
+            self.claims.remove(&nonce);
+        }
+        if let Remains::Client(client, _) = &remains {
+            self.forget_served(client, key);
+        }
+        remains
+    }
+}

@@ -1,0 +1,227 @@
+//! One connection: its phase and its buffers.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::Home;
+use rookery_cluster::ids::{BrokerId, ClientId, Nonce};
+
+use super::client::{Client, PENDING_ANSWERS};
+use crate::core::keys::{ConnKey, RouteIndex};
+use crate::core::view::{Admitted, Transport};
+use crate::mqtt::codec::Connect;
+use crate::mqtt::session::Outbound;
+
+/// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
+/// turn's worth.
+const REPLY_BYTES: usize = 1 << 20;
+/// Largest CONNECT, bytes. Enough for a token (4,096), a user name, a client ID and a will with a payload of 64 KiB.
+const MAX_CONNECT: usize = 128 << 10;
+
+/// A connection of this worker, or a session without one.
+#[derive(Debug)]
+pub(super) struct Conn {
+    pub key: ConnKey,
+    pub from: SocketAddr,
+    pub server_name: Option<Arc<str>>,
+    /// Until the CONNECT comes.
+    pub certificates: Option<Arc<[Bytes]>>,
+    pub transport: Transport,
+    pub opened: Moment,
+    /// An incomplete packet, or packets that arrived while nothing was read from the client.
+    pub unread: BytesMut,
+    pub out: Outbound,
+    /// The bytes of this connection in its tenant's account.
+    pub accounted: usize,
+    /// Whether it is in `Clients::dirty`.
+    pub dirty: bool,
+    /// The route that the client's next publish waits for (R10).
+    pub blocked_on: Option<RouteIndex>,
+    /// Whether the client has sent DISCONNECT, and so expects no more packets.
+    pub left: bool,
+    /// The claim that is released once the output is flushed or the socket is closed.
+    pub releasing: Option<Nonce>,
+    pub phase: Phase,
+}
+
+/// The phase of a connection.
+#[derive(Debug)]
+pub(super) enum Phase {
+    /// No CONNECT has come.
+    Greeting,
+    /// The token is being checked.
+    Authenticating(Box<Connect>),
+    /// The claim on the client ID was requested.
+    Claiming(Box<Claiming>),
+    /// The claim is granted, and the session is being fetched from its home.
+    Importing(Box<Importing>),
+    /// The client is served.
+    Active(Box<Client>),
+    /// A session without a connection.
+    Parked(Box<Client>),
+    /// The last bytes are being flushed.
+    Closing,
+}
+
+#[derive(Debug)]
+pub(super) struct Claiming {
+    pub connect: Box<Connect>,
+    pub admitted: Admitted,
+    pub nonce: Nonce,
+    pub since: Moment,
+}
+
+/// A client whose session is on its way here.
+#[derive(Debug)]
+pub struct Importing {
+    connect: Box<Connect>,
+    client: Box<Client>,
+    home: Option<Home>,
+    stage: Stage,
+    pub(super) since: Moment,
+}
+
+/// The steps of fetching a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Waits for its subscriptions from its home.
+    Describing,
+    /// It has no home any more. Waits for its subscriptions from its shard.
+    Recalling,
+    /// This worker has subscribed, and waits for this many barriers.
+    Advertising(usize),
+    /// Waits for its state from its home.
+    Taking,
+}
+
+impl Importing {
+    /// `client` is served once its session has arrived from `home`. Until then, messages for the client are queued.
+    pub fn new(connect: Box<Connect>, client: Box<Client>, home: Option<Home>, now: Moment) -> Self {
+        let stage = if home.is_some() { Stage::Describing } else { Stage::Recalling };
+        Self { connect, client, home, stage, since: now }
+    }
+
+    /// The client.
+    pub fn client(&self) -> &Client {
+        &self.client
+    }
+
+    /// The client.
+    pub fn client_mut(&mut self) -> &mut Client {
+        &mut self.client
+    }
+
+    /// The owner of the session.
+    pub fn owner(&self) -> (BrokerId, ClientId) {
+        (self.client.broker(), self.client.id().clone())
+    }
+
+    /// The session's home.
+    pub fn home(&self) -> Option<Home> {
+        self.home
+    }
+
+    /// The current step.
+    pub fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    /// Begins a step.
+    pub fn begin(&mut self, stage: Stage) {
+        self.stage = stage;
+    }
+
+    /// The home does not have the session any more.
+    pub fn forget_home(&mut self) {
+        (self.home, self.stage) = (None, Stage::Recalling);
+    }
+
+    /// The CONNECT, and the client.
+    pub fn into_parts(self) -> (Box<Connect>, Box<Client>) {
+        (self.connect, self.client)
+    }
+}
+
+impl Conn {
+    pub fn new(
+        key: ConnKey,
+        now: Moment,
+        from: SocketAddr,
+        server_name: Option<Arc<str>>,
+        transport: Transport,
+    ) -> Self {
+        Self {
+            key,
+            from,
+            server_name,
+            certificates: None,
+            transport,
+            opened: now,
+            unread: BytesMut::new(),
+            out: Outbound::default(),
+            accounted: 0,
+            dirty: false,
+            blocked_on: None,
+            left: false,
+            releasing: None,
+            phase: Phase::Greeting,
+        }
+    }
+
+    /// An entry without a socket.
+    pub fn without_socket(key: ConnKey, now: Moment, phase: Phase) -> Self {
+        let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+        Self { phase, ..Self::new(key, now, nowhere, None, Transport::Tcp) }
+    }
+
+    /// The CONNECT that waits for its CONNACK.
+    pub fn connect(&self) -> Option<&Connect> {
+        match &self.phase {
+            Phase::Authenticating(connect) => Some(connect),
+            Phase::Claiming(claiming) => Some(&claiming.connect),
+            Phase::Importing(importing) => Some(&importing.connect),
+            Phase::Greeting | Phase::Active(_) | Phase::Parked(_) | Phase::Closing => None,
+        }
+    }
+
+    /// The client whose session is here or on its way, connected or not.
+    pub fn client(&self) -> Option<&Client> {
+        match &self.phase {
+            Phase::Active(client) | Phase::Parked(client) => Some(client),
+            Phase::Importing(importing) => Some(&importing.client),
+            Phase::Greeting | Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Closing => None,
+        }
+    }
+
+    /// Whether packets are read from the connection. `serving`: clients may publish on this node.
+    pub fn wants_read(&self, serving: bool) -> bool {
+        match &self.phase {
+            Phase::Greeting => true,
+            Phase::Active(client) => {
+                let waits = self.blocked_on.is_some() || client.waits();
+                serving && !waits && client.pending_answers() < PENDING_ANSWERS
+            }
+            Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Importing(_) | Phase::Parked(_) | Phase::Closing => {
+                false
+            }
+        }
+    }
+
+    /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.
+    pub fn is_behind_with_answers(&self) -> bool {
+        match &self.phase {
+            Phase::Active(client) => self.out.len() >= client.settings().outbound_bytes + REPLY_BYTES,
+            _ => false,
+        }
+    }
+
+    /// The largest packet that the client may send.
+    pub fn max_packet(&self) -> usize {
+        match &self.phase {
+            Phase::Active(client) => client.settings().max_packet,
+            _ => MAX_CONNECT,
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Time limits of connections.
+
+use std::time::Duration;
+
+use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::limits::{CLAIM_TIMEOUT, CONNECT_DEADLINE, PUBLISH_TIMEOUT};
+
+use super::Clients;
+use super::connection::{Conn, Phase};
+use crate::core::keys::ConnKey;
+use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::session::Ending;
+
+/// The driver answers a claim within `CLAIM_TIMEOUT`. A connection waits a little longer, in case the answer is late.
+const CLAIM_GRACE: Duration = Duration::from_secs(2);
+/// How long a client without a keep-alive may be unreachable, if its tenant's settings do not limit the keep-alive.
+const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);
+
+/// How a dead client is found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Watch {
+    /// By its keep-alive. The socket is not probed, because a client may sleep between two pings and not answer probes.
+    KeepAlive,
+    /// By probes of the socket, after the client has been unreachable for this long.
+    Socket(Duration),
+}
+
+impl Clients {
+    /// The connections that must end now, and why. `serving`: clients may publish on this node.
+    pub fn overdue(&self, now: Moment, wall: UnixMillis, serving: bool) -> Vec<(ConnKey, Ending)> {
+        let all = self.table.iter();
+        all.filter_map(|(_, conn)| Some((conn.key, overdue(conn, now, wall, serving)?))).collect()
+    }
+
+    /// How a dead client is found; `None` until the client is served.
+    pub fn watch(&self, key: ConnKey) -> Option<Watch> {
+        let client = self.served(key)?;
+        if client.session().has_keep_alive() {
+            return Some(Watch::KeepAlive);
+        }
+        let most = Duration::from_secs(client.settings().keep_alive_maximum.into());
+        Some(Watch::Socket(if most.is_zero() { UNREACHABLE } else { most * 3 / 2 }))
+    }
+}
+
+fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<Ending> {
+    let client = match &conn.phase {
+        Phase::Greeting | Phase::Authenticating(_) => {
+            let late = now.since(conn.opened) >= CONNECT_DEADLINE;
+            return late.then_some(Ending::with(ReasonCode::MAXIMUM_CONNECT_TIME, "no CONNECT arrived in time"));
+        }
+        Phase::Claiming(claiming) => {
+            let late = now.since(claiming.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
+            return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not answer in time"));
+        }
+        Phase::Importing(importing) => {
+            let late = now.since(importing.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
+            return late.then_some(Ending::with(
+                ReasonCode::SERVER_UNAVAILABLE,
+                "the session could not be fetched from another node in time",
+            ));
+        }
+        Phase::Parked(_) | Phase::Closing => return None,
+        Phase::Active(client) => client,
+    };
+    if client.admitted().expires.is_some_and(|at| at <= wall) {
+        return Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token expired"));
+    }
+    // While nothing is read from a client, its pings may be waiting in the socket.
+    if conn.wants_read(serving) && client.session().silent_too_long(now) {
+        return Some(Ending::with(ReasonCode::KEEP_ALIVE_TIMEOUT, "keep alive timeout"));
+    }
+    // Nothing is read from clients until this node knows the subscriptions of all live nodes (R11). That may never
+    // happen if one of them cannot be reached.
+    if !serving && now.since(conn.opened) >= PUBLISH_TIMEOUT {
+        return Some(Ending::with(ReasonCode::SERVER_BUSY, "this node cannot reach all other nodes"));
+    }
+    let unanswered = client.session().acks.oldest().is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT);
+    unanswered.then_some(Ending::with(ReasonCode::SERVER_BUSY, "another node did not accept a publish in time"))
+}

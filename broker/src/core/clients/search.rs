@@ -1,0 +1,89 @@
+//! Finds clients by broker and client ID, for administrators.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Bound;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientKey, ClientsWanted, Seek};
+use rookery_cluster::ids::BrokerId;
+
+use super::connection::Phase;
+use super::{Client, Clients};
+use crate::core::keys::ConnKey;
+use crate::core::view::Transport;
+
+/// Most steps of one search, because the worker's clients wait in the meantime. A step finds a client, or skips the rest
+/// of a broker.
+const STEPS: usize = 2 * CLIENTS_PER_PAGE;
+
+/// The connection of a client, or its entry without one.
+#[derive(Clone, Copy, Debug)]
+pub struct Line {
+    /// Whether it is connected.
+    pub connected: bool,
+    /// Its address.
+    pub from: SocketAddr,
+    /// How it is connected.
+    pub transport: Transport,
+    /// When the connection began, or since when the session is kept.
+    pub since: Moment,
+}
+
+impl Clients {
+    /// The connection over which the client is served.
+    pub fn serving(&self, client: &ClientKey) -> Option<ConnKey> {
+        self.served.get(client).copied()
+    }
+
+    /// The client is not served over the connection `key` any more.
+    pub(super) fn forget_served(&mut self, client: &Client, key: ConnKey) {
+        let client = (client.broker(), client.id().clone());
+        if self.served.get(&client) == Some(&key) {
+            self.served.remove(&client);
+        }
+    }
+
+    /// Connected clients that are wanted. Also returns up to where the search came, if there may be more.
+    pub fn find_served(&self, wanted: &ClientsWanted) -> (Vec<ConnKey>, Option<ClientKey>) {
+        find(&self.served, wanted)
+    }
+
+    /// The same for sessions without a connection.
+    pub fn find_parked(&self, wanted: &ClientsWanted) -> (Vec<ConnKey>, Option<ClientKey>) {
+        find(&self.parked, wanted)
+    }
+
+    /// The connection `key`; `None` if it is gone.
+    pub fn line(&self, key: ConnKey) -> Option<Line> {
+        let conn = self.conn(key)?;
+        let connected = !matches!(conn.phase, Phase::Parked(_));
+        Some(Line { connected, from: conn.from, transport: conn.transport, since: conn.opened })
+    }
+}
+
+fn find(index: &BTreeMap<ClientKey, ConnKey>, wanted: &ClientsWanted) -> (Vec<ConnKey>, Option<ClientKey>) {
+    let (mut found, mut last) = (Vec::new(), None);
+    let mut from = wanted.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
+    for _ in 0..STEPS {
+        let Some((client, key)) = index.range((from, Bound::Unbounded)).next() else { return (found, None) };
+        match wanted.seek(client) {
+            Seek::Wanted => {
+                found.push(*key);
+                last = Some(client.clone());
+                from = Bound::Excluded(client.clone());
+            }
+            Seek::SkipTo(next) => {
+                // The caller sees this position. It must not contain the ID of a skipped client, which may be another tenant's.
+                let before = (BrokerId(next.0.0.saturating_sub(1)), "\u{10ffff}".into());
+                last = last.max(wanted.after.clone()).max(Some(before));
+                from = Bound::Included(next);
+            }
+            Seek::End => return (found, None),
+        }
+        if found.len() >= wanted.most {
+            break;
+        }
+    }
+    (found, last)
+}

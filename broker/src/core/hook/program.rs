@@ -1,0 +1,70 @@
+//! Messages that programs publish without a connection.
+
+use rookery_cluster::clock::Moment;
+
+use super::{FULL, Held, INVALID, ProgramPublish};
+use crate::core::hook::{Asked, Author};
+use crate::core::publish::{encoded, publish_in};
+use crate::core::{Core, Effect, View};
+use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::session::{Ending, allow};
+
+impl Core {
+    /// A program publishes a message.
+    pub(in crate::core) fn on_program(
+        &mut self,
+        now: Moment,
+        ticket: u64,
+        publish: &ProgramPublish,
+        view: &dyn View,
+        out: &mut Vec<Effect>,
+    ) {
+        match self.check_program(now, ticket, publish, view) {
+            Err(why) => out.push(Effect::Published { ticket, reason: why.reason }),
+            Ok((held, true)) => self.ask_hook(now, Asked::Message(held), publish.jti.clone()),
+            Ok((held, false)) => {
+                self.held.keep_ready(held);
+                self.publish_ready(now, out);
+            }
+        }
+    }
+
+    /// Checks a program's message as a client's PUBLISH is checked. Returns whether the hook must be asked.
+    fn check_program(
+        &self,
+        now: Moment,
+        ticket: u64,
+        publish: &ProgramPublish,
+        view: &dyn View,
+    ) -> Result<(Held, bool), Ending> {
+        if self.lapsed || !self.interest_complete {
+            return Err(Ending::with(ReasonCode::SERVER_BUSY, "this node does not serve now"));
+        }
+        let broker = publish.broker;
+        let Some(settings) = view.settings(broker) else {
+            return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "there is no such broker"));
+        };
+        let message = publish_in(&publish.packet).ok_or(INVALID)?;
+        if publish.packet.len() > settings.max_packet {
+            return Err(Ending::with(ReasonCode::PACKET_TOO_LARGE, "the message is larger than the broker allows"));
+        }
+        allow::publish(&message, &settings)?;
+        allow::topic_size(message.topic, &settings)?;
+        let packet = encoded(&message, message.topic, &settings).ok_or(INVALID)?;
+        if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
+            return Err(FULL);
+        }
+        let behind = || self.held.has_of(&(broker, publish.client.clone()));
+        let asks = settings.hook.as_ref().map_or_else(behind, |hook| hook.selects(message.topic));
+        let held = Held {
+            broker,
+            client: publish.client.clone(),
+            packet,
+            author: Author::Program { ticket },
+            strategy: settings.shared_strategy,
+            since: now,
+            time: self.time_on_arrival(message.retain),
+        };
+        Ok((held, asks))
+    }
+}

@@ -1,0 +1,152 @@
+//! Forwards messages to other workers and nodes, and waits until they have accepted them.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{Holder, Retained};
+
+use super::{ConnKey, Core, DropReason, Source};
+use crate::core::Effect;
+use crate::core::keys::{RouteIndex, TenantIndex};
+use crate::core::retain::Keepers;
+use crate::core::routes::Waiter;
+use crate::core::share::Chosen;
+use crate::mqtt::codec::QoS;
+use crate::mqtt::session::Message;
+
+impl Core {
+    /// Sends the turn's messages on all routes to workers and nodes that have credit. Publishers that waited for these
+    /// routes continue.
+    pub(in crate::core) fn flush_routes(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        for route in self.routes.take_due() {
+            if self.routes.holder(route) == Holder::Store {
+                continue;
+            }
+            self.send_batches(now, route, out);
+            if self.routes.may_unpause(route) {
+                self.unblock(route);
+            }
+        }
+    }
+
+    /// Forwards a message to ordinary subscribers on `routes`, to the chosen `members` of shared subscriptions and, if
+    /// it is `retained`, to the nodes that must keep it. Returns how many acceptances its acknowledgement waits for.
+    #[expect(clippy::too_many_arguments, reason = "one message, and where it goes")]
+    pub(in crate::core) fn forward(
+        &mut self,
+        now: Moment,
+        source: Source,
+        tenant: TenantIndex,
+        routes: &[RouteIndex],
+        members: &Chosen,
+        message: &Message<'_>,
+        retained: Option<&(&Keepers, Arc<Retained>)>,
+    ) -> u16 {
+        let ordinary = retained.map_or(Cow::Borrowed(routes), |(keepers, _)| keepers.with(routes));
+        let routes = members.with_routes(&ordinary);
+        let waiter = match source {
+            Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, !routes.is_empty()) },
+            Source::Held { conn, ack } => {
+                let key = self.clients.successor(conn);
+                if !routes.is_empty()
+                    && let Some(client) = self.clients.publisher(key)
+                {
+                    client.forwarded(now);
+                }
+                Waiter::Publisher { conn, ack }
+            }
+            Source::Program(ticket) => Waiter::Program(ticket),
+            Source::Will(number) => Waiter::Will(number),
+        };
+        let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
+        let mut waiting = 0;
+        for (at, &route) in routes.iter().enumerate() {
+            if self.routes.is_stuck(route, now) {
+                self.count_dropped(tenant, DropReason::DestinationStuck, 1);
+                continue;
+            }
+            let appended = self.append_for_members(tenant, route, at < ordinary.len(), members, message);
+            self.stats.publishes_forwarded += 1;
+            if waits {
+                self.routes.await_appended(route, appended, waiter, members.are_at(route));
+                waiting += 1;
+            }
+        }
+        match retained {
+            Some((keepers, retained)) => {
+                waiting + self.forward_retained(now, waiter, tenant, keepers, &routes, retained)
+            }
+            None => waiting,
+        }
+    }
+
+    /// The number of the acknowledgement for the client's current publish. `forwarded`: other workers or nodes must
+    /// accept the message.
+    fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: bool) -> u64 {
+        let Some(client) = self.clients.active(key) else { return 0 };
+        if forwarded {
+            client.forwarded(now);
+        }
+        client.session().acks.next_number()
+    }
+
+    pub(in crate::core) fn on_accepted(&mut self, from: Holder, through: u64) {
+        let Some(route) = self.routes.find(from) else { return };
+        let was_congested = self.routes.is_congested(route);
+        let waiters = self.routes.accepted(route, through);
+        self.accepted(&waiters, matches!(from, Holder::Peer(_)));
+        if was_congested && !self.routes.is_congested(route) {
+            self.unblock(route);
+        }
+    }
+
+    /// Tells the waiters that a destination has accepted their messages, and writes the acknowledgements that are due
+    /// now. `confirmed`: the destination is another node, which counts for the majority of P9.
+    fn accepted(&mut self, waiters: &[Waiter], confirmed: bool) {
+        let mut last: Option<ConnKey> = None;
+        for waiter in waiters {
+            let (conn, ack) = match *waiter {
+                Waiter::Publisher { conn, ack } => (conn, ack),
+                Waiter::Will(number) => {
+                    self.wills.accepted(number, confirmed);
+                    continue;
+                }
+                Waiter::Program(ticket) => {
+                    self.held.accepted(ticket, confirmed);
+                    continue;
+                }
+                Waiter::Drain(ticket) => {
+                    self.drained.push(ticket);
+                    continue;
+                }
+                Waiter::Claim(number) => {
+                    self.held_claims.accepted(number);
+                    continue;
+                }
+            };
+            let key = self.clients.successor(conn);
+            // The client may be gone, and its session with it.
+            let Some(client) = self.clients.publisher(key) else { continue };
+            client.session_mut().acks.accepted(ack, confirmed);
+            // Waiters of one publisher are mostly adjacent, so its acknowledgements are sent together.
+            if let Some(before) = last.replace(key)
+                && before != key
+            {
+                self.clients.send_due_acks(before);
+            }
+        }
+        if let Some(last) = last {
+            self.clients.send_due_acks(last);
+        }
+    }
+
+    pub(in crate::core) fn on_expired(&mut self, holder: Holder) {
+        let Some(route) = self.routes.find(holder) else { return };
+        let (waiters, dropped, unaccepted) = self.routes.expired(route);
+        self.stats.drop(DropReason::DestinationExpired, dropped);
+        self.reroute(route, &unaccepted);
+        self.accepted(&waiters, false);
+        self.unblock(route);
+    }
+}

@@ -1,0 +1,157 @@
+//! Receives messages from other workers and nodes, and delivers them to this worker's clients.
+
+use std::rc::Rc;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::Run;
+
+use super::{ConnKey, Core, DropReason};
+use crate::core::keys::TenantIndex;
+use crate::core::routes::directions::Directions;
+use crate::core::routes::encoding::{self, Framed, Group, Item, Payloads};
+use crate::core::tenants::{Matches, Receiver};
+use crate::core::{Dropped, Via};
+use crate::mqtt::codec::{QoS, Sender, Version, decode_publish};
+use crate::mqtt::session::{Mark, Message};
+
+impl Core {
+    pub(in crate::core) fn on_forwarded(&mut self, now: Moment, origin: u64, via: Via<'_>, runs: &[Run]) {
+        for run in runs {
+            // Also creates an unknown tenant: shared messages whose members have left are forwarded to other members,
+            // or counted.
+            let tenant = self.tenants.of(run.broker);
+            self.stats.publishes_from_others += u64::from(run.count);
+            if !self.deliver_run(now, tenant, origin, via, &run.body) {
+                self.stats.drop(DropReason::Corrupt, 1);
+            }
+            self.tenants.drop_idle(tenant);
+        }
+    }
+
+    /// Delivers the publishes of one broker; `false` if the bytes are invalid.
+    fn deliver_run(&mut self, now: Moment, tenant: TenantIndex, origin: u64, via: Via<'_>, mut rest: &[u8]) -> bool {
+        // A batch often has several publishes from one read of a publisher's socket, mostly on one topic.
+        let mut recent: Option<(&str, Rc<Matches>)> = None;
+        while !rest.is_empty() {
+            let Some(Framed { name, directions, item }) = encoding::take(&mut rest) else { return false };
+            let Some(bytes) = item.topic() else { return false };
+            let (topic, matches) = match &recent {
+                Some((topic, matches)) if topic.as_bytes() == bytes => (*topic, matches.clone()),
+                _ => {
+                    let Ok(topic) = std::str::from_utf8(bytes) else { return false };
+                    let found = self.tenants[tenant].matches(topic);
+                    recent = Some((topic, found.clone()));
+                    (topic, found)
+                }
+            };
+            let receivers = &*self.wills.receivers(now, &self.clients, name, &matches.receivers);
+            if let Some(directions) = directions {
+                let Item::Publish(head, body) = item else { return false };
+                if !self.deliver_directed(now, tenant, receivers, origin, via, directions, (head, body)) {
+                    return false;
+                }
+                continue;
+            }
+            // All workers with subscribers of the broker get the whole batch, so many of its messages are for other
+            // workers.
+            if receivers.is_empty() {
+                continue;
+            }
+            let done = match item {
+                Item::Group(group) => self.deliver_group(now, tenant, receivers, origin, topic, group),
+                Item::Publish(first, body) => self.deliver_packet(now, tenant, receivers, origin, first, body),
+            };
+            if !done {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Delivers a publish with directions: to ordinary subscribers, if the directions say so, and to one member of each
+    /// shared subscription for which this worker has to choose.
+    #[expect(clippy::too_many_arguments, reason = "one message, and where it goes")]
+    fn deliver_directed(
+        &mut self,
+        now: Moment,
+        tenant: TenantIndex,
+        to: &[Receiver],
+        origin: u64,
+        via: Via<'_>,
+        directions: Directions<'_>,
+        (first, body): (u8, &[u8]),
+    ) -> bool {
+        let chooses = directions.filters().any(|filter| self.chooses_for(via, filter));
+        let ordinary = directions.ordinary && !to.is_empty();
+        if !chooses && !ordinary {
+            return true;
+        }
+        let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
+        let mut message = Message::new(publish.topic, &publish);
+        message.mark = Mark { origin, number: publish.packet_id };
+        if ordinary {
+            self.deliver(now, tenant, to, None, &mut message);
+        }
+        if chooses {
+            self.deliver_shared(now, tenant, &directions, via, &mut message);
+        }
+        true
+    }
+
+    fn deliver_packet(
+        &mut self,
+        now: Moment,
+        tenant: TenantIndex,
+        to: &[Receiver],
+        origin: u64,
+        first: u8,
+        body: &[u8],
+    ) -> bool {
+        let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
+        let mut message = Message::new(publish.topic, &publish);
+        message.mark = Mark { origin, number: publish.packet_id };
+        self.deliver(now, tenant, to, None, &mut message);
+        true
+    }
+
+    fn deliver_group(
+        &mut self,
+        now: Moment,
+        tenant: TenantIndex,
+        to: &[Receiver],
+        origin: u64,
+        topic: &str,
+        group: Group<'_>,
+    ) -> bool {
+        let Some(payloads) = group.payloads() else { return false };
+        for receiver in to {
+            let at_once = group.qos.min(receiver.qos) == QoS::AtMostOnce && receiver.ids.is_empty();
+            let limited = self.tenants[tenant].memory_limit().is_some();
+            if at_once
+                && !limited
+                && !self.traces.are_on()
+                && self.deliver_at_once(tenant, receiver.conn, topic, &payloads)
+            {
+                continue;
+            }
+            for (number, payload) in payloads.clone() {
+                let publish = encoding::publish(topic, group.qos, payload);
+                let mut message = Message::new(topic, &publish);
+                message.mark = Mark { origin, number };
+                self.deliver(now, tenant, std::slice::from_ref(receiver), None, &mut message);
+            }
+        }
+        true
+    }
+
+    /// Delivers publishes of one topic together, at QoS 0; `false` if the client is not connected.
+    fn deliver_at_once(&mut self, tenant: TenantIndex, key: ConnKey, topic: &str, payloads: &Payloads<'_>) -> bool {
+        let payloads = payloads.clone().map(|(_, payload)| payload);
+        let Some(delivered) = self.clients.deliver_group(key, topic, payloads) else { return false };
+        self.stats.publishes_delivered += delivered.written;
+        self.tenants[tenant].count_delivered(delivered.written);
+        self.count_dropped(tenant, DropReason::Subscriber(Dropped::TooLarge), delivered.too_large);
+        self.count_dropped(tenant, DropReason::Subscriber(Dropped::SlowSubscriber), delivered.slow);
+        true
+    }
+}

@@ -1,0 +1,134 @@
+//! Sends retained messages to new subscribers, in pages. The next page is read when the client has taken the last one.
+
+use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::handle::Holder;
+use rookery_cluster::limits::RETAINED_CHUNK_BYTES;
+use rookery_cluster::retained::{Found, Page, Pages};
+
+use super::{ConnKey, Core, DropReason, Effect, Publisher};
+use crate::mqtt::codec::{
+    MAX_PACKET, PublishRef, RetainHandling, Sender, SubscribeFilter, Version, decode_publish, split,
+};
+use crate::mqtt::session::{Delivery, Message, Settings};
+
+/// Most messages in a page.
+const PAGE_MESSAGES: usize = 256;
+/// Most topics that are examined for a page.
+const PAGE_STEPS: usize = 4096;
+/// Most pages in one flush. Other connections must get their turn (R19).
+const READS_PER_FLUSH: usize = 16;
+/// No page is read for a client with more waiting output than this, bytes.
+const READ_BELOW: usize = 256 << 10;
+
+impl Core {
+    /// Whether a flush would request a page.
+    pub(in crate::core) fn reads_due(&self) -> bool {
+        self.retention.complete
+            && !self.retention.readers.is_empty()
+            && self.routes.has_credit(Holder::Store)
+            && !self.routes.workers_behind()
+    }
+
+    pub(super) fn read_for_subscribers(&mut self, out: &mut Vec<Effect>) {
+        for _ in 0..READS_PER_FLUSH {
+            if !self.reads_due() {
+                return;
+            }
+            if let Some(key) = self.retention.readers.pop_first() {
+                self.read_next(key, out);
+            }
+        }
+    }
+
+    fn read_next(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
+        // The client may be gone by now.
+        let Some((client, output)) = self.clients.connected(key) else { return };
+        let settings = client.settings();
+        let most = page_bounds(settings);
+        // Queued messages go first. When the client has taken them, `continue_reads` is called.
+        let has_room = output.len() < READ_BELOW.min(settings.outbound_bytes) && client.session().queued_bytes() == 0;
+        let Some((filter, after)) = has_room.then(|| client.ask_page()).flatten() else { return };
+        out.push(Effect::ReadRetained { conn: key, broker: client.broker(), filter, after, most });
+    }
+
+    /// The client may be able to take more retained messages: has the next flush request a page, if one is missing.
+    pub(in crate::core) fn continue_reads(&mut self, key: ConnKey) {
+        if self.clients.served(key).is_some_and(|client| client.lacks_page()) {
+            self.retention.readers.insert(key);
+        }
+    }
+
+    /// Whether the client gets retained messages for a requested subscription.
+    pub(in crate::core) fn brings_retained(&mut self, key: ConnKey, wanted: &SubscribeFilter) -> bool {
+        let Some(client) = self.clients.served(key).filter(|_| self.retention.by.is_some()) else { return false };
+        brings_retained(wanted, client.filters().contains(wanted.filter.as_str()), client.settings())
+    }
+
+    /// Delivers a page of retained messages for a subscription.
+    pub(in crate::core) fn on_retained(&mut self, now: Moment, key: ConnKey, filter: &str, page: Page) {
+        // The client may be gone, or may have subscribed again.
+        if !self.clients.served(key).is_some_and(|client| client.awaits_page(filter)) {
+            return;
+        }
+        for found in &page.found {
+            self.deliver_retained(now, page.read_at, key, filter, found);
+        }
+        if let Some(client) = self.clients.active(key) {
+            client.page_done(page.next);
+        }
+        self.clients.mark_dirty(key);
+        self.continue_reads(key);
+    }
+
+    fn deliver_retained(&mut self, now: Moment, read_at: UnixMillis, key: ConnKey, filter: &str, found: &Found) {
+        let Some(client) = self.clients.served(key) else { return };
+        let tenant = client.tenant();
+        // The client may have unsubscribed.
+        let Some(options) = self.tenants[tenant].options(key, filter) else { return };
+        let left = found.expires.map(|at| at.0.saturating_sub(read_at.0).div_ceil(1000));
+        if left == Some(0) {
+            return;
+        }
+        let Some((by, publish)) = decoded(&found.message) else {
+            return self.count_dropped(tenant, DropReason::Corrupt, 1);
+        };
+        let mut message = Message::new(publish.topic, &publish);
+        message.expiry = left.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
+        if client.has_seen(&message) || options.no_local && by == Some(Publisher::of(client.id())) {
+            return;
+        }
+        message.mark = self.next_mark(publish.qos);
+        let ids: Vec<u32> = options.id.into_iter().collect();
+        match self.clients.deliver_own(now, key, &mut message, options.qos, true, &ids) {
+            Some(Delivery::Written | Delivery::Queued) => {
+                self.stats.publishes_delivered += 1;
+                self.tenants[tenant].count_delivered(1);
+            }
+            Some(Delivery::Dropped(why)) => self.count_dropped(tenant, DropReason::Subscriber(why), 1),
+            None => {}
+        }
+    }
+}
+
+/// Whether a subscription gets retained messages (MQTT-3.3.1-9 to -11). A shared one never does (MQTT 5 §4.8.2).
+fn brings_retained(wanted: &SubscribeFilter, known: bool, settings: &Settings) -> bool {
+    let asked = match wanted.retain_handling {
+        RetainHandling::Always => true,
+        RetainHandling::IfNew => !known,
+        RetainHandling::Never => false,
+    };
+    asked && settings.retain() && !wanted.filter.starts_with("$share/")
+}
+
+/// A page that certainly fits into the client's queue.
+fn page_bounds(settings: &Settings) -> Pages {
+    let messages = PAGE_MESSAGES.min(settings.queue_messages / 2).max(1);
+    let bytes = RETAINED_CHUNK_BYTES.min(settings.queue_bytes / 2).max(1);
+    Pages { messages, bytes, steps: PAGE_STEPS }
+}
+
+fn decoded(message: &[u8]) -> Option<(Option<Publisher>, PublishRef<'_>)> {
+    let (by, message) = Publisher::decode(message)?;
+    let frame = split(message, MAX_PACKET).ok()??;
+    Some((by, decode_publish(Version::V5, Sender::Client, frame.first_byte, frame.body(message)).ok()?))
+}

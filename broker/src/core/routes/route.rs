@@ -1,0 +1,303 @@
+//! One route: its queues, its batches, its credit, and the waiters for acceptance.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{Holder, Retained, Run};
+use rookery_cluster::ids::BrokerId;
+use rookery_cluster::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
+
+use super::encoding::Encoder;
+use super::queue::{Appended, Queues};
+use crate::core::keys::ConnKey;
+
+/// A batch, complete and numbered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Batch {
+    /// Its number on this worker's stream to the receiver, from 1.
+    pub seq: u64,
+    /// Its publishes.
+    pub runs: Vec<Run>,
+    /// Their size.
+    pub bytes: usize,
+}
+
+/// Who is told when a route's destination has accepted messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Waiter {
+    /// The client that published a message.
+    Publisher {
+        /// Its connection.
+        conn: ConnKey,
+        /// The number of the acknowledgement that it waits for.
+        ack: u64,
+    },
+    /// A program that published a message without a connection, by its ticket.
+    Program(u64),
+    /// The will that this worker published, by its number in `Wills`.
+    Will(u32),
+    /// A drain before a session moves, by the ticket of `Input::Drain`.
+    Drain(u64),
+    /// A claim that is released afterwards, by its number in `HeldClaims`.
+    Claim(u32),
+}
+
+/// Publishes of one broker that were not accepted. Some of them are for members of shared subscriptions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Unaccepted {
+    /// The broker.
+    pub broker: BrokerId,
+    /// The publishes, as they were encoded for the route.
+    pub body: Bytes,
+    /// The waiters of the publishes for shared subscriptions.
+    pub waiters: Vec<Waiter>,
+    /// Whether they may have reached the destination.
+    pub sent: bool,
+}
+
+/// One route.
+#[derive(Debug)]
+pub(super) struct Route {
+    holder: Holder,
+    /// Publishes that are not in a batch yet.
+    waiting: Queues,
+    /// Sequence number of the next batch.
+    next_seq: u64,
+    /// Batches that wait for credit.
+    pending: VecDeque<Batch>,
+    /// Numbers and sizes of batches that were sent and are not accepted. Not used for other nodes, because the stream
+    /// to them counts the credit.
+    outstanding: VecDeque<(u64, usize)>,
+    outstanding_bytes: usize,
+    /// The waiters of each batch, by its number.
+    waiters: VecDeque<(u64, Waiter)>,
+    /// Unaccepted publishes for members of shared subscriptions, by batch number. The stream uses the same buffers.
+    shared: VecDeque<(u64, Unaccepted)>,
+    /// All batches up to this number are accepted.
+    accepted: u64,
+    /// The last batch that may have reached the destination.
+    sent: u64,
+    congested_since: Option<Moment>,
+    /// Whether publishers wait for this route.
+    paused: bool,
+    /// Whether the next flush looks at it.
+    scheduled: bool,
+}
+
+impl Route {
+    /// A route on which nothing waits.
+    pub fn new(holder: Holder) -> Self {
+        Self {
+            holder,
+            waiting: Queues::default(),
+            next_seq: 1,
+            pending: VecDeque::new(),
+            outstanding: VecDeque::new(),
+            outstanding_bytes: 0,
+            waiters: VecDeque::new(),
+            shared: VecDeque::new(),
+            accepted: 0,
+            sent: u64::MAX,
+            congested_since: None,
+            paused: false,
+            scheduled: false,
+        }
+    }
+
+    /// The destination.
+    pub fn holder(&self) -> Holder {
+        self.holder
+    }
+
+    /// See [`super::Routes::append`].
+    pub fn append(&mut self, broker: BrokerId, write: impl FnOnce(&mut Encoder)) -> Appended {
+        self.waiting.append(broker, write)
+    }
+
+    /// See [`super::Routes::retain`].
+    pub fn retain(&mut self, broker: BrokerId, message: Arc<Retained>) -> Appended {
+        self.waiting.retain(broker, message)
+    }
+
+    /// See [`super::Routes::mark_shared`].
+    pub fn mark_shared(&mut self, appended: Appended) {
+        self.waiting.mark_shared(appended);
+    }
+
+    /// See [`super::Routes::is_crowded`].
+    pub fn is_crowded(&self, broker: BrokerId, now: Moment) -> bool {
+        self.waiting.is_crowded(broker) && !self.is_stuck(now)
+    }
+
+    /// Whether it has no credit.
+    pub fn is_congested(&self) -> bool {
+        self.congested_since.is_some()
+    }
+
+    /// Whether it has had no credit for longer than publishers wait (R10).
+    pub fn is_stuck(&self, now: Moment) -> bool {
+        self.congested_since.is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT)
+    }
+
+    /// The queued bytes of each broker, without those already in batches.
+    pub fn waiting(&self) -> impl Iterator<Item = (BrokerId, usize)> {
+        self.waiting.by_broker()
+    }
+
+    /// See [`super::Routes::await_appended`].
+    pub fn await_appended(&mut self, appended: Appended, waiter: Waiter, shared: bool) {
+        self.waiting.await_appended(appended, waiter, shared);
+    }
+
+    /// See [`super::Routes::await_unsent`].
+    pub fn await_unsent(&mut self, broker: BrokerId, waiter: Waiter) -> bool {
+        self.waiting.await_all(broker, waiter)
+    }
+
+    /// See [`super::Routes::await_all`].
+    pub fn await_all(&mut self, broker: BrokerId, waiter: Waiter) -> bool {
+        if self.waiting.await_all(broker, waiter) {
+            return true;
+        }
+        let seq = self.made();
+        let waits = seq > self.accepted;
+        if waits {
+            self.waiters.push_back((seq, waiter));
+        }
+        waits
+    }
+
+    /// Batches after `through` never left this node.
+    pub fn only_sent(&mut self, through: u64) {
+        self.sent = through;
+    }
+
+    /// The next batch that may be sent now, if any. Without credit no batch is made: publishes that arrive later must
+    /// still get a fair share of the next batch.
+    pub fn next(&mut self, now: Moment) -> Option<Batch> {
+        if self.congested_since.is_some() {
+            return None;
+        }
+        if self.pending.is_empty() && !self.waiting.is_empty() {
+            self.seal();
+        }
+        let bytes = self.pending.front()?.bytes;
+        let counts = !matches!(self.holder, Holder::Peer(_));
+        if counts {
+            if self.outstanding_bytes > 0 && self.outstanding_bytes + bytes > FORWARD_WINDOW_BYTES {
+                self.congested_since = Some(now);
+                return None;
+            }
+            self.outstanding_bytes += bytes;
+        }
+        let batch = self.pending.pop_front()?;
+        if counts {
+            self.outstanding.push_back((batch.seq, bytes));
+        }
+        Some(batch)
+    }
+
+    /// The number of the last batch.
+    pub fn made(&self) -> u64 {
+        self.next_seq - 1
+    }
+
+    /// Whether publishes wait that are not in a batch yet.
+    pub fn has_more(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Whether publishes or batches wait to be sent.
+    pub fn has_unsent(&self) -> bool {
+        self.has_more() || !self.pending.is_empty()
+    }
+
+    fn seal(&mut self) {
+        let (chunks, bytes) = self.waiting.take(FORWARD_BATCH_BYTES);
+        let seq = self.next_seq;
+        self.next_seq += 1;
+        let mut runs = Vec::with_capacity(chunks.len());
+        for chunk in chunks {
+            self.waiters.extend(chunk.waiters.into_iter().map(|waiter| (seq, waiter)));
+            let body = chunk.body.into_body().freeze();
+            if chunk.shared && matches!(self.holder, Holder::Peer(_)) {
+                let (broker, body, waiters) = (chunk.broker, body.clone(), chunk.shared_waiters);
+                self.shared.push_back((seq, Unaccepted { broker, body, waiters, sent: true }));
+            }
+            runs.push(Run { broker: chunk.broker, count: chunk.count, body, retained: chunk.retained });
+        }
+        self.pending.push_back(Batch { seq, runs, bytes });
+    }
+
+    /// There was no credit for `batch`. It waits in its order.
+    pub fn refused(&mut self, batch: Batch, now: Moment) {
+        let at = self.pending.partition_point(|waiting| waiting.seq < batch.seq);
+        self.pending.insert(at, batch);
+        self.congested_since.get_or_insert(now);
+    }
+
+    /// There is credit again.
+    pub fn credited(&mut self) {
+        self.congested_since = None;
+    }
+
+    /// All batches up to `through` are accepted. Calls `tell` for each of their waiters.
+    pub fn accepted(&mut self, through: u64, mut tell: impl FnMut(Waiter)) {
+        self.accepted = self.accepted.max(through);
+        while let Some(&(_, bytes)) = self.outstanding.front().filter(|(seq, _)| *seq <= through) {
+            self.outstanding.pop_front();
+            self.outstanding_bytes -= bytes;
+            self.congested_since = None;
+        }
+        while self.shared.front().is_some_and(|(seq, _)| *seq <= through) {
+            self.shared.pop_front();
+        }
+        while let Some(&(_, waiter)) = self.waiters.front().filter(|(seq, _)| *seq <= through) {
+            self.waiters.pop_front();
+            tell(waiter);
+        }
+    }
+
+    /// See [`super::Routes::expired`].
+    pub fn expired(&mut self, mut tell: impl FnMut(Waiter)) -> (u64, Vec<Unaccepted>) {
+        while !self.waiting.is_empty() {
+            self.seal();
+        }
+        let dropped = self.pending.iter().flat_map(|b| &b.runs).map(|r| u64::from(r.count)).sum::<u64>();
+        for (_, waiter) in mem::take(&mut self.waiters) {
+            tell(waiter);
+        }
+        let sent = self.sent;
+        let shared = mem::take(&mut self.shared).into_iter();
+        let shared = shared.map(|(seq, unaccepted)| Unaccepted { sent: seq <= sent, ..unaccepted }).collect();
+        let (holder, paused, scheduled) = (self.holder, self.paused, self.scheduled);
+        *self = Self { paused, scheduled, ..Self::new(holder) };
+        (dropped, shared)
+    }
+
+    /// Whether publishers wait for this route.
+    pub fn is_paused(&self) -> bool {
+        self.paused
+    }
+
+    /// Notes whether publishers wait for this route.
+    pub fn set_paused(&mut self, paused: bool) {
+        self.paused = paused;
+    }
+
+    /// Notes that the next flush must look at the route; `false` if that was noted already.
+    pub fn schedule(&mut self) -> bool {
+        !mem::replace(&mut self.scheduled, true)
+    }
+
+    /// Notes that the flush has looked at the route.
+    pub fn unschedule(&mut self) {
+        self.scheduled = false;
+    }
+}
+
+#[cfg(test)]
+mod tests;

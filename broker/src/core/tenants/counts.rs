@@ -1,0 +1,51 @@
+//! Counters of a tenant.
+
+use std::collections::BTreeMap;
+
+use crate::core::stats::DropReason;
+
+/// Counters of a broker on one worker since the node began to serve.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Counts {
+    /// PUBLISH packets accepted from clients.
+    pub received: u64,
+    /// PUBLISH packets written or queued for clients.
+    pub sent: u64,
+    /// Bytes received from clients after their CONNACK.
+    pub bytes_received: u64,
+    /// Bytes that the clients' sockets have accepted.
+    pub bytes_sent: u64,
+    /// Publishes not delivered, by reason.
+    pub dropped: BTreeMap<DropReason, u64>,
+}
+
+/// Figures about a broker on one worker.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Figures {
+    /// Its counters.
+    pub counts: Counts,
+    /// Connections.
+    pub connected: u64,
+    /// Sessions without a connection.
+    pub kept: u64,
+    /// Subscriptions of connections and sessions.
+    pub subscriptions: u64,
+}
+
+impl Figures {
+    /// The sums of two workers' figures.
+    pub fn and(mut self, other: &Self) -> Self {
+        let (counts, more) = (&mut self.counts, &other.counts);
+        counts.received += more.received;
+        counts.sent += more.sent;
+        counts.bytes_received += more.bytes_received;
+        counts.bytes_sent += more.bytes_sent;
+        for (reason, n) in &more.dropped {
+            *counts.dropped.entry(*reason).or_default() += n;
+        }
+        self.connected += other.connected;
+        self.kept += other.kept;
+        self.subscriptions += other.subscriptions;
+        self
+    }
+}

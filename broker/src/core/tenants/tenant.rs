@@ -1,0 +1,441 @@
+//! One tenant on one worker: the subscriptions of clients, and the interest of other workers and nodes.
+
+use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::ids::BrokerId;
+use rookery_cluster::topics::{Index, Seeded, ShareStrategy, validate_filter};
+
+use super::account::{Account, MemoryLimit, Usage};
+use super::groups::{Group, Groups};
+use super::redelivery::Redelivery;
+use super::{Counts, Figures, GroupId, Matches, Member, Options, Receiver};
+use crate::core::keys::{ConnKey, RouteIndex};
+use crate::core::stats::DropReason;
+use crate::mqtt::codec::QoS;
+
+/// Topics whose matches are cached. A full cache is emptied, because active topics return at once.
+const REMEMBERED_TOPICS: usize = 16_384;
+/// Approximate size of the cache, bytes. Without this limit, a client could fill the memory with topics of 64 KiB, or
+/// with topics that match very many subscribers.
+const REMEMBERED_BYTES: usize = 16 << 20;
+/// Larger matches are not cached: delivering to so many receivers costs more than finding them.
+const REMEMBERED_MATCH_BYTES: usize = 1 << 20;
+
+/// A subscriber in the index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Subscriber {
+    /// A connection of this worker.
+    Connection(ConnKey),
+    /// Subscribers at the end of a route.
+    Route(RouteIndex),
+    /// The members of a shared subscription, here or elsewhere.
+    Group(GroupId),
+}
+
+/// Subscriptions of this worker's own connections to one filter.
+#[derive(Debug, Default)]
+struct Held {
+    subscriptions: u32,
+    /// The open barrier, if some workers or nodes do not know the filter yet.
+    barrier: Option<u64>,
+    /// The last barrier timed out. The next subscription tells the other workers and nodes again.
+    untold: bool,
+}
+
+/// Whether other workers and nodes must be told of a new subscription.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interest {
+    /// All of them know the filter.
+    Known,
+    /// They are being told. Wait for this barrier.
+    Pending(u64),
+    /// They must be told. Begin this new barrier.
+    New(u64),
+}
+
+/// One tenant on one worker.
+#[derive(Debug)]
+pub struct Tenant {
+    broker: BrokerId,
+    index: Index<Subscriber, Options>,
+    groups: Groups,
+    /// The subscribed filters of this worker's own clients, with the `$share` prefix of shared ones.
+    held: BTreeMap<Arc<str>, Held>,
+    remembered: HashMap<Box<str>, Rc<Matches>, Seeded>,
+    remembered_bytes: usize,
+    /// Rises with every change of the index. Matches that are cached elsewhere are valid for one generation.
+    generation: u64,
+    connections: u32,
+    /// Sessions that are kept here without a connection.
+    parked: u32,
+    /// Subscriptions of connections and sessions.
+    subscriptions: u64,
+    pub(super) redelivery: Redelivery,
+    pub(super) account: Account,
+    counts: Counts,
+    /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
+    strategy: ShareStrategy,
+}
+
+impl Tenant {
+    /// A tenant without subscribers. Its counters continue from `counts`.
+    pub(super) fn new(broker: BrokerId, seed: u64, counts: Counts) -> Self {
+        Self {
+            broker,
+            index: Index::new(seed),
+            groups: Groups::default(),
+            held: BTreeMap::new(),
+            remembered: HashMap::with_hasher(Seeded::new(seed)),
+            remembered_bytes: 0,
+            generation: 0,
+            connections: 0,
+            parked: 0,
+            subscriptions: 0,
+            redelivery: Redelivery::default(),
+            account: Account::default(),
+            counts,
+            strategy: ShareStrategy::default(),
+        }
+    }
+
+    /// The tenant's ID in the cluster.
+    pub fn broker(&self) -> BrokerId {
+        self.broker
+    }
+
+    /// Whether it has no clients, subscriptions or messages on this worker.
+    pub(super) fn is_idle(&self) -> bool {
+        self.connections == 0 && self.parked == 0 && self.index.is_empty() && self.redelivery.is_empty()
+    }
+
+    /// Whether a client here is subscribed to a filter that begins with `prefix`.
+    pub fn has_filter_below(&self, prefix: &str) -> bool {
+        let from = (std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded);
+        self.held.range::<str, _>(from).next().is_some_and(|(filter, _)| filter.starts_with(prefix))
+    }
+
+    /// Changes with every change of the subscriptions.
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// The receivers of messages on `topic`.
+    pub fn matches(&mut self, topic: &str) -> Rc<Matches> {
+        if let Some(known) = self.remembered.get(topic) {
+            return known.clone();
+        }
+        let found = Rc::new(self.find(topic));
+        let bytes = topic.len() + found.bytes();
+        if bytes > REMEMBERED_MATCH_BYTES {
+            return found;
+        }
+        if self.remembered.len() >= REMEMBERED_TOPICS || self.remembered_bytes + bytes > REMEMBERED_BYTES {
+            self.forget_matches();
+        }
+        self.remembered.insert(topic.into(), found.clone());
+        self.remembered_bytes += bytes;
+        found
+    }
+
+    fn forget_matches(&mut self) {
+        self.remembered.clear();
+        self.remembered_bytes = 0;
+    }
+
+    fn find(&self, topic: &str) -> Matches {
+        let mut receivers: Vec<Receiver> = Vec::new();
+        let (mut routes, mut groups) = (Vec::new(), Vec::new());
+        self.index.for_each_match(topic, |subscriber, options| match subscriber {
+            Subscriber::Route(route) => routes.push(*route),
+            Subscriber::Group(group) => groups.push(*group),
+            Subscriber::Connection(conn) => receivers.push(Receiver {
+                conn: *conn,
+                qos: options.qos,
+                no_local: options.no_local,
+                retain_as_published: options.retain_as_published,
+                ids: options.id.into_iter().collect(),
+                own: None,
+            }),
+        });
+        routes.sort_unstable();
+        routes.dedup();
+        receivers.sort_by_key(|m| m.conn);
+        receivers.dedup_by(|next, first| {
+            let same = next.conn == first.conn;
+            if same {
+                first.merge(next);
+            }
+            same
+        });
+        Matches { receivers, routes, groups }
+    }
+
+    fn changed(&mut self) {
+        self.generation += 1;
+        self.forget_matches();
+    }
+
+    /// Adds or replaces a connection's subscription. If other workers and nodes must be told, `new_barrier` identifies
+    /// the barrier.
+    pub fn subscribe(&mut self, conn: ConnKey, filter: &Arc<str>, options: Options, new_barrier: u64) -> Interest {
+        let replaced = self.index.insert(filter, Subscriber::Connection(conn), options).is_some();
+        self.changed();
+        self.count_held(filter, replaced, new_barrier)
+    }
+
+    /// As [`Tenant::subscribe`], for a shared subscription. `client`: a hash of the client ID.
+    pub fn join(&mut self, conn: ConnKey, client: u64, filter: &Arc<str>, options: Options, barrier: u64) -> Interest {
+        let group = self.group(filter);
+        let replaced = self.groups.join(group, conn, Member { client, options });
+        self.count_held(filter, replaced, barrier)
+    }
+
+    fn count_held(&mut self, filter: &Arc<str>, replaced: bool, new_barrier: u64) -> Interest {
+        let held = self.held.entry(filter.clone()).or_default();
+        if !replaced {
+            held.subscriptions += 1;
+            self.subscriptions += 1;
+        }
+        if held.subscriptions == 1 && !replaced || std::mem::take(&mut held.untold) {
+            held.barrier = Some(new_barrier);
+            return Interest::New(new_barrier);
+        }
+        held.barrier.map_or(Interest::Known, Interest::Pending)
+    }
+
+    /// Removes a connection's subscription. Returns whether the subscription existed, and whether it was the filter's
+    /// last one on this worker. In that case, other workers and nodes must be told.
+    pub fn unsubscribe(&mut self, conn: ConnKey, filter: &str) -> (bool, bool) {
+        if let Some(group) = self.groups.find(filter) {
+            if !self.groups.leave(group, conn) {
+                return (false, false);
+            }
+            self.forget_group(group);
+        } else if self.index.remove(filter, &Subscriber::Connection(conn)).is_none() {
+            return (false, false);
+        } else {
+            self.changed();
+        }
+        let Some(held) = self.held.get_mut(filter) else { return (true, false) };
+        held.subscriptions -= 1;
+        self.subscriptions -= 1;
+        let last = held.subscriptions == 0;
+        if last {
+            self.held.remove(filter);
+        }
+        (true, last)
+    }
+
+    /// The group of a shared subscription. `filter` includes the `$share` prefix.
+    pub fn find_group(&self, filter: &str) -> Option<GroupId> {
+        self.groups.find(filter)
+    }
+
+    /// The group with this index.
+    pub fn group_at(&self, group: GroupId) -> Option<&Group> {
+        self.groups.get(group)
+    }
+
+    /// The member got a message. The next one goes to another member.
+    pub fn delivered_to(&mut self, group: GroupId, conn: ConnKey) {
+        self.groups.delivered_to(group, conn);
+    }
+
+    /// Notes that a message was sent to the group's members at `route`.
+    pub fn sent_to(&mut self, group: GroupId, route: RouteIndex, now: Moment) {
+        self.groups.sent_to(group, route, now);
+    }
+
+    /// The options of a connection's subscription.
+    pub fn options(&self, conn: ConnKey, filter: &str) -> Option<Options> {
+        match self.groups.find(filter) {
+            Some(group) => Some(self.groups.get(group)?.member(conn)?.options),
+            None => self.index.get(filter, &Subscriber::Connection(conn)).copied(),
+        }
+    }
+
+    /// Changes the key of a client's subscriptions from `old` to `new`.
+    pub fn rekey<'f>(&mut self, old: ConnKey, new: ConnKey, filters: impl Iterator<Item = &'f Arc<str>>) {
+        for filter in filters {
+            if let Some(group) = self.groups.find(filter) {
+                self.groups.rename(group, old, new);
+            } else if let Some(options) = self.index.remove(filter, &Subscriber::Connection(old)) {
+                self.index.insert(filter, Subscriber::Connection(new), options);
+            }
+        }
+        self.changed();
+    }
+
+    /// The barrier `token` of `filter` ended. `seen`: all workers and live nodes know the filter. Returns `false` if
+    /// the barrier is outdated, because its subscriptions have ended.
+    pub fn barrier_ended(&mut self, filter: &str, token: u64, seen: bool) -> bool {
+        let Some(held) = self.held.get_mut(filter) else { return false };
+        let current = held.barrier.take_if(|barrier| *barrier == token).is_some();
+        held.untold |= current && !seen;
+        current
+    }
+
+    /// The group of a shared filter, created if there is none.
+    fn group(&mut self, filter: &Arc<str>) -> GroupId {
+        if let Some(known) = self.groups.find(filter) {
+            return known;
+        }
+        let group = self.groups.add(filter.clone());
+        self.index.insert(inner(filter), Subscriber::Group(group), ELSEWHERE);
+        self.changed();
+        group
+    }
+
+    /// Removes a group without members.
+    fn forget_group(&mut self, group: GroupId) {
+        if let Some(filter) = self.groups.remove_idle(group) {
+            self.index.remove(inner(&filter), &Subscriber::Group(group));
+            self.changed();
+        }
+    }
+
+    /// The worker or node at the end of `route` has subscribers of `filter`, or members if it is shared.
+    pub fn add_route(&mut self, route: RouteIndex, filter: &Arc<str>) {
+        if is_shared(filter) {
+            let group = self.group(filter);
+            return self.groups.add_route(group, route);
+        }
+        self.index.insert(filter, Subscriber::Route(route), ELSEWHERE);
+        self.changed();
+    }
+
+    /// Removes all interest of the worker or node at the end of `route`.
+    pub(super) fn clear_route(&mut self, route: RouteIndex) {
+        let gone: Vec<String> = self
+            .index
+            .filters()
+            .into_iter()
+            .filter(|filter| self.index.get(filter, &Subscriber::Route(route)).is_some())
+            .collect();
+        for filter in gone.iter().map(String::as_str).chain(self.groups.on_route(route).iter().map(|text| &**text)) {
+            self.remove_route(route, filter);
+        }
+    }
+
+    /// The worker or node at the end of `route` has no subscribers of `filter` any more.
+    pub fn remove_route(&mut self, route: RouteIndex, filter: &str) {
+        if let Some(group) = self.groups.find(filter) {
+            self.groups.remove_route(group, route);
+            return self.forget_group(group);
+        }
+        self.index.remove(filter, &Subscriber::Route(route));
+        self.changed();
+    }
+}
+
+/// Counters.
+impl Tenant {
+    /// A client is served, or a session is prepared for keeping.
+    pub fn connection_began(&mut self) {
+        self.connections += 1;
+    }
+
+    /// The client or session of [`Self::connection_began`] has ended. `buffered` bytes were buffered for it.
+    pub fn connection_ended(&mut self, buffered: usize) {
+        self.account.gone(buffered);
+        self.connections -= 1;
+    }
+
+    /// A session without a connection begins to be kept.
+    pub fn session_parked(&mut self) {
+        self.parked += 1;
+    }
+
+    /// A session without a connection is removed.
+    pub fn session_unparked(&mut self) {
+        self.parked -= 1;
+    }
+
+    /// Whether shared messages wait for another member.
+    pub fn has_redeliveries(&self) -> bool {
+        !self.redelivery.is_empty()
+    }
+
+    /// The memory limit that the tenant has reached. As long as there is one, nothing more is buffered.
+    pub fn memory_limit(&self) -> Option<MemoryLimit> {
+        self.account.limit
+    }
+
+    /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
+    pub fn strategy(&self) -> ShareStrategy {
+        self.strategy
+    }
+
+    /// See [`Tenant::strategy`].
+    pub fn set_strategy(&mut self, strategy: ShareStrategy) {
+        self.strategy = strategy;
+    }
+
+    /// Counts a PUBLISH that was accepted from a client.
+    pub fn count_publish(&mut self) {
+        self.counts.received += 1;
+    }
+
+    /// Counts bytes that a client sent.
+    pub fn count_bytes_received(&mut self, bytes: usize) {
+        self.counts.bytes_received += bytes as u64;
+    }
+
+    /// Counts bytes that a client's socket has accepted.
+    pub fn count_bytes_sent(&mut self, bytes: u64) {
+        self.counts.bytes_sent += bytes;
+    }
+
+    /// Counts publishes that were written or queued for clients.
+    pub fn count_delivered(&mut self, n: u64) {
+        self.counts.sent += n;
+    }
+
+    /// Counts publishes that were not delivered.
+    pub fn count_dropped(&mut self, reason: DropReason, n: u64) {
+        if n > 0 {
+            *self.counts.dropped.entry(reason).or_default() += n;
+        }
+    }
+
+    /// The tenant's figures on this worker.
+    pub(super) fn figures(&self) -> Figures {
+        let (connected, kept) = (self.connections.into(), self.parked.into());
+        Figures { counts: self.counts.clone(), connected, kept, subscriptions: self.subscriptions }
+    }
+
+    pub(super) fn into_counts(self) -> Counts {
+        self.counts
+    }
+
+    pub(super) fn begin_recount(&mut self) {
+        self.account.begin_recount(self.redelivery.bytes());
+    }
+
+    pub(super) fn report(&mut self) -> Usage {
+        self.account.report(self.broker)
+    }
+
+    pub(super) fn last_report(&self) -> Option<Usage> {
+        self.account.last_report(self.broker)
+    }
+}
+
+/// Options for subscriptions at other workers and nodes, which apply the real options themselves.
+const ELSEWHERE: Options = Options { qos: QoS::ExactlyOnce, no_local: false, retain_as_published: true, id: None };
+
+/// Whether a valid filter belongs to a shared subscription.
+pub fn is_shared(filter: &str) -> bool {
+    filter.starts_with("$share/")
+}
+
+/// The filter without its `$share` prefix.
+fn inner(filter: &str) -> &str {
+    validate_filter(filter).map_or(filter, |parsed| parsed.filter)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! The workers, which serve the clients. `mqtt` is the protocol, `core` decides (both PURE), and `worker` does the I/O.
+
+mod accountant;
+pub mod core;
+mod mailbox;
+pub mod mqtt;
+mod quota;
+mod retained;
+mod seats;
+mod serve;
+mod services;
+pub mod transport;
+pub mod worker;
+
+pub use accountant::Accountant;
+pub use mailbox::{Answer, ClientsAnswer, CopyAnswer, Drained, LocalBatch, Mail, Mailbox, Published, Save, Stop};
+pub use quota::SharedQuota;
+pub use seats::{Counted, Seat, Seats, Source, Tally};
+pub use services::Services;
+pub use worker::{Worker, WorkerConfig, WorkerStats};

@@ -1,0 +1,104 @@
+//! Turns a worker's mail into inputs for its core.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{ClusterEvent, Holder};
+use rookery_cluster::ids::WorkerId;
+
+use super::{Shared, spawn};
+use crate::core::{Input, Via, origin};
+use crate::mailbox::{Mail, Stop};
+use crate::serve;
+
+/// Handles all messages of one turn. Returns the last [`Stop`], if the worker must stop.
+pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
+    let mut accepted: BTreeMap<WorkerId, u64> = BTreeMap::new();
+    let mut stop = None;
+    for item in mail.drain(..) {
+        // Every handled message proves that the worker is not stuck (R4), even if the whole mailbox takes long.
+        shared.config.progress.fetch_add(1, Ordering::Relaxed);
+        match item {
+            Mail::Cluster(event) => on_cluster(shared, event),
+            Mail::Adopt { mut incoming, from, server_name, transport, spent } => {
+                if let Err(error) = incoming.attach() {
+                    tracing::warn!(%error, "a new connection cannot be served");
+                    continue;
+                }
+                let accepted = Moment(shared.config.clock.now().0.saturating_sub(spent));
+                let key = shared.core.borrow_mut().open(accepted, from, server_name, transport);
+                if let Some(certificates) = incoming.certificates() {
+                    shared.core.borrow_mut().certified(key, certificates);
+                }
+                spawn(serve::serve(shared.clone(), key, incoming));
+            }
+            Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
+            Mail::Local(batch) => {
+                let origin = origin(shared.config.life, batch.from);
+                shared.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
+                accepted.insert(batch.from, batch.seq);
+            }
+            Mail::LocalAccepted { from, through } => {
+                shared.step(Input::Accepted { from: Holder::Worker(from), through });
+            }
+            Mail::Asked { asked, answer } => shared.asked(&asked, answer),
+            Mail::Entrust { entrusted, answer } => shared.entrust(*entrusted, answer),
+            Mail::Offered { offer, answer } => shared.offered(&offer, answer),
+            Mail::ListKept(answer) => answer(shared.core.borrow().kept_sessions()),
+            Mail::Copy { from, answer } => {
+                let (sessions, next) = shared.core.borrow().copy(from);
+                answer(sessions, next);
+            }
+            Mail::Clients { asked, answer } => shared.clients(&asked, answer),
+            Mail::Home { session, epoch } => shared.step(Input::Home { session: &session, epoch }),
+            Mail::AwaitHomes(awaits) => shared.step(Input::AwaitHomes(awaits)),
+            Mail::Drain { broker, to, answer } => shared.drain(broker, to, answer),
+            Mail::Fetched { conn, reply } => shared.step(Input::Fetched { conn, reply }),
+            Mail::Counted { conn, elsewhere } => shared.step(Input::Counted { conn, elsewhere }),
+            Mail::Stored { batches, through } => shared.stored(batches, through),
+            Mail::Retained { conn, broker, filter, page } => shared.on_retained(conn, broker, &filter, page),
+            Mail::Hooked(verdicts) => shared.step(Input::Hooked(verdicts)),
+            Mail::Publish { publish, answer } => shared.publish(publish, answer),
+            Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
+            Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
+            Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),
+            Mail::Sync(done) => done(),
+            Mail::Stop(how) => stop = Some(how),
+        }
+    }
+    for (to, through) in accepted {
+        let mail = Mail::LocalAccepted { from: shared.config.id, through };
+        shared.config.mailboxes[usize::from(to.0)].post(mail);
+    }
+    stop
+}
+
+fn on_cluster(shared: &Shared, event: ClusterEvent) {
+    match event {
+        ClusterEvent::Forwarded(batch) => {
+            let origin = origin(batch.origin, batch.worker);
+            let via = Via::Node { workers: &batch.workers, seq: batch.seq };
+            shared.step(Input::Forwarded { origin, via, runs: &batch.runs });
+            batch.receipt.done();
+        }
+        ClusterEvent::Accepted { peer, through } => {
+            shared.step(Input::Accepted { from: Holder::Peer(peer), through });
+        }
+        ClusterEvent::Credit { peer } => shared.step(Input::Room { to: Holder::Peer(peer) }),
+        ClusterEvent::PeerExpired { peer, sent } => {
+            let holder = Holder::Peer(peer.node);
+            shared.step(Input::Sent { to: holder, through: sent });
+            shared.step(Input::Expired { holder });
+        }
+        ClusterEvent::Interest { token, changes } => shared.step(Input::Interest { token, changes: &changes }),
+        ClusterEvent::Barrier { token, seen } => shared.step(Input::Barrier { token, seen }),
+        ClusterEvent::InterestComplete(true) => shared.step(Input::InterestComplete),
+        ClusterEvent::InterestComplete(false) => {}
+        ClusterEvent::RetainedInStep => shared.step(Input::RetainedInStep),
+        ClusterEvent::RetainedComplete => shared.step(Input::RetainedComplete),
+        ClusterEvent::Claim(event) => shared.step(Input::Claim(event)),
+        ClusterEvent::Will { token, broker, will } => shared.step(Input::Will { token, broker, will: &will }),
+    }
+}
