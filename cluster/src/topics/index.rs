@@ -1,7 +1,8 @@
 //! The index from topic filters to their subscribers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
+use super::entries::Entries;
 use super::hash::Seeded;
 
 /// A map (filter, `K`) -> `V` that finds all entries whose filter matches a topic name.
@@ -20,9 +21,9 @@ pub struct Index<K, V> {
 #[derive(Debug)]
 struct Node<K, V> {
     /// Entries of the filter that ends here.
-    exact: BTreeMap<K, V>,
+    exact: Entries<K, V>,
     /// Entries of the filter that ends here with `/#`.
-    multi: BTreeMap<K, V>,
+    multi: Entries<K, V>,
     /// The child for the level `+`.
     single: Option<Box<Node<K, V>>>,
     /// The other children. They are never iterated while matching, so their order has no effect.
@@ -106,10 +107,15 @@ impl<K: Ord, V> Index<K, V> {
 
 impl<K: Ord, V> Node<K, V> {
     fn new(hasher: Seeded) -> Self {
-        Self { exact: BTreeMap::new(), multi: BTreeMap::new(), single: None, children: HashMap::with_hasher(hasher) }
+        Self {
+            exact: Entries::default(),
+            multi: Entries::default(),
+            single: None,
+            children: HashMap::with_hasher(hasher),
+        }
     }
 
-    fn entries_mut(&mut self, multi: bool) -> &mut BTreeMap<K, V> {
+    fn entries_mut(&mut self, multi: bool) -> &mut Entries<K, V> {
         if multi { &mut self.multi } else { &mut self.exact }
     }
 
@@ -119,9 +125,9 @@ impl<K: Ord, V> Node<K, V> {
 
     fn visit(&self, rest: Option<&str>, visit: &mut impl FnMut(&K, &V)) {
         // `a/#` matches `a` too, so this comes before the check for the end of the name.
-        self.multi.iter().for_each(|(key, value)| visit(key, value));
+        self.multi.for_each(visit);
         let Some(rest) = rest else {
-            self.exact.iter().for_each(|(key, value)| visit(key, value));
+            self.exact.for_each(visit);
             return;
         };
         let (level, rest) = split_level(rest);

@@ -3,6 +3,7 @@
 
 mod acl;
 mod cover;
+mod entries;
 mod grammar;
 mod hash;
 mod index;
