@@ -109,6 +109,17 @@ pub trait Consensus: Send + Sync + 'static {
     /// leads. `Unavailable` on other nodes (R2).
     fn confirm_leadership(&self, group: GroupId) -> BoxFuture<'_, Result<(), ProposeError>>;
 
+    /// The term in which the replica here follows `leader`, at a moment after this call. `None` if it does not.
+    fn follows(&self, _group: GroupId, _leader: NodeId) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async { None })
+    }
+
+    /// Whether this node leads `group` in `term`, and is a majority together with `follower`. If `follower` got this
+    /// term from [`Consensus::follows`], then no later leader had been elected when it asked for the term (R2).
+    fn leads_with(&self, _group: GroupId, _follower: NodeId, _term: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
     /// The current status of `group`.
     fn status(&self, group: GroupId) -> GroupStatus;
 

@@ -97,7 +97,7 @@ mod tests {
 
     fn member(node: u64, state: MemberState, round_trips: Vec<RoundTrip>) -> Member {
         let life = NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-        let card = Some(NodeCard { life, round_trips, ..NodeCard::default() });
+        let card = Some(NodeCard { life, round_trips, ..NodeCard::default() }.into());
         Member { life, address: ([127, 0, 0, 1], 7946).into(), state, card }
     }
 

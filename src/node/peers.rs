@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{AppliedPort, ControlService, KeptSessions, SharedMeta, SubscribersPort};
-use rookery_cluster::forward::{self, Door};
+use rookery_cluster::forward::Door;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
 use rookery_cluster::leases::driver::Lease;
@@ -67,11 +67,10 @@ impl PeerPort {
         let sessions = Arc::new(self.sessions);
         let control = ControlService::new(self.lease, sessions, self.meta, self.applied, self.kept, self.subscribers);
         let mut peers = Routes::builder();
-        peers
-            .add_service(self.groups.service())
-            .add_service(control.into_server())
-            .add_service(forward::service(self.door))
-            .add_service(address_service(exchange));
+        self.groups.add_service_to(&mut peers);
+        control.add_to(&mut peers);
+        self.door.add_to(&mut peers);
+        peers.add_service(address_service(exchange));
         let mut joins = Routes::builder();
         joins.add_service(join_service(self.authority));
         let server = PeerServer {
@@ -86,9 +85,7 @@ impl PeerPort {
         let (stop, stopped) = oneshot::channel::<()>();
         #[expect(clippy::disallowed_methods, reason = "ended and awaited by `Serving::close`")]
         let task = tokio::spawn(async move {
-            let stopped = async {
-                let _ = stopped.await;
-            };
+            let stopped = Box::pin(async { drop(stopped.await) });
             tokio::select! {
                 served = serve_peers(server, stopped) => served,
                 () = rediscovering => Ok(()),

@@ -68,6 +68,10 @@ impl Beats {
         self.pulse.lock().follow(group, leader, self.clock.now());
     }
 
+    pub(crate) fn used(&self, group: GroupId) {
+        self.pulse.lock().used(group, self.clock.now());
+    }
+
     pub(crate) fn voted(&self, group: GroupId) {
         self.pulse.lock().voted(group, self.clock.now());
     }

@@ -14,7 +14,7 @@ use rookery_cluster::log::GroupLog;
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::rng::SharedRng;
 
-use crate::pulse::Times;
+use crate::pulse::{IDLE_HEARTBEAT, Times};
 
 /// Log bytes after which the metadata group makes a snapshot.
 const META_SNAPSHOT_BYTES: u64 = 8 << 20;
@@ -34,7 +34,7 @@ const HEARTBEAT_ANSWER: Duration = Duration::from_secs(3);
 /// How long a request for a vote may wait for its answer; longer than [`HEARTBEAT_ANSWER`], as openraft demands.
 const VOTE_ANSWER: Duration = Duration::from_millis(3100);
 /// How long openraft lets a leader take proposals after a majority answered it. `pulse` decides sooner whether it leads.
-const CORE_LEASE: Duration = Duration::from_secs(10);
+const CORE_LEASE: Duration = IDLE_HEARTBEAT.saturating_add(Duration::from_secs(8));
 /// Messages waiting at a group's Raft core.
 const CORE_QUEUE: u64 = 4096;
 

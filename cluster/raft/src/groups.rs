@@ -11,10 +11,10 @@ use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TIMEOUT, PROPOSE_TOGETHER_BYTES};
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
-use rookery_proto::raft::raft_server::RaftServer;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::service::RoutesBuilder;
 
 use crate::batcher::Batcher;
 use crate::beats::{self, Beats, Replicas};
@@ -28,6 +28,8 @@ use crate::route::Route;
 
 /// Between two tries to find a leader that answers a read.
 const RETRY: std::time::Duration = std::time::Duration::from_millis(20);
+/// How long a replica may take to tell its vote. After that, the leader asks a quorum instead.
+const CORE_ANSWER: std::time::Duration = std::time::Duration::from_millis(50);
 
 /// The Raft groups of a node. Cheap to clone; all clones are the same.
 #[derive(Clone)]
@@ -130,13 +132,18 @@ impl Groups {
         Self(inner)
     }
 
-    /// The service that peers call; to be added to the server between nodes.
-    pub fn service(&self) -> RaftServer<RaftService> {
-        RaftService::server(self.0.clone())
+    /// Adds the service that peers call to those of the server between nodes.
+    pub fn add_service_to(&self, routes: &mut RoutesBuilder) {
+        routes.add_service(RaftService::server(self.0.clone()));
     }
 
     /// Restores a replica from its snapshot and log, and starts it.
-    pub async fn add_group(&self, config: GroupConfig) -> Result<(), StartError> {
+    pub fn add_group(&self, config: GroupConfig) -> BoxFuture<'_, Result<(), StartError>> {
+        // The future of an `async fn` is compiled where it is awaited. This one contains all of openraft.
+        Box::pin(self.start_replica(config))
+    }
+
+    async fn start_replica(&self, config: GroupConfig) -> Result<(), StartError> {
         let inner = &self.0;
         let id = config.group;
         let known = inner.group(id);
@@ -288,6 +295,21 @@ impl Consensus for Groups {
                 Ok(Err(stopped)) => Err(stopped),
                 _ => Err(ProposeError::Unavailable),
             }
+        })
+    }
+
+    fn follows(&self, group: GroupId, leader: NodeId) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            // A replica that was put back from an older copy may have forgotten a later vote.
+            let replica = self.0.replica(group).filter(|_| self.0.votes(group))?;
+            timeout(CORE_ANSWER, replica.follows(leader)).await.ok()?
+        })
+    }
+
+    fn leads_with(&self, group: GroupId, follower: NodeId, term: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(replica) = self.0.replica(group) else { return false };
+            timeout(CORE_ANSWER, replica.leads_with(follower, term)).await.unwrap_or(false)
         })
     }
 

@@ -32,5 +32,4 @@ mod types;
 
 pub use config::{GroupConfig, InitError, Settings, StartError};
 pub use groups::Groups;
-pub use net::service::RaftService;
 pub use replay::replay;

@@ -9,15 +9,25 @@ use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::{META_BEAT, ROUND_TRIP_MOST, SHARD_BEAT};
+use rookery_cluster::limits::{META_BEAT, META_ELECTION_MAX, ROUND_TRIP_MOST, SHARD_BEAT};
 
 /// Between two heartbeats of a group whose members all take beats. The answers tell openraft's leader that it still leads, and
 /// whether a follower's log lacks entries.
-const RESTING: Duration = Duration::from_secs(2);
-/// A leader whose own calls no majority has answered for this long leads no more: the node is heard, its replica hangs.
-const HANGS: Duration = Duration::from_secs(7);
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// The same while the node is calm, and a majority has answered all that the group's leader sent.
+pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(8);
+/// A leader whose calls no majority has answered for this long leads no more: the node is heard, its replica hangs.
+const HANGS: Duration = Duration::from_secs(5);
+/// A later answer to a beat shows distance, lost packets or a busy machine.
+const PROMPT: Duration = Duration::from_millis(100);
+/// A node is calm when all its beats were answered promptly for this long.
+const CALM_AFTER: Duration = Duration::from_secs(10);
+/// A calm node waits this many times as long between two beats. Its beats are not delayed, so followers need fewer.
+const CALM_FACTOR: u32 = 2;
 
-const _: () = assert!(3 * RESTING.as_millis() < HANGS.as_millis());
+const _: () = assert!(2 * HEARTBEAT.as_millis() < HANGS.as_millis());
+const _: () =
+    assert!(META_BEAT.as_millis() * CALM_FACTOR as u128 + 2 * PROMPT.as_millis() < META_ELECTION_MAX.as_millis());
 
 /// The times of a group.
 #[derive(Clone, Copy, Debug)]
@@ -101,6 +111,8 @@ struct Group {
     led_since: Moment,
     held: bool,
     heartbeat: Option<Moment>,
+    /// The first heartbeat, proposal or read after the last one that a majority answered.
+    unanswered: Option<Moment>,
     /// The term in which the leadership was handed to another node.
     handed_over: Option<u64>,
     /// Whose entries were accepted last.
@@ -121,6 +133,8 @@ struct Group {
 struct Peer {
     /// When its last answer came in.
     answered: Option<Moment>,
+    /// When the first beat since that answer was sent.
+    asked: Option<Moment>,
     /// Whether it takes beats. None until it answered one.
     takes_beats: Option<bool>,
 }
@@ -133,16 +147,19 @@ pub(crate) struct Pulse {
     /// When the next beats are due: to the followers of a group with short times, and to all.
     beat: Moment,
     beat_all: Moment,
-    /// When groups at rest send their next heartbeats: together, and with a beat.
-    rest: Moment,
+    /// When groups send their next heartbeats, together and with a beat: those in use, and all.
+    heartbeat: Moment,
+    heartbeat_all: Moment,
+    /// From when on the node is calm, unless something happens until then.
+    calm_from: Moment,
     /// The longest round trip to another member.
     far: Duration,
 }
 
 impl Pulse {
     pub(crate) fn new(me: NodeId) -> Self {
-        let (groups, peers, beat, beat_all, rest, far) = Default::default();
-        Self { me, groups, peers, beat, beat_all, rest, far }
+        let (groups, peers, beat, beat_all, heartbeat, heartbeat_all, calm_from, far) = Default::default();
+        Self { me, groups, peers, beat, beat_all, heartbeat, heartbeat_all, calm_from, far }
     }
 
     pub(crate) fn add(&mut self, group: GroupId, times: Times, now: Moment, draw: u64) {
@@ -152,6 +169,7 @@ impl Pulse {
             led_since: now,
             held: false,
             heartbeat: None,
+            unanswered: None,
             handed_over: None,
             follows: None,
             heard: None,
@@ -169,11 +187,18 @@ impl Pulse {
         let before = &group.standing;
         if standing.leads && !(before.leads && before.term == standing.term) {
             (group.led_since, group.heartbeat, group.held) = (now, None, true);
+            (group.unanswered, self.calm_from) = (None, now + CALM_AFTER);
         }
+        group.unanswered.take_if(|sent| standing.answered.is_some_and(|ago| ago <= now.since(*sent)));
         if before.leads && !standing.leads {
             group.waits = now;
         }
         group.standing = standing;
+    }
+
+    /// The replica here was given a proposal or a read. If it hangs on that, heartbeats must show it soon.
+    pub(crate) fn used(&mut self, group: GroupId, now: Moment) {
+        self.groups.get_mut(&group).into_iter().for_each(|group| _ = group.unanswered.get_or_insert(now));
     }
 
     /// Takes note of the longest round trip to another member.
@@ -183,16 +208,12 @@ impl Pulse {
 
     /// What is due. `draw` is a random number.
     pub(crate) fn turn(&mut self, now: Moment, draw: u64) -> Due {
-        let (beats, all, rests) = (now >= self.beat, now >= self.beat_all, now >= self.rest);
-        if beats {
-            self.beat = now.next(META_BEAT).lazily();
-        }
-        if all {
-            self.beat_all = now.next(SHARD_BEAT).lazily();
-        }
-        if rests {
-            self.rest = now.next(RESTING).lazily();
-        }
+        let calm = self.is_calm(now);
+        let factor = if calm { CALM_FACTOR } else { 1 };
+        let beats = has_come(&mut self.beat, META_BEAT * factor, now);
+        let all = has_come(&mut self.beat_all, SHARD_BEAT * factor, now);
+        let heartbeats = has_come(&mut self.heartbeat, HEARTBEAT, now);
+        let all_heartbeats = has_come(&mut self.heartbeat_all, IDLE_HEARTBEAT, now);
         let mut due = Due { next: self.beat_all, ..Due::default() };
         let mut hurried = BTreeSet::new();
         for (id, group) in &mut self.groups {
@@ -200,12 +221,15 @@ impl Pulse {
                 let holds = group.holds(self.me, &self.peers, now);
                 let others: Vec<NodeId> = group.standing.members.iter().copied().filter(|id| *id != self.me).collect();
                 let old = holds && others.iter().any(|id| takes_none(&self.peers, *id));
-                let late = |last| if old { now.since(last) >= group.times.heartbeat } else { rests };
+                let idle = calm && group.unanswered.is_none();
+                let its_turn = if idle { all_heartbeats } else { heartbeats };
+                let late = |last| if old { now.since(last) >= group.times.heartbeat } else { its_turn };
                 // Whoever comes back from a pause learns by a heartbeat whether it still leads.
                 let again = holds && !group.held;
                 group.held = holds;
                 if !others.is_empty() && (again || group.heartbeat.is_none_or(late)) {
                     group.heartbeat = Some(now);
+                    group.unanswered.get_or_insert(now);
                     due.heartbeats.push(*id);
                 }
                 if let Some(last) = group.heartbeat.filter(|_| old) {
@@ -227,7 +251,18 @@ impl Pulse {
             }
         }
         due.beats.retain(|peer, _| all || hurried.contains(peer));
+        due.beats.keys().for_each(|peer| _ = self.peers.entry(*peer).or_default().asked.get_or_insert(now));
         due
+    }
+
+    /// Whether the followers of all groups that this node leads have lately answered each beat promptly.
+    fn is_calm(&mut self, now: Moment) -> bool {
+        let follows =
+            |id| self.groups.values().any(|group| group.standing.leads && group.standing.members.contains(id));
+        if self.peers.iter().any(|(id, peer)| peer.is_late(now) && follows(id)) {
+            self.calm_from = now + CALM_AFTER;
+        }
+        now >= self.calm_from
     }
 
     /// An entry or a heartbeat of `leader` came in.
@@ -278,7 +313,10 @@ impl Pulse {
     /// that takes no beats. Returns the groups that send a heartbeat.
     pub(crate) fn answered(&mut self, peer: NodeId, strangers: Option<Vec<GroupId>>, now: Moment) -> Vec<GroupId> {
         let known = self.peers.entry(peer).or_default();
-        known.answered = Some(now);
+        if known.is_late(now) || strangers.as_ref().is_none_or(|groups| !groups.is_empty()) {
+            self.calm_from = now + CALM_AFTER;
+        }
+        (known.answered, known.asked) = (Some(now), None);
         known.takes_beats = Some(strangers.is_some());
         let leads = |id: &GroupId| self.groups.get(id).is_some_and(|group| group.standing.leads);
         strangers.unwrap_or_default().into_iter().filter(leads).collect()
@@ -303,6 +341,21 @@ impl Pulse {
     pub(crate) fn hand_over(&mut self, group: GroupId, term: u64) {
         let group = self.groups.get_mut(&group);
         group.into_iter().for_each(|group| group.handed_over = Some(term));
+    }
+}
+
+/// Whether `at` has come. Then it moves on to the next multiple of `every`.
+fn has_come(at: &mut Moment, every: Duration, now: Moment) -> bool {
+    let come = now >= *at;
+    if come {
+        *at = now.next(every).lazily();
+    }
+    come
+}
+
+impl Peer {
+    fn is_late(&self, now: Moment) -> bool {
+        self.asked.is_some_and(|asked| now.since(asked) > PROMPT)
     }
 }
 
@@ -341,7 +394,7 @@ impl Group {
             **id == me || peers.get(id).and_then(|peer| peer.answered).is_some_and(|at| now.since(at) < within)
         };
         self.standing.voters.iter().all(|voters| voters.iter().filter(answers).count() > voters.len() / 2)
-            && self.standing.answered.unwrap_or(led) < HANGS
+            && self.unanswered.is_none_or(|sent| now.since(sent) < HANGS)
     }
 }
 

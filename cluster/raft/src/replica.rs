@@ -165,6 +165,7 @@ impl Replica {
 
     /// Hands commands to the Raft core, in the order of these calls.
     pub(crate) async fn write(&self, commands: Vec<Bytes>) -> Result<Written, ProposeError> {
+        self.beats.used(self.group);
         let (responder, done) = ProgressResponder::complete_only();
         match self.raft.client_write_ff(Batch(commands), Some(responder)).await {
             Ok(()) => Ok(Written(done)),
@@ -177,6 +178,7 @@ impl Replica {
         if !self.beats.holds(self.group) {
             return Ok(Answer::NotLeader(None));
         }
+        self.beats.used(self.group);
         let confirmed = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_ROUND);
         match self.raft.get_read_linearizer(confirmed).await {
             Ok(linearizer) => Ok(Answer::Done(linearizer.read_log_id().index(), Vec::new())),

@@ -17,8 +17,8 @@ use crate::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError,
 use crate::control::{AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, SharedMeta};
 use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
 use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, NodeLife, Nonce, SessionId, WorkerId};
-use crate::leases::Verdict;
 use crate::leases::driver::Lease;
+use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
 use crate::sessions::ShardLimits;
 
@@ -314,8 +314,8 @@ impl Network {
     }
 }
 impl ControlClient for Network {
-    fn renew(&self, leader: NodeId, life: NodeLife, disk_hangs: bool) -> BoxFuture<'_, Result<Verdict, ControlError>> {
-        async move { Ok(self.to(leader).await?.0.renew_for(life, disk_hangs).await) }.boxed()
+    fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>> {
+        async move { Ok(self.to(leader).await?.0.renew_for(renewal).await) }.boxed()
     }
     fn notify(&self, to: NodeId, notices: Vec<Notice>) -> BoxFuture<'_, Result<(), ControlError>> {
         async move {

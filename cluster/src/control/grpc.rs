@@ -12,7 +12,7 @@ use super::{ControlClient, ControlError, Notice, NoticeKind, handover};
 use crate::consensus::BoxFuture;
 use crate::handle::{Home, SessionGrant};
 use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, NodeLife, Nonce, SessionId, WorkerId};
-use crate::leases::Verdict;
+use crate::leases::{Renewal, Verdict};
 use crate::limits::{LEASE_ANSWER, MAX_GRPC_MESSAGE_BYTES};
 use crate::net::{Purpose, SharedPeers, answer_of};
 use crate::sessions::{ClaimKey, Claimant, Refusal};
@@ -38,9 +38,13 @@ impl GrpcControl {
 }
 
 impl ControlClient for GrpcControl {
-    fn renew(&self, leader: NodeId, life: NodeLife, disk_hangs: bool) -> BoxFuture<'_, Result<Verdict, ControlError>> {
+    fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>> {
         Box::pin(async move {
-            let message = wire::RenewLeaseRequest { life: Some(life_to_wire(life)), disk_hangs };
+            let message = wire::RenewLeaseRequest {
+                life: Some(life_to_wire(renewal.life)),
+                disk_hangs: renewal.disk_hangs,
+                follows_in_term: renewal.follows.unwrap_or(0),
+            };
             let mut client = self.client(leader)?;
             let call = client.renew_lease(within(message, LEASE_ANSWER));
             // A broken link may first show by missing pings. A lease hardly lasts that long, so this call watches the

@@ -9,7 +9,7 @@ use super::SessionCopies;
 use crate::consensus::{BoxFuture, ProposeError};
 use crate::handle::{ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription};
 use crate::ids::{BrokerId, Epoch, GroupId, LogIndex, NodeId, NodeLife, SessionId, WorkerId};
-use crate::leases::Verdict;
+use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
 use crate::sessions::{ClaimKey, Claimant, Refusal, ShardLimits};
 
@@ -109,9 +109,8 @@ pub trait ClaimsPort: Send + Sync + 'static {
 
 /// Calls to other nodes.
 pub trait ControlClient: Send + Sync + 'static {
-    /// Asks `leader` to renew the lease of `life`, an incarnation of this node. `disk_hangs` says that others should
-    /// not wait for this node's disk.
-    fn renew(&self, leader: NodeId, life: NodeLife, disk_hangs: bool) -> BoxFuture<'_, Result<Verdict, ControlError>>;
+    /// Asks `leader` to renew the lease of an incarnation of this node.
+    fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>>;
     /// Sends notices to a node.
     fn notify(&self, to: NodeId, notices: Vec<Notice>) -> BoxFuture<'_, Result<(), ControlError>>;
     /// Asks a replica of `group` which of `sessions` have ended.

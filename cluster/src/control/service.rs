@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rookery_proto::control as wire;
 use rookery_proto::control::control_server::{Control, ControlServer};
+use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
 use super::grpc::{broker_from_wire, life_from_wire, life_to_wire, notice_from_wire, verdict_to_wire};
@@ -13,6 +14,7 @@ use super::{
     handover, offers,
 };
 use crate::ids::{GroupId, LogIndex, NodeId, SessionId};
+use crate::leases::Renewal;
 use crate::leases::driver::Lease;
 use crate::limits::MAX_GRPC_MESSAGE_BYTES;
 use crate::net::PeerIdentity;
@@ -40,11 +42,12 @@ impl ControlService {
         Self { lease, sessions, meta, applied, kept, subscribers }
     }
 
-    /// The gRPC service, to be added to the peer server.
-    pub fn into_server(self) -> ControlServer<Self> {
-        ControlServer::new(self)
+    /// Adds the gRPC service to those of the peer server.
+    pub fn add_to(self, routes: &mut RoutesBuilder) {
+        let server = ControlServer::new(self)
             .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
+        routes.add_service(server);
     }
 }
 
@@ -60,12 +63,13 @@ impl Control for ControlService {
         request: Request<wire::RenewLeaseRequest>,
     ) -> Result<Response<wire::RenewLeaseResponse>, Status> {
         let from = peer(&request)?;
-        let wire::RenewLeaseRequest { life, disk_hangs } = request.into_inner();
+        let wire::RenewLeaseRequest { life, disk_hangs, follows_in_term } = request.into_inner();
         let life = life_from_wire(life)?;
         if life.node != from {
             return Err(Status::permission_denied("a node can renew only its own lease"));
         }
-        let verdict = verdict_to_wire(self.lease.renew_for(life, disk_hangs).await);
+        let renewal = Renewal { life, disk_hangs, follows: Some(follows_in_term).filter(|term| *term != 0) };
+        let verdict = verdict_to_wire(self.lease.renew_for(renewal).await);
         Ok(Response::new(wire::RenewLeaseResponse { verdict: verdict.into() }))
     }
 
@@ -319,7 +323,7 @@ mod tests {
 
     fn renew(node: u64, incarnation: u64) -> wire::RenewLeaseRequest {
         let life = NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) };
-        wire::RenewLeaseRequest { life: Some(life_to_wire(life)), disk_hangs: false }
+        wire::RenewLeaseRequest { life: Some(life_to_wire(life)), disk_hangs: false, follows_in_term: 0 }
     }
 
     #[tokio::test(start_paused = true)]

@@ -34,7 +34,7 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use service::{Door, Service, service};
+pub use service::{Door, Service};
 pub use stats::ForwardStats;
 
 use crate::clock::SharedClock;
@@ -77,7 +77,7 @@ impl Forward {
     /// [`Forward::set_live`].
     pub fn start(config: ForwardConfig) -> (Forward, Service) {
         let door = Door::default();
-        (Self::start_behind(config, &door), service(door))
+        (Self::start_behind(config, &door), service::service(door))
     }
 
     /// Like [`Forward::start`], but connects to the service of `door`, which runs already: a node must answer its peers

@@ -9,6 +9,7 @@ use rookery_proto::forward::{
     DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
     RetainedRecordsReply, RetainedRecordsRequest,
 };
+use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::driver::Inner;
@@ -23,6 +24,11 @@ pub type Service = ForwardServer<Door>;
 pub struct Door(Arc<OnceLock<Arc<Inner>>>);
 
 impl Door {
+    /// Adds the gRPC service to those of the peer server.
+    pub fn add_to(self, routes: &mut RoutesBuilder) {
+        routes.add_service(service(self));
+    }
+
     pub(super) fn open(&self, inner: Arc<Inner>) {
         // This happens once: `Forward::start` makes a new door or gets one.
         let _ = self.0.set(inner);
@@ -34,7 +40,7 @@ impl Door {
 }
 
 /// The service of `door`.
-pub fn service(door: Door) -> Service {
+pub(super) fn service(door: Door) -> Service {
     ForwardServer::new(door)
         .max_decoding_message_size(limits::MAX_GRPC_MESSAGE_BYTES)
         .max_encoding_message_size(limits::MAX_GRPC_MESSAGE_BYTES)

@@ -170,7 +170,7 @@ mod tests {
         });
         let peers = Routes::new(address_service(exchange.clone()));
         let server = PeerServer { data, listener, tls, gate, peers, joins: None, relay: None };
-        tokio::spawn(serve_peers(server, std::future::pending()));
+        tokio::spawn(serve_peers(server, Box::pin(std::future::pending())));
         exchange
     }
 

@@ -126,7 +126,7 @@ async fn cluster() -> Cluster {
         joins: Some(Routes::new(join_service(authority.clone()))),
         relay: None,
     };
-    tokio::spawn(serve_peers(server, async move { drop(stopped.await) }));
+    tokio::spawn(serve_peers(server, Box::pin(async move { drop(stopped.await) })));
     Cluster { at: at.to_string(), token, authority, _stop: stop }
 }
 

@@ -1,5 +1,7 @@
 //! Driver of leases. Every node renews its own, and the metadata leader ends those that have expired.
 
+mod leading;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -11,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::{error, info, warn};
 
-use super::{Ask, Duty, Holder, LeaseTable, Request, Verdict};
+use super::{Ask, Holder, LeaseTable, Renewal, Verdict};
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::SharedConsensus;
 use crate::control::{SharedControl, SharedMeta};
@@ -21,13 +23,10 @@ use crate::names::named;
 
 /// Pause after a request that failed. Short enough for several attempts between two renewals.
 const RETRY: Duration = Duration::from_millis(200);
-/// How often the leader looks for expired leases.
-const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long a node waits until it has applied its own registration. Then it registers again: a new node gets the
 /// metadata only while its lease is live, and it cannot renew the lease without that metadata.
 const APPLY_WITHIN: Duration = LEASE.saturating_mul(2);
 const _: () = assert!(RETRY.as_millis() * 4 < LEASE_RENEW_EVERY.as_millis());
-const _: () = assert!(CHECK_EVERY.as_millis() * 4 < LEASE.as_millis());
 
 /// The state of this node's lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -166,35 +165,6 @@ impl Lease {
         &self.0.stats
     }
 
-    /// Answers a request for renewal as the metadata leader. The request must have arrived before this call (R2).
-    /// `disk_hangs` says that other nodes should not wait for the disk of `life`.
-    pub async fn renew_for(&self, life: NodeLife, disk_hangs: bool) -> Verdict {
-        let it = &self.0;
-        let asked = it.clock.now();
-        let delay = it.table.lock().delay(asked, life);
-        if delay > Duration::ZERO {
-            tokio::time::sleep(delay).await;
-        }
-        let begun = it.clock.now();
-        if it.consensus.confirm_leadership(GroupId::METADATA).await.is_err() {
-            return Verdict::NotLeader;
-        }
-        let round = it.clock.now().since(begun);
-        // Reads the term first. If a later term has begun since, the table refuses the request.
-        let leads = self.term_led();
-        let (live, ended, drained) =
-            (it.meta.live().contains(&life), it.meta.has_ended(life), it.meta.is_drained(life.node));
-        let request = Request { life, asked, round, disk_hangs, live, ended, drained };
-        it.table.lock().answer(it.clock.now(), leads, request)
-    }
-
-    /// `from` reports to this node, the metadata leader, that `life` does not carry out a revocation.
-    pub fn stuck(&self, life: NodeLife, from: NodeId) {
-        self.0.stats.reported_stuck.fetch_add(1, Ordering::Relaxed);
-        error!(%life, reported_by = %from, "node {} does not carry out a revocation; its lease will not be renewed", named(life.node));
-        self.0.table.lock().stuck(life);
-    }
-
     /// Stops renewing the lease, and ends this incarnation in group 0, so that no node has to wait until the lease
     /// expires. Call this after all connections were closed.
     pub async fn end(&self) {
@@ -214,8 +184,6 @@ impl Lease {
     pub fn stop(&self) {
         self.0.tasks.lock().abort_all();
     }
-
-    // ---- the holder's side ----
 
     async fn hold(self) {
         loop {
@@ -354,11 +322,13 @@ impl Lease {
     async fn ask(&self, life: NodeLife) -> Verdict {
         let disk_hangs = self.check_disk();
         let Some(leader) = self.0.consensus.status(GroupId::METADATA).leader else { return Verdict::NotLeader };
+        let renewal = Renewal { life, disk_hangs, follows: None };
         if leader == self.0.node {
-            let answer = tokio::time::timeout(LEASE_ANSWER, self.renew_for(life, disk_hangs)).await;
+            let answer = tokio::time::timeout(LEASE_ANSWER, self.renew_for(renewal)).await;
             return answer.unwrap_or(Verdict::NotLeader);
         }
-        match self.0.control.renew(leader, life, disk_hangs).await {
+        let follows = self.0.consensus.follows(GroupId::METADATA, leader).await;
+        match self.0.control.renew(leader, Renewal { follows, ..renewal }).await {
             Ok(verdict) => verdict,
             Err(why) => {
                 info!(node = %leader, "node {} did not renew this node's lease: {why}", named(leader));
@@ -396,55 +366,5 @@ impl Lease {
             self.0.stats.lapsed.fetch_add(1, Ordering::Relaxed);
             warn!("the lease expired; this node serves no clients until it is renewed");
         }
-    }
-
-    // ---- the leader's side ----
-
-    /// The term in which this node leads group 0, if it does.
-    fn term_led(&self) -> Option<u64> {
-        let status = self.0.consensus.status(GroupId::METADATA);
-        status.leads.then_some(status.term)
-    }
-
-    async fn lead(self) {
-        loop {
-            let status = self.0.consensus.status(GroupId::METADATA);
-            let leads = status.leads.then_some(status.term);
-            let now = self.0.clock.now();
-            let duty = self.0.table.lock().check(now, leads, || self.0.meta.live());
-            match duty {
-                Duty::TakeOver { term } if self.take_over(term).await => continue,
-                Duty::TakeOver { .. } | Duty::Follow => {}
-                Duty::End { term, lives } => self.end_lives(term, lives).await,
-            }
-            let changed = self.0.consensus.changed(GroupId::METADATA, status);
-            let now = self.0.clock.now();
-            let _either = tokio::time::timeout(now.next(CHECK_EVERY).lazily().since(now), changed).await;
-        }
-    }
-
-    /// Carries out [`Duty::TakeOver`]. Returns whether this node keeps the leases from now on.
-    async fn take_over(&self, term: u64) -> bool {
-        let applied = self.0.consensus.linearize(GroupId::METADATA).await;
-        if applied.is_err() || self.0.meta.lead_leases(term).await.is_err() {
-            return false;
-        }
-        let leads = self.term_led();
-        let keeps = self.0.table.lock().took_over(term, leads);
-        if keeps {
-            info!(term, "this node now keeps the leases of all nodes");
-        }
-        keeps
-    }
-
-    async fn end_lives(&self, term: u64, lives: Vec<NodeLife>) {
-        let ends = lives.into_iter().map(|life| async move {
-            warn!(%life, "the lease of node {} ran out; its clients are free to connect elsewhere", named(life.node));
-            match self.0.meta.expire(life, Some(term)).await {
-                Ok(()) => drop(self.0.stats.expiries.fetch_add(1, Ordering::Relaxed)),
-                Err(why) => warn!(%life, "the end of node {}'s lease was not committed: {why}", named(life.node)),
-            }
-        });
-        futures_util::future::join_all(ends).await;
     }
 }

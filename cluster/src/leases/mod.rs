@@ -13,4 +13,4 @@ mod holder;
 mod table;
 
 pub use holder::{Ask, Holder};
-pub use table::{Duty, LeaseTable, Request, Verdict};
+pub use table::{Duty, LeaseTable, Renewal, Request, Verdict};

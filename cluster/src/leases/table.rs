@@ -12,6 +12,8 @@ const EXPIRES_AFTER: Duration = LEASE.saturating_add(LEASE_DRIFT_MARGIN);
 /// If the leader checks the leases this long after the last time, it had no processor time. Then it has read no
 /// requests either, so the time in between does not count. (It is always safe to end a lease later.)
 const LONGEST_GAP: Duration = Duration::from_millis(1000);
+/// A lease that was renewed longer ago has missed a renewal.
+const PUNCTUAL: Duration = LEASE_RENEW_EVERY.saturating_mul(2);
 /// Requests for renewal that wait share a quorum round at each multiple of this.
 const ROUND_EVERY: Duration = Duration::from_millis(250);
 /// If the last quorum round took longer, requests do not wait in addition.
@@ -30,6 +32,17 @@ pub enum Verdict {
     NotLeader,
 }
 
+/// What a node says when it asks for the renewal of its lease.
+#[derive(Clone, Copy, Debug)]
+pub struct Renewal {
+    /// The incarnation that asks.
+    pub life: NodeLife,
+    /// Whether its disk hangs. Then other nodes should not wait for it.
+    pub disk_hangs: bool,
+    /// The term in which its replica of group 0 followed the leader, after the moment from which it counts the lease.
+    pub follows: Option<u64>,
+}
+
 /// A request for renewal, and what the leader's replica of group 0 has about it.
 #[derive(Clone, Copy, Debug)]
 pub struct Request {
@@ -37,8 +50,8 @@ pub struct Request {
     pub life: NodeLife,
     /// When the request arrived.
     pub asked: Moment,
-    /// How long a quorum took to confirm that this node leads group 0.
-    pub round: Duration,
+    /// How long a quorum took to confirm that this node leads group 0. `None` if no round was needed.
+    pub round: Option<Duration>,
     /// Whether its disk hangs. Then other nodes should not wait for it.
     pub disk_hangs: bool,
     /// Whether it is in the live set.
@@ -120,16 +133,21 @@ impl LeaseTable {
         true
     }
 
+    /// Whether each lease was renewed in time, so that none can expire within the next second.
+    pub fn all_punctual(&self, now: Moment) -> bool {
+        self.leading.as_ref().is_some_and(|l| l.renewed.values().all(|renewed| now.since(*renewed) < PUNCTUAL))
+    }
+
     /// How long a request that arrives now waits before a quorum is asked, so that the requests of several nodes share
     /// one round. Zero if the node may need its answer at once, or if the last round took long.
     pub fn delay(&self, now: Moment, life: NodeLife) -> Duration {
         let Some(l) = &self.leading else { return Duration::ZERO };
         let renewed = l.renewed.get(&life).filter(|_| l.served.contains(&life));
-        let punctual = renewed.is_some_and(|renewed| now.since(*renewed) < 2 * LEASE_RENEW_EVERY);
+        let punctual = renewed.is_some_and(|renewed| now.since(*renewed) < PUNCTUAL);
         if punctual && l.last_round < NEAR { now.next(ROUND_EVERY).lazily().since(now) } else { Duration::ZERO }
     }
 
-    /// Answers a request. After it arrived, a quorum must have confirmed that this node leads group 0 (R2). `leads`
+    /// Answers a request. After it was sent, a quorum must have confirmed that this node leads group 0 (R2). `leads`
     /// is the term in which it does.
     pub fn answer(&mut self, now: Moment, leads: Option<u64>, request: Request) -> Verdict {
         let Request { life, disk_hangs, live, ended, drained, asked, round } = request;
@@ -143,7 +161,7 @@ impl LeaseTable {
         }
         self.disk(life, disk_hangs);
         if let Some(l) = &mut self.leading {
-            l.last_round = round;
+            l.last_round = round.unwrap_or(l.last_round);
             if live {
                 // If this leader sees the incarnation for the first time, an earlier leader may have answered a request
                 // that was sent after this one.
@@ -236,7 +254,7 @@ mod tests {
     }
 
     fn request(life: NodeLife, asked: Moment) -> Request {
-        let round = Duration::from_millis(1);
+        let round = Some(Duration::from_millis(1));
         Request { life, asked, round, disk_hangs: false, live: true, ended: false, drained: false }
     }
 
@@ -251,6 +269,7 @@ mod tests {
         assert_eq!(t.due(at(0), &[life(1)]), vec![]);
         assert!(t.took_over(3, Some(3)));
         assert_eq!(t.due(at(10_000), &[life(1), life(2)]), vec![]);
+        assert!(t.all_punctual(at(11_000)) && !t.all_punctual(at(13_000)));
         assert_eq!(check(&mut t, 10_250, 14_000, &[life(1), life(2)]), vec![]);
         assert_eq!(t.due(at(14_249), &[life(1), life(2)]), vec![]);
         assert_eq!(t.renew(at(14_249), life(2), true), Verdict::Granted);
@@ -376,7 +395,7 @@ mod tests {
         assert_eq!(t.delay(at(2010), life(2)), Duration::ZERO);
         assert_eq!(t.delay(at(3500), life(1)), Duration::ZERO, "a request was lost");
         assert_eq!(check(&mut t, 1250, 3500, &[life(1)]), vec![]);
-        let slow = Request { round: Duration::from_millis(300), ..request(life(1), at(3500)) };
+        let slow = Request { round: Some(Duration::from_millis(300)), ..request(life(1), at(3500)) };
         assert_eq!(t.answer(at(3800), Some(1), slow), Verdict::Granted);
         assert_eq!(t.delay(at(4500), life(1)), Duration::ZERO, "the quorum is far away");
         assert_eq!(check(&mut t, 3750, 7500, &[life(1)]), vec![]);

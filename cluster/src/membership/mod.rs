@@ -14,6 +14,7 @@ mod identity;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,6 +34,8 @@ use crate::limits;
 
 /// The interval between two [`Input::Tick`].
 pub const TICK: Duration = Duration::from_secs(2);
+/// How often news is sent to other nodes, besides with each probe.
+const GOSSIP_EVERY: Duration = Duration::from_millis(500);
 /// Largest datagram before encryption. It passes any network without fragmentation: the IPv6 minimum is 1280 bytes,
 /// less the headers of IP and UDP and the overhead of encryption. See [`MAX_DATAGRAM_BYTES`].
 const MAX_PLAIN_BYTES: usize = 1200;
@@ -103,7 +106,7 @@ impl Timer {
     pub fn at(&self, now: Moment, after: Duration) -> Moment {
         match self.0 {
             // Not before the last probe has ended.
-            foca::Timer::ProbeRandomMember(_) => now.about(after),
+            foca::Timer::ProbeRandomMember(_) => (now + after * 3 / 4).next(GOSSIP_EVERY),
             foca::Timer::PeriodicGossip(_) => now.next(after),
             _ => now + after,
         }
@@ -131,7 +134,7 @@ pub struct Member {
     /// Its state.
     pub state: MemberState,
     /// Its card, once one has arrived.
-    pub card: Option<NodeCard>,
+    pub card: Option<Arc<NodeCard>>,
 }
 
 /// Counters of errors.
@@ -149,7 +152,8 @@ pub struct Stats {
 pub struct Membership {
     core: Core,
     effects: AccumulatingRuntime<Identity>,
-    cards: BTreeMap<NodeId, NodeCard>,
+    /// Shared with the lists of members, which are made and compared after each step.
+    cards: BTreeMap<NodeId, Arc<NodeCard>>,
     next_card: NodeId,
     seeds: Vec<SocketAddr>,
     left: bool,
@@ -168,7 +172,7 @@ impl Membership {
         Ok(Self {
             core: Foca::new(identity, config(), StdRng::seed_from_u64(seed), PostcardCodec),
             effects: AccumulatingRuntime::new(),
-            cards: BTreeMap::from([(life.node, card)]),
+            cards: BTreeMap::from([(life.node, Arc::new(card))]),
             next_card: NodeId(0),
             seeds: Vec::new(),
             left: false,
@@ -240,17 +244,17 @@ impl Membership {
             self.stats.cards_dropped += 1;
             return;
         }
-        self.cards.insert(card.life.node, card.clone());
+        self.cards.insert(card.life.node, Arc::new(card.clone()));
         out.push(Output::Card(card));
     }
 
     fn on_round_trips(&mut self, round_trips: Vec<RoundTrip>) {
-        let Some(mut card) = self.cards.get(&self.own().node).cloned() else { return };
+        let Some(mut card) = self.cards.get(&self.own().node).map(|card| NodeCard::clone(card)) else { return };
         card.revision += 1;
         card.set_round_trips(round_trips);
         // A longer revision may make the card too large for the others.
         if card.check().is_ok() {
-            self.cards.insert(card.life.node, card);
+            self.cards.insert(card.life.node, Arc::new(card));
         }
     }
 
@@ -341,7 +345,7 @@ impl Membership {
         let next = self.cards.range(self.next_card..).map(|(node, _)| *node).find(up);
         let node = next.or_else(|| self.cards.keys().copied().find(up))?;
         self.next_card = NodeId(node.0.saturating_add(1));
-        self.cards.get(&node)
+        self.cards.get(&node).map(Arc::as_ref)
     }
 }
 
@@ -381,7 +385,7 @@ fn config() -> Config {
         periodic_announce: every(Duration::from_secs(30), 1),
         // Nodes find each other about this long after a partition has ended.
         periodic_announce_to_down_members: every(Duration::from_secs(10), 2),
-        periodic_gossip: every(Duration::from_millis(250), 3),
+        periodic_gossip: every(GOSSIP_EVERY, 3),
     }
 }
 

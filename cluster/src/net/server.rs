@@ -1,6 +1,5 @@
 //! Accepting peers and joining nodes: one port, several protocols told apart in the TLS handshake.
 
-use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -76,7 +75,12 @@ pub struct PeerServer {
 ///
 /// # Errors
 /// Where gRPC fails as a whole, which no caller can bring about.
-pub async fn serve_peers(server: PeerServer, shutdown: impl Future<Output = ()> + Send) -> io::Result<()> {
+pub fn serve_peers(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> BoxFuture<'static, io::Result<()>> {
+    // Boxed, so that the HTTP/2 server is compiled and optimized in this crate, not in the caller's.
+    Box::pin(serve(server, shutdown))
+}
+
+async fn serve(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> io::Result<()> {
     let cut = Arc::new(Cut::new());
     let (peers, peer_connections) = mpsc::channel(ACCEPTED);
     let (data, data_connections) = mpsc::channel(ACCEPTED);

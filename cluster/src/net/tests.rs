@@ -95,7 +95,7 @@ async fn serve_behind(ca: &ClusterCa, gate: PeerGate) -> Running {
         joins: None,
         relay: None,
     };
-    let ended = tokio::spawn(serve_peers(server, async move { drop(stopped.await) }));
+    let ended = tokio::spawn(serve_peers(server, Box::pin(async move { drop(stopped.await) })));
     Running { at, stop, ended }
 }
 
@@ -226,7 +226,7 @@ async fn connections_end_at_shutdown_and_at_reset() {
         joins: None,
         relay: None,
     };
-    let again = tokio::spawn(serve_peers(server, std::future::pending()));
+    let again = tokio::spawn(serve_peers(server, Box::pin(std::future::pending())));
     assert_eq!(ask(&channels).await, Ok(Some(2)));
     again.abort();
 }

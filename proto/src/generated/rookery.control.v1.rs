@@ -193,6 +193,10 @@ pub struct RenewLeaseRequest {
     /// Whether the caller's disk does not finish a write, so that others should not wait for it.
     #[prost(bool, tag = "2")]
     pub disk_hangs: bool,
+    /// The term in which the caller's replica of the metadata group followed the receiver after the caller had noted the
+    /// time from which it counts the lease. 0 if it did not.
+    #[prost(uint64, tag = "3")]
+    pub follows_in_term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewLeaseResponse {

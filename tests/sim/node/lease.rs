@@ -149,7 +149,7 @@ impl World {
                 let (now, leads) = (w.local(at.node), w.leads(at.node, GroupId::METADATA));
                 let node = w.node(at.node);
                 let (live, ended) = (node.live().contains(&life), node.meta.is_expired(life));
-                let round = now.since(begun);
+                let round = Some(now.since(begun));
                 let request = Request { life, asked, round, disk_hangs, live, ended, drained: false };
                 let verdict = node.lease.table.answer(now, leads, request);
                 then(w, verdict);

@@ -16,7 +16,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::codec::{self, BadBytes, COMMAND_OVERHEAD};
 use crate::groups::Inner;
-use crate::net::{snapshot, wire};
+use crate::net::snapshot;
+use crate::net::wire::{self, Answer};
 use crate::replica::{Replica, Written};
 
 /// Calls of one stream that are being answered; the next ones are refused.
@@ -29,7 +30,7 @@ const TOGETHER: usize = 128;
 /// The gRPC service, to be added to the server that peers connect to. Refuses requests that carry no
 /// [`PeerIdentity`].
 #[derive(Clone)]
-pub struct RaftService(Arc<Inner>);
+pub(crate) struct RaftService(Arc<Inner>);
 
 impl RaftService {
     pub(crate) fn server(inner: Arc<Inner>) -> RaftServer<Self> {
@@ -159,6 +160,10 @@ async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
     }
     if kind != CallKind::Propose {
         return Started::Raft(replica, kind, call.body);
+    }
+    // openraft would append it for some seconds more, and the caller could not know whether it will be committed.
+    if !inner.beats().holds(group) {
+        return Started::Done(Ok(wire::answer_to_bytes(&Answer::NotLeader(None))));
     }
     match propose(&replica, &call.body).await {
         Ok(written) => Started::Written(written),

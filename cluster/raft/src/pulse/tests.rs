@@ -309,3 +309,97 @@ fn the_only_voter_leads_at_once() {
     assert_eq!(pulse.turn(Moment::default(), 0).elections, [GROUP]);
     assert!(pulse.turn(Moment::default(), 0).elections.is_empty(), "it has just stood");
 }
+
+/// The leader of one group, and a follower that answers as the test says.
+struct Pair {
+    pulse: Pulse,
+    now: Moment,
+    /// How long the follower takes to answer a beat.
+    round_trip: Duration,
+    /// Whether the replicas answer heartbeats.
+    replicas_answer: bool,
+    heartbeat_answered: Moment,
+    beat_answers: Vec<Moment>,
+}
+
+impl Pair {
+    const FOLLOWER: NodeId = NodeId(2);
+
+    /// A pair to which nothing has happened for a minute.
+    fn calm() -> Self {
+        let mut pulse = Pulse::new(NodeId(1));
+        let now = Moment::default();
+        pulse.add(GROUP, TIMES, now, 0);
+        let (round_trip, beat_answers) = Default::default();
+        let mut pair = Self { pulse, now, round_trip, replicas_answer: true, heartbeat_answered: now, beat_answers };
+        pair.run(60);
+        pair
+    }
+
+    /// Returns how many beats and heartbeats the leader sent in these seconds.
+    fn run(&mut self, seconds: u64) -> (usize, usize) {
+        let (end, mut sent) = (self.now + Duration::from_secs(seconds), (0, 0));
+        while self.now < end {
+            self.now = self.now + STEP;
+            let (now, members) = (self.now, BTreeSet::from([NodeId(1), Self::FOLLOWER]));
+            for _ in self.beat_answers.extract_if(.., |at| *at <= now) {
+                self.pulse.answered(Self::FOLLOWER, Some(Vec::new()), now);
+            }
+            let answered = Some(now.since(self.heartbeat_answered));
+            let standing = Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered };
+            self.pulse.see(GROUP, standing, now);
+            let due = self.pulse.turn(now, 0);
+            self.beat_answers.extend(due.beats.keys().map(|_| now + self.round_trip));
+            if self.replicas_answer && !due.heartbeats.is_empty() {
+                self.heartbeat_answered = now;
+            }
+            sent = (sent.0 + due.beats.len(), sent.1 + due.heartbeats.len());
+        }
+        sent
+    }
+}
+
+#[test]
+fn an_idle_leader_sends_little_while_its_beats_are_answered_promptly() {
+    let mut pair = Pair::calm();
+    assert_eq!(pair.run(16), (32, 2));
+    pair.round_trip = Duration::from_millis(150);
+    pair.run(4);
+    assert_eq!(pair.run(16), (64, 8), "a beat may be late, so the follower gets more of them");
+    pair.round_trip = Duration::ZERO;
+    pair.run(12);
+    assert_eq!(pair.run(16), (32, 2));
+    assert!(pair.pulse.holds(GROUP, pair.now));
+}
+
+#[test]
+fn an_idle_leader_that_hangs_on_a_proposal_gives_up_in_time() {
+    for later in 0..IDLE_HEARTBEAT.as_secs() {
+        let mut pair = Pair::calm();
+        pair.run(later);
+        pair.pulse.used(GROUP, pair.now);
+        pair.replicas_answer = false;
+        pair.run(4);
+        assert!(pair.pulse.holds(GROUP, pair.now), "{later}: a heartbeat may take that long");
+        pair.run(1);
+        assert!(!pair.pulse.holds(GROUP, pair.now), "{later}");
+        pair.replicas_answer = true;
+        pair.run(3);
+        assert!(pair.pulse.holds(GROUP, pair.now), "{later}");
+    }
+}
+
+#[test]
+fn a_calm_leader_that_died_is_replaced_as_fast_as_any() {
+    for luck in 0..30 {
+        let mut world = World::new(3);
+        world.luck = luck;
+        world.run(Duration::from_secs(30) + STEP * 7 * luck as u32);
+        let (old, at) = (world.leader().unwrap(), world.now);
+        assert_eq!(world.elected.last().map(|(at, _)| at.0 < Duration::from_secs(5)), Some(true), "{luck}");
+        assert!(world.nodes.get_mut(&old).unwrap().pulse.is_calm(at));
+        world.down.insert(old);
+        world.run(Duration::from_millis(1700));
+        assert!(world.leader().is_some(), "{luck}: {:?}", world.elected);
+    }
+}

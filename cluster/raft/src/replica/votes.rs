@@ -1,6 +1,8 @@
 //! What other replicas send, and elections. openraft keeps terms, votes and logs right; whether a leader is to be replaced is
 //! decided by [`Pulse`](crate::pulse::Pulse), which hears the leader's node where openraft hears nothing.
 
+use std::collections::BTreeSet;
+
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
@@ -27,7 +29,7 @@ impl Replica {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.membership_config.membership();
-        let voters = |ids: &std::collections::BTreeSet<u64>| ids.iter().copied().map(NodeId).collect();
+        let voters = |ids: &BTreeSet<u64>| ids.iter().copied().map(NodeId).collect();
         Standing {
             term: metrics.current_term,
             leads: self.stopped_of(&metrics).is_none() && self.leads_by(&metrics),
@@ -35,6 +37,27 @@ impl Replica {
             members: members.nodes().map(|(id, ())| NodeId(*id)).collect(),
             answered: metrics.last_quorum_acked.map(|at| at.elapsed()),
         }
+    }
+
+    /// The term in which the replica follows `leader`. Asks the Raft core, because its metrics may not show yet that it
+    /// has voted for another node.
+    pub(crate) async fn follows(&self, leader: NodeId) -> Option<u64> {
+        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        let voted = leader_of(&vote);
+        (vote.is_committed() && voted.node == leader).then_some(voted.term)
+    }
+
+    /// Whether the replica leads in `term`, and is a majority of the voters together with `follower`.
+    pub(crate) async fn leads_with(&self, follower: NodeId, term: u64) -> bool {
+        let me = self.me;
+        let confirmed = self.raft.with_raft_state(move |state| {
+            let (vote, sets) = (state.vote_ref(), state.membership_state.effective().membership().get_joint_config());
+            let majority = |voters: &BTreeSet<u64>| {
+                voters.iter().filter(|id| [me, follower].contains(&NodeId(**id))).count() > voters.len() / 2
+            };
+            vote.is_committed() && leader_of(vote) == Leader { node: me, term } && sets.iter().all(majority)
+        });
+        self.beats.holds(self.group) && confirmed.await.unwrap_or(false)
     }
 
     pub(crate) async fn append(&self, rpc: AppendRequest) -> Answer<AppendResponse> {

@@ -19,7 +19,7 @@ use rookery_cluster::rng::SystemRng;
 use rookery_raft::{GroupConfig, Groups, Settings, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
-use tonic::service::interceptor::InterceptedService;
+use tonic::service::{InterceptorLayer, Routes};
 use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 
@@ -107,9 +107,11 @@ impl Node {
                 request.extensions_mut().insert(PeerIdentity(NodeId(0)));
                 Ok(request)
             };
-            let service = InterceptedService::new(groups.service(), identified);
+            let mut routes = Routes::builder();
+            groups.add_service_to(&mut routes);
+            let server = Server::builder().layer(InterceptorLayer::new(identified)).add_routes(routes.routes());
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            tokio::spawn(Server::builder().add_service(service).serve_with_incoming(incoming));
+            tokio::spawn(server.serve_with_incoming(incoming));
             (groups, address)
         });
         self.addresses.lock().insert(self.id, address);

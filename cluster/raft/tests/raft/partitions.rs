@@ -86,3 +86,40 @@ fn a_leader_that_reaches_one_voter_only_is_replaced() {
     let leads = |id: &NodeId| cluster.nodes[id.0 as usize - 1].status().leads;
     assert!(others[..3].iter().any(leads));
 }
+
+/// What a request for a lease shows: the term in which `follower` follows `leader`, if these two are a majority.
+fn confirmed_by(cluster: &mut Cluster, follower: NodeId, leader: NodeId) -> Option<u64> {
+    let term = cluster.node(follower).on(async |groups| groups.follows(GROUP, leader).await)?;
+    cluster.node(leader).on(async |groups| groups.leads_with(GROUP, follower, term).await).then_some(term)
+}
+
+#[test]
+fn one_follower_of_three_confirms_its_leader_until_it_votes_for_another() {
+    let mut cluster = Cluster::of(3);
+    let old = cluster.leader();
+    let follower = NodeId(old.0 % 3 + 1);
+    let term = cluster.node(old).status().term;
+    eventually("the follower confirms its leader", || confirmed_by(&mut cluster, follower, old) == Some(term));
+    assert_eq!(confirmed_by(&mut cluster, old, old), None, "the leader alone is no majority");
+    assert!(!cluster.node(old).on(async |groups| groups.leads_with(GROUP, follower, term + 1).await));
+
+    cluster.node(follower).groups().withhold_votes();
+    assert_eq!(confirmed_by(&mut cluster, follower, old), None, "its vote may be from an older copy");
+    cluster.node(follower).groups().vote(None);
+
+    cluster.wires.isolate(&[old]);
+    eventually("the others have a leader", || cluster.alive().any(|node| node.id != old && node.status().leads));
+    assert_eq!(cluster.node(follower).on(async |groups| groups.follows(GROUP, old).await), None);
+}
+
+#[test]
+fn one_follower_of_five_does_not_confirm_its_leader() {
+    let mut cluster = Cluster::of(5);
+    let leader = cluster.leader();
+    let follower = NodeId(leader.0 % 5 + 1);
+    let term = cluster.node(leader).status().term;
+    eventually("it follows", || {
+        cluster.node(follower).on(async |groups| groups.follows(GROUP, leader).await).is_some()
+    });
+    assert!(!cluster.node(leader).on(async |groups| groups.leads_with(GROUP, follower, term).await));
+}

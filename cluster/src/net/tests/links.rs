@@ -103,7 +103,7 @@ async fn nodes(ca: &ClusterCa, count: u64) -> Vec<Node> {
         let gate = below(100);
         let relay = Some(Relay::new(channels.clone(), gate.clone()));
         let server = PeerServer { data, listener, tls, gate, peers: Routes::new(WhoAmI), joins: None, relay };
-        let serving = tokio::spawn(serve_peers(server, std::future::pending()));
+        let serving = tokio::spawn(serve_peers(server, Box::pin(std::future::pending())));
         nodes.push(Node { at, channels, net, serving });
     }
     for node in &nodes {

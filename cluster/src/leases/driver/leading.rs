@@ -1,0 +1,112 @@
+//! The metadata leader's side: it answers requests for renewal, and ends the leases that have expired.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tracing::{error, info, warn};
+
+use super::Lease;
+use crate::ids::{GroupId, NodeId, NodeLife};
+use crate::leases::{Duty, Renewal, Request, Verdict};
+use crate::limits::LEASE;
+use crate::names::named;
+
+/// How often the leader looks for expired leases.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The same while all nodes renew their leases in time.
+const PUNCTUAL_CHECK_EVERY: Duration = Duration::from_millis(500);
+const _: () = assert!(CHECK_EVERY.as_millis() * 4 < LEASE.as_millis());
+
+impl Lease {
+    /// Answers a request for renewal as the metadata leader. The request must have arrived before this call (R2).
+    pub async fn renew_for(&self, Renewal { life, disk_hangs, follows }: Renewal) -> Verdict {
+        let it = &self.0;
+        let asked = it.clock.now();
+        let round = match follows {
+            Some(term) if it.consensus.leads_with(GroupId::METADATA, life.node, term).await => None,
+            _ => match self.ask_quorum(life).await {
+                None => return Verdict::NotLeader,
+                round => round,
+            },
+        };
+        // Reads the term first. If a later term has begun since, the table refuses the request.
+        let leads = self.term_led();
+        let (live, ended, drained) =
+            (it.meta.live().contains(&life), it.meta.has_ended(life), it.meta.is_drained(life.node));
+        let request = Request { life, asked, round, disk_hangs, live, ended, drained };
+        it.table.lock().answer(it.clock.now(), leads, request)
+    }
+
+    /// `from` reports to this node, the metadata leader, that `life` does not carry out a revocation.
+    pub fn stuck(&self, life: NodeLife, from: NodeId) {
+        self.0.stats.reported_stuck.fetch_add(1, Ordering::Relaxed);
+        error!(%life, reported_by = %from, "node {} does not carry out a revocation; its lease will not be renewed", named(life.node));
+        self.0.table.lock().stuck(life);
+    }
+
+    /// Has a quorum confirm that this node leads group 0, for a request of `life`. Returns how long the round took, or
+    /// `None` if it failed.
+    async fn ask_quorum(&self, life: NodeLife) -> Option<Duration> {
+        let it = &self.0;
+        let delay = it.table.lock().delay(it.clock.now(), life);
+        if delay > Duration::ZERO {
+            tokio::time::sleep(delay).await;
+        }
+        let begun = it.clock.now();
+        it.consensus.confirm_leadership(GroupId::METADATA).await.ok()?;
+        Some(it.clock.now().since(begun))
+    }
+
+    /// The term in which this node leads group 0, if it does.
+    fn term_led(&self) -> Option<u64> {
+        let status = self.0.consensus.status(GroupId::METADATA);
+        status.leads.then_some(status.term)
+    }
+
+    /// Runs for ever.
+    pub(super) async fn lead(self) {
+        loop {
+            let status = self.0.consensus.status(GroupId::METADATA);
+            let leads = status.leads.then_some(status.term);
+            let now = self.0.clock.now();
+            let duty = self.0.table.lock().check(now, leads, || self.0.meta.live());
+            match duty {
+                Duty::TakeOver { term } if self.take_over(term).await => continue,
+                Duty::TakeOver { .. } | Duty::Follow => {}
+                Duty::End { term, lives } => self.end_lives(term, lives).await,
+            }
+            let changed = self.0.consensus.changed(GroupId::METADATA, status);
+            let now = self.0.clock.now();
+            let every = if self.0.table.lock().all_punctual(now) { PUNCTUAL_CHECK_EVERY } else { CHECK_EVERY };
+            match leads {
+                Some(_) => _ = tokio::time::timeout(now.next(every).lazily().since(now), changed).await,
+                None => _ = changed.await,
+            }
+        }
+    }
+
+    /// Carries out [`Duty::TakeOver`]. Returns whether this node keeps the leases from now on.
+    async fn take_over(&self, term: u64) -> bool {
+        let applied = self.0.consensus.linearize(GroupId::METADATA).await;
+        if applied.is_err() || self.0.meta.lead_leases(term).await.is_err() {
+            return false;
+        }
+        let leads = self.term_led();
+        let keeps = self.0.table.lock().took_over(term, leads);
+        if keeps {
+            info!(term, "this node now keeps the leases of all nodes");
+        }
+        keeps
+    }
+
+    async fn end_lives(&self, term: u64, lives: Vec<NodeLife>) {
+        let ends = lives.into_iter().map(|life| async move {
+            warn!(%life, "the lease of node {} ran out; its clients are free to connect elsewhere", named(life.node));
+            match self.0.meta.expire(life, Some(term)).await {
+                Ok(()) => drop(self.0.stats.expiries.fetch_add(1, Ordering::Relaxed)),
+                Err(why) => warn!(%life, "the end of node {}'s lease was not committed: {why}", named(life.node)),
+            }
+        });
+        futures_util::future::join_all(ends).await;
+    }
+}
