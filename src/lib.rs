@@ -13,5 +13,6 @@ pub mod logins;
 pub mod messages;
 pub mod node;
 pub mod outbound;
+pub mod push;
 pub mod telemetry;
 mod text;

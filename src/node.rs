@@ -43,6 +43,7 @@ mod older;
 mod owner;
 mod peers;
 pub mod preview;
+mod pushes;
 pub mod recover;
 mod rediscover;
 mod removal;

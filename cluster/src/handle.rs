@@ -2,6 +2,7 @@
 //! and the data in calls to the drivers. Calls never block; answers arrive as [`ClusterEvent`]s.
 
 mod clients;
+mod pushes;
 mod trace;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ pub use self::clients::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession,
     Seek, SeenClient, SeenConnection,
 };
+pub use self::pushes::{PushProgress, SeenPush};
 pub use self::trace::{TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId, NodeLife, Nonce, SessionId, WillName, WorkerId};

@@ -115,6 +115,10 @@ hex_id! {
     /// An API token's public half.
     TokenId
 }
+hex_id! {
+    /// A push subscription. One that is deleted and created again has another ID.
+    PushId
+}
 
 impl GroupId {
     /// The metadata group.

@@ -32,10 +32,12 @@ impl Level {
     pub const FIFTH: Level = Level(5);
     /// API tokens have roles, changes are in an audit log, and clients have other credentials than tokens.
     pub const SIXTH: Level = Level(6);
-    /// Brokers rely on servers outside the cluster: for on-publish hooks, logins and push subscriptions.
+    /// Brokers rely on servers outside the cluster: for on-publish hooks and logins.
     pub const SEVENTH: Level = Level(7);
+    /// Brokers have push subscriptions.
+    pub const EIGHTH: Level = Level(8);
     /// The highest level that this binary knows.
-    pub const LATEST: Level = Level::SEVENTH;
+    pub const LATEST: Level = Level::EIGHTH;
 }
 
 impl fmt::Display for Level {

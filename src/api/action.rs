@@ -3,6 +3,7 @@
 
 mod clients;
 mod names;
+mod pushes;
 
 use std::fmt;
 use std::str::FromStr;
@@ -16,6 +17,7 @@ use rookery_cluster::metadata::{LoginRules, Name, Preset, Role};
 pub(super) use self::clients::client_id;
 pub use self::clients::{ClientsAction, ClientsFilter, Traced, position_text};
 pub use self::names::NamesAction;
+pub use self::pushes::{PushAction, TargetFields};
 use super::ApiError;
 use super::client_auth::{AuthChange, Wanted, wanted};
 use super::hooks::HookChange;
@@ -167,6 +169,7 @@ pub enum Action {
     DescribeLogin {
         broker: BrokerRef,
     },
+    Push(PushAction, BrokerRef),
 }
 
 /// The part of a list of stored credentials that a caller asks for.
@@ -224,6 +227,7 @@ impl Action {
             Self::IssuePasswords { .. } => "issue passwords",
             Self::DeleteStored { .. } => "delete credentials",
             Self::SetLogin { .. } => "set login",
+            Self::Push(action, _) => return action.write_kind(),
             Self::ListAccounts
             | Self::ListNamespaces { .. }
             | Self::DescribeNamespace { .. }

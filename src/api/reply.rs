@@ -1,6 +1,7 @@
 //! The answers to actions, the same for every protocol.
 
 mod clients;
+mod pushes;
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, Incarnation,
 use rookery_cluster::metadata::{Deed, Role};
 
 pub use self::clients::{ClientView, ClientsView, ConnectView, StepView, TraceView};
+pub use self::pushes::PushView;
 use super::keys::KeyView;
 use super::logins::LoginView;
 use super::rights::without_secrets;
@@ -75,6 +77,8 @@ pub enum Reply {
     Audit(AuditPage),
     /// Where the clients of a broker can log in besides the cluster.
     Login(LoginView),
+    Push(Box<PushView>),
+    Pushes(Vec<PushView>),
 }
 
 /// A part of the list of stored credentials.
@@ -104,10 +108,13 @@ impl Reply {
     /// The reply for somebody who may see no secrets. Nobody with such a role gets replies that are secrets themselves.
     pub(super) fn for_viewers(mut self) -> Self {
         let hide = |broker: &mut BrokerView| broker.on_publish = broker.on_publish.as_deref().map(without_secrets);
+        let hide_url = |view: &mut PushView| view.push.target.url = without_secrets(&view.push.target.url);
         match &mut self {
             Self::Broker(broker) => hide(broker),
             Self::Brokers(brokers) => brokers.iter_mut().for_each(hide),
             Self::Login(login) => login.hide(),
+            Self::Push(view) => hide_url(view),
+            Self::Pushes(views) => views.iter_mut().for_each(hide_url),
             _ => {}
         }
         self

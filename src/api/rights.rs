@@ -2,7 +2,7 @@
 
 use rookery_cluster::metadata::{Role, Scope, TokenGrant};
 
-use super::action::{Action, ClientsAction, NamesAction};
+use super::action::{Action, ClientsAction, NamesAction, PushAction};
 use super::error::{ApiError, ApiErrorKind};
 
 /// How much an API token must cover for an action.
@@ -29,6 +29,7 @@ impl Action {
             | Self::PublicKeys { .. }
             | Self::ListStored { .. }
             | Self::DescribeLogin { .. }
+            | Self::Push(PushAction::List | PushAction::Describe(_), _)
             | Self::Clients(
                 ClientsAction::List(_) | ClientsAction::Describe { .. } | ClientsAction::Receivers { .. },
             ) => (Role::Viewer, Reach::Named),
@@ -42,6 +43,8 @@ impl Action {
             | Self::IssuePasswords { .. }
             | Self::DeleteStored { .. }
             | Self::SetLogin { .. }
+            | Self::Push(PushAction::Create { .. } | PushAction::Update(..) | PushAction::Delete(_), _)
+            | Self::Push(PushAction::Pause(_) | PushAction::Resume(_), _)
             | Self::RotateKeys { .. }
             | Self::RemoveKey { .. }
             | Self::Names(NamesAction::FreeBrokerName { .. })

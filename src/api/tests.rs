@@ -44,6 +44,7 @@ mod logins;
 mod messages;
 mod passwords;
 mod port;
+mod pushes;
 mod rest;
 mod retries;
 mod revocations;
@@ -118,7 +119,7 @@ impl Everywhere for Others {
     }
 }
 
-struct OneNode;
+struct OneNode(Metadata);
 
 impl ClusterView for OneNode {
     fn me(&self) -> NodeId {
@@ -144,7 +145,12 @@ impl ClusterView for OneNode {
         vec!["node 2 is far".into()]
     }
     fn clients(&self, _: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async move { clients::answer(&asked) })
+        Box::pin(async move {
+            match asked {
+                ClientsAsked::Pushes(broker) => pushes::answer(&self.0.view(), broker),
+                asked => clients::answer(&asked),
+            }
+        })
     }
 }
 
@@ -195,7 +201,7 @@ impl World {
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),
             everywhere: others.clone(),
-            cluster: Arc::new(OneNode),
+            cluster: Arc::new(OneNode(metadata.clone())),
             endpoint: BrokerEndpoint { domain: "example.com".into(), mqtts_port: 8883 },
             outbound: crate::outbound::testing::to_loopback(),
         };

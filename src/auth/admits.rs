@@ -123,6 +123,9 @@ pub enum Denied {
     /// The login leaves the client ID to the client, which sent none.
     #[error("the client sent no client ID, and its login has none either")]
     NoClientId,
+    /// The credential is for a client ID that has the form of a push subscription's.
+    #[error("the client ID is reserved for push subscriptions")]
+    ReservedClientId,
 }
 
 /// The refusal in the client's protocol (MQTT 5 reason codes; MQTT 3.1.1 return codes).
@@ -168,7 +171,7 @@ impl Denied {
             Denied::Expired | Denied::NotYetValid | Denied::Revoked | Denied::NoBroker | Denied::OtherBroker => {
                 Reason::NotAuthorized
             }
-            Denied::OtherClient | Denied::NoClientId => Reason::ClientIdInvalid,
+            Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Reason::ClientIdInvalid,
             Denied::NotAsked | Denied::NoAnswer(_) => Reason::Unavailable,
             Denied::Missing
             | Denied::Unknown

@@ -20,6 +20,7 @@ mod names;
 mod namespace;
 mod output;
 mod plain;
+mod push;
 mod recover;
 mod serve;
 mod subscribe;
@@ -64,6 +65,8 @@ enum Command {
     Broker(WithApi<broker::BrokerCommand>),
     /// Show who is connected, and disconnect clients.
     Client(WithApi<client::ClientCommand>),
+    /// Manage push subscriptions, which send messages to a URL.
+    Push(WithApi<push::PushCommand>),
     /// Show where messages go, live, on all nodes.
     Trace(trace::TraceCommand),
     /// Manage API tokens.
@@ -137,6 +140,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
+        Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
         Command::Trace(command) => trace::run(command),
         Command::Token(with) => token::run(&Api::find(&with.api)?, with.command),
         Command::Audit(command) => audit::run(&command),

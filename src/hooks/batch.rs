@@ -9,6 +9,7 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rookery_cluster::clock::UnixMillis;
 use serde::de::{Deserializer as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -18,16 +19,18 @@ use rookery_broker::core::HookMessage;
 /// What is wrong with a payload that is neither a string nor an array of bytes.
 const NO_PAYLOAD: &str = "the payload is neither a text nor bytes";
 
-/// A message in a request.
+/// A message in a request to a hook, or in one of a push subscription.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Entry<'a> {
+pub struct Entry<'a> {
     /// Its place in the request.
     mid: usize,
     /// The broker's host name.
     broker: &'a str,
     topic: &'a str,
-    client_id: &'a str,
+    /// Subscribers do not learn it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     jti: Option<&'a str>,
     /// Unix seconds.
@@ -51,26 +54,43 @@ pub enum Decision {
     Invalid(&'static str),
 }
 
-/// The body of a request with these messages.
-pub fn body(host: &str, messages: &[&HookMessage]) -> Vec<u8> {
-    let entry = |(mid, message): (usize, &&HookMessage)| {
-        let text = std::str::from_utf8(&message.payload).ok();
-        let encoded = || STANDARD.encode(&message.payload);
-        serde_json::to_vec(&Entry {
+impl<'a> Entry<'a> {
+    /// The message at the place `mid` of a request of the broker `host`, without its publisher.
+    pub fn new(
+        mid: usize,
+        host: &'a str,
+        topic: &'a str,
+        payload: &'a [u8],
+        content_type: Option<&'a str>,
+        received: UnixMillis,
+    ) -> Self {
+        let text = std::str::from_utf8(payload).ok();
+        Self {
             mid,
             broker: host,
-            topic: &message.topic,
-            client_id: &message.client,
-            jti: message.jti.as_deref().filter(|jti| !jti.is_empty()),
-            received_at: message.received.seconds(),
-            content_type: message.content_type.as_deref(),
+            topic,
+            client_id: None,
+            jti: None,
+            received_at: received.seconds(),
+            content_type,
             payload_format_indicator: u8::from(text.is_some()),
-            payload: text.map_or_else(|| encoded().into(), Cow::from),
-        })
-        .expect("texts and numbers can be written as JSON")
-    };
-    let entries: Vec<Vec<u8>> = messages.iter().enumerate().map(entry).collect();
-    [&b"["[..], &entries.join(&b','), b"]"].concat()
+            payload: text.map_or_else(|| STANDARD.encode(payload).into(), Cow::from),
+        }
+    }
+}
+
+/// The body of a request with these entries.
+pub fn array(entries: impl Iterator<Item = impl Serialize>) -> Vec<u8> {
+    serde_json::to_vec(&entries.collect::<Vec<_>>()).expect("texts and numbers can be written as JSON")
+}
+
+/// The body of a request to a hook with these messages.
+pub fn body(host: &str, messages: &[&HookMessage]) -> Vec<u8> {
+    array(messages.iter().enumerate().map(|(mid, message)| Entry {
+        client_id: Some(&message.client),
+        jti: message.jti.as_deref().filter(|jti| !jti.is_empty()),
+        ..Entry::new(mid, host, &message.topic, &message.payload, message.content_type.as_deref(), message.received)
+    }))
 }
 
 /// What a message counts for in the limit of a request, bytes: all that its publisher chooses the length of.
@@ -195,7 +215,6 @@ fn bytes_of(json: &RawValue) -> Option<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use rookery_cluster::clock::UnixMillis;
     use rookery_cluster::ids::BrokerId;
     use serde_json::{Value, json};
 

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use super::hook::{ACCOUNT_REQUESTS, Asked, End, Hook, tell, url_of};
 use super::queue::{Batch, Health, Next, Queue};
 use super::stats::Outcome;
-use super::{Arrived, Inbox, Parts, batch};
+use super::{Arrived, Inbox, Parts, batch, signed};
 use crate::auth::{SigningKey, signing_key};
 use rookery_broker::core::Verdict;
 
@@ -187,7 +187,7 @@ impl Active {
             broker: id,
             account: namespace.account,
             url: url.to_owned(),
-            host: format!("{}.{}.{}", broker.name, namespace.name, parts.domain),
+            host: signed::host_name(broker, namespace, &parts.domain),
             key: self.key.clone(),
             deliver_on_failure: state.hook_rules(id).deliver_on_failure,
             repeats: self.queue.is_reachable(),

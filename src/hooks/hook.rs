@@ -1,10 +1,7 @@
 //! A broker's hook, and one request to it: from the permit to begin to the verdicts about its messages.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rookery_cluster::ids::{AccountId, BrokerId, ClientId};
 use rookery_cluster::metadata::{Level, State};
 use tokio::sync::Semaphore;
@@ -12,16 +9,13 @@ use tokio::sync::Semaphore;
 use super::Parts;
 use super::batch::{self, Decision};
 use super::queue::{BATCH_BYTES, Batch};
+use super::signed::{self, DEADLINE, NO_KEY};
 use super::stats::{Fate, HookStats, Outcome};
 use crate::auth::SigningKey;
-use crate::outbound::{CONNECT_TIMEOUT, Method, OutboundError, Request};
 use rookery_broker::core::{HookMessage, Verdict};
 use rookery_broker::{Mail, Mailbox};
+use crate::outbound::{OutboundError, Request};
 
-/// Time limit of a request, with the wait for its permit.
-const DEADLINE: Duration = Duration::from_secs(10);
-// A connection that takes too long must count as a hook that hangs, and not as a broken connection.
-const _: () = assert!(DEADLINE.as_secs() < CONNECT_TIMEOUT.as_secs());
 /// Largest answer, as a multiple of the request: JSON has up to 14 bytes for each byte of a `Uint8Array`.
 const ANSWER_TIMES: usize = 16;
 /// Every answer may have so many bytes.
@@ -117,14 +111,14 @@ impl Hook {
         }
     }
 
-    /// Sends a request, and reads the answer.
+    /// Sends a request, and reads the answer. The wait for a permit counts towards the time limit.
     async fn ask(
         &self,
         parts: &Parts,
         permits: &Semaphore,
         messages: &[&HookMessage],
     ) -> Result<Vec<Decision>, (Outcome, String)> {
-        let no_key = || (Outcome::NoKey, "this node cannot decrypt the broker's signing key".to_owned());
+        let no_key = || (Outcome::NoKey, NO_KEY.to_owned());
         let key = self.key.as_ref().ok_or_else(no_key)?;
         let began = parts.clock.now();
         let rest = || DEADLINE.saturating_sub(parts.clock.now().since(began));
@@ -135,29 +129,14 @@ impl Hook {
         // The semaphore is never closed.
         let _permit = tokio::time::timeout(DEADLINE, permits.acquire()).await.map_err(busy)?;
         let body = batch::body(&self.host, messages);
-        let time = parts.clock.wall().seconds().to_string();
-        let signature = STANDARD.encode(key.sign(&[time.as_bytes(), &body].concat()));
-        let headers = [
-            ("content-type", "application/json".to_owned()),
-            ("x-signature-ed25519", signature),
-            ("x-signature-timestamp", time),
-            ("x-signature-key-id", key.kid.to_string()),
-        ];
         let most = (ANSWER_TIMES * body.len()).clamp(ANSWER_LEAST, ANSWER_MOST);
-        let request = Request {
-            url: self.url.clone(),
-            method: Method::POST,
-            headers: headers.map(|(name, value)| (name.to_owned(), value)).into(),
-            body: body.into(),
-            timeout: rest(),
-            most,
-        };
+        let request = Request { timeout: rest(), ..signed::request(key, parts.clock.wall(), &self.url, body, most) };
         let mut answer = parts.web.send(request.clone()).await;
         if self.repeats && matches!(answer, Err(OutboundError::Failed { .. })) {
             // Servers close idle connections, sometimes just when a request is on its way.
             answer = parts.web.send(Request { timeout: rest(), ..request }).await;
         }
-        let answer = answer.map_err(|error| (outcome_of(&error), error.to_string()))?;
+        let answer = answer.map_err(|error| (Outcome::of(&error), error.to_string()))?;
         if answer.status != 200 {
             return Err((Outcome::Status, format!("it answered with the HTTP status {}", answer.status)));
         }
@@ -204,16 +183,5 @@ impl Hook {
         let fate = if self.deliver_on_failure { Fate::Unasked } else { dropped };
         (0..count).for_each(|_| stats.decided(fate));
         if self.deliver_on_failure { Verdict::Publish(None) } else { Verdict::Fail }
-    }
-}
-
-fn outcome_of(error: &OutboundError) -> Outcome {
-    match error {
-        OutboundError::TimedOut { .. } => Outcome::Timeout,
-        OutboundError::TooLarge { .. } => Outcome::Invalid,
-        OutboundError::Name { .. } | OutboundError::Failed { .. } | OutboundError::NoAuthorities(_) => {
-            Outcome::Unreachable
-        }
-        _ => Outcome::Refused,
     }
 }

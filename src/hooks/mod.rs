@@ -1,13 +1,14 @@
 //! Asks on-publish hooks about messages. A hook is a web server of a tenant. It gets each message of the tenant's
 //! broker before any subscriber does, and returns those that may go on. docs/reference/hooks.md describes the requests.
 //!
-//! [`queue`] decides which messages make up a request, and when it begins. [`batch`] writes the request's body and
+//! `queue` decides which messages make up a request, and when it begins. `batch` writes the request's body and
 //! reads the answer. Both are pure. [`hook`] sends one request, and [`driver`] those of all brokers.
 
-mod batch;
+pub(crate) mod batch;
 mod driver;
 mod hook;
-mod queue;
+pub(crate) mod queue;
+pub(crate) mod signed;
 mod stats;
 
 #[cfg(test)]
@@ -24,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-pub use self::stats::HookStats;
+pub use self::stats::{HookStats, Outcome};
 use crate::auth::Sealer;
 use crate::outbound::{Outbound, OutboundError, Request, Response};
 use rookery_broker::Mailbox;

@@ -3,6 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::outbound::OutboundError;
+
 /// Upper ends of the histogram's buckets, seconds.
 const BUCKETS: [f64; 13] = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -26,7 +28,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    const ALL: [(Self, &str); 7] = [
+    /// Each with its name in the metrics.
+    pub const ALL: [(Self, &str); 7] = [
         (Self::Answered, "answered"),
         (Self::Status, "status"),
         (Self::Invalid, "invalid"),
@@ -35,6 +38,18 @@ impl Outcome {
         (Self::Refused, "refused"),
         (Self::NoKey, "no_key"),
     ];
+
+    /// The outcome of a request that ended with this error.
+    pub fn of(error: &OutboundError) -> Self {
+        match error {
+            OutboundError::TimedOut { .. } => Self::Timeout,
+            OutboundError::TooLarge { .. } => Self::Invalid,
+            OutboundError::Name { .. } | OutboundError::Failed { .. } | OutboundError::NoAuthorities(_) => {
+                Self::Unreachable
+            }
+            _ => Self::Refused,
+        }
+    }
 }
 
 /// What became of a message.

@@ -1,16 +1,17 @@
 //! An MQTT connection inside the node.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::ids::ClientId;
+use rookery_cluster::ids::{BrokerId, ClientId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::shares::Place;
 use super::{Messages, Refused};
 use crate::client::Client;
-use rookery_broker::Mail;
+use rookery_broker::{Mail, Mailbox};
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, Version};
 use rookery_broker::transport::Incoming;
@@ -45,8 +46,26 @@ impl Messages {
         options(&mut connect);
         let kept_for = connect.properties.session_expiry.map(|seconds| by.settings.session_expiry(seconds));
         let mut place = self.place(by, kept_for.is_some().then(|| id.clone()))?;
-        let worker = self.0.gate.worker(by.broker, &id);
-        let worker = worker.ok_or_else(|| Refused::busy("this node serves no clients at the moment"))?;
+        let (client, _) = self.open(by, id, from, connect).await?;
+        place.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());
+        Ok(Inside { client, _permit: permit, _place: place })
+    }
+
+    /// The worker for the client ID `id`.
+    pub(super) fn worker(&self, broker: BrokerId, id: &ClientId) -> Result<Arc<Mailbox>, Refused> {
+        self.0.gate.worker(broker, id).ok_or_else(|| Refused::busy("this node serves no clients at the moment"))
+    }
+
+    /// Sends `connect` to a worker, and waits for the CONNACK. Returns the worker too. The caller bounds the number of
+    /// its connections.
+    pub(super) async fn open(
+        &self,
+        by: &Admitted,
+        id: ClientId,
+        from: SocketAddr,
+        mut connect: Connect,
+    ) -> Result<(Client, Arc<Mailbox>), Refused> {
+        let worker = self.worker(by.broker, &id)?;
         let ticket = self.0.gate.ticket(by, id);
         connect.password = Some(Bytes::from(ticket.password.clone()));
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
@@ -58,7 +77,6 @@ impl Messages {
             spent: Duration::ZERO,
         });
         let (client, _) = Client::over(near, connect, CONNECT_WITHIN).await?;
-        place.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());
-        Ok(Inside { client, _permit: permit, _place: place })
+        Ok((client, worker))
     }
 }

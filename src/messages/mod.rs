@@ -1,9 +1,10 @@
 //! What programs that speak HTTP do with messages: publish, subscribe, and ask a client for an answer. The node's
 //! workers do the rest. A subscriber is an MQTT client inside the node, so that all that holds for clients holds for
-//! it.
+//! it. Push subscriptions have such a client too.
 
 mod ask;
 mod connect;
+mod durable;
 mod error;
 #[cfg(test)]
 pub(crate) mod fake;
@@ -32,6 +33,7 @@ use rookery_broker::core::{Admitted, AuthRequest};
 use shares::Shares;
 
 pub use ask::{Asked, MOST_PATIENCE};
+pub use durable::Durable;
 pub use error::Refused;
 pub use publish::Published;
 pub use room::Room;

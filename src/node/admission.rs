@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::State;
+use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::metadata::{State, is_push_client_id};
 use rookery_cluster::topics::Acl;
 
 use super::limits::settings_of;
@@ -17,7 +17,7 @@ pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certifi
     let ends = certified.as_ref().and_then(|certified| certified.expires);
     Ok(Admitted {
         broker: verified.broker,
-        client: verified.client_id,
+        client: unreserved(verified.client_id)?,
         jti: verified.jti,
         kid: verified.kid.0,
         expires: verified.expires.into_iter().chain(ends).min(),
@@ -32,7 +32,7 @@ pub(super) fn admit_certified(state: &State, broker: BrokerId, certified: Certif
     let record = state.broker(broker).ok_or(Denied::NoBroker)?;
     Ok(Admitted {
         broker,
-        client: certified.client.clone(),
+        client: unreserved(certified.client.clone())?,
         jti: certified.id.clone(),
         kid: "".into(),
         expires: certified.expires,
@@ -40,6 +40,11 @@ pub(super) fn admit_certified(state: &State, broker: BrokerId, certified: Certif
         settings: Arc::new(settings_of(state, record)),
         certificate: Some(certificate(certified)),
     })
+}
+
+/// Refuses the client IDs of push subscriptions, so that no client can take over or read their sessions.
+fn unreserved(client: ClientId) -> Result<ClientId, Denied> {
+    if is_push_client_id(&client) { Err(Denied::ReservedClientId) } else { Ok(client) }
 }
 
 fn certificate(certified: Certified) -> Arc<Certificate> {
@@ -50,6 +55,10 @@ fn certificate(certified: Certified) -> Arc<Certificate> {
 /// Whether a connected client may stay.
 pub(super) fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Result<(), Denied> {
     let (broker, proof) = (admitted.broker, state.proof(admitted.broker));
+    if is_push_client_id(&admitted.client) {
+        // It has no credential. It must also connect after its deletion, to end its session.
+        return state.broker(broker).map(drop).ok_or(Denied::NoBroker);
+    }
     let shown = (&*admitted.kid, &*admitted.jti);
     if let Some(valid) = visitor_still_valid(state, broker, shown, admitted.expires, now) {
         return valid;

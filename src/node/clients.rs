@@ -29,12 +29,15 @@ fn most(asked: &ClientsAsked) -> usize {
     match asked {
         ClientsAsked::List(wanted) => wanted.most.clamp(1, CLIENTS_PER_PAGE),
         ClientsAsked::Describe(_) | ClientsAsked::Kick { .. } => 1,
-        ClientsAsked::Trace(_) | ClientsAsked::Receivers { .. } => 0,
+        ClientsAsked::Trace(_) | ClientsAsked::Receivers { .. } | ClientsAsked::Pushes(_) => 0,
     }
 }
 
 /// This node's answer. `None` if a worker does not answer in time.
 pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
+    if let ClientsAsked::Pushes(broker) = asked {
+        return Some(super::pushes::here(services, broker));
+    }
     let (limit, most, asked) = (limit(&asked), most(&asked), Arc::new(asked));
     let workers = services.mailboxes().iter().map(|mailbox| {
         let (reply, replied) = oneshot::channel();

@@ -13,7 +13,7 @@ use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
 
 use super::admin::Admin;
-use super::hooks;
+use super::{hooks, pushes};
 use crate::api::{ClusterView, administered_until};
 use crate::auth::Verifier;
 use crate::hooks::HookStats;
@@ -78,6 +78,8 @@ impl Health for NodeHealth {
         self.cluster(page);
         links(&self.peers, page);
         hooks::metrics(&self.hooks, page);
+        let services = &self.admin.backups.services;
+        pushes::metrics(&services.pushes, &services.metadata.view(), services.clock.now(), page);
         if let Some(life) = &*self.life.read() {
             workers(life, page);
             forward(&life.forward, page);

@@ -37,7 +37,7 @@ use super::removal::Removal;
 use super::services::{NodeServices, Parts};
 use super::stores::Stores;
 use super::threads::Threads;
-use super::{NodeError, card, distant, follow, found, homes, recover, sealing_key};
+use super::{NodeError, card, distant, follow, found, homes, pushes, recover, sealing_key};
 use crate::api::{Service, Tools};
 use crate::config::Config;
 use crate::listeners::reload::ReloadStats;
@@ -390,6 +390,7 @@ impl Node {
         let (members, swim) = self.membership(life, &mut tasks).await?;
         homes::take_up(&self.services, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
+        pushes::start(&mut tasks, &self.services, &self.authority);
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());

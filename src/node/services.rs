@@ -24,6 +24,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use crate::auth::{Denied, Verified, Verifier, certified};
 use crate::outbound::Outbound;
+use crate::push::PushStats;
 use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
@@ -78,6 +79,7 @@ pub struct NodeServices {
     /// Sends requests to URLs of tenants.
     pub outbound: Arc<Outbound>,
     pub hooks: NodeHooks,
+    pub(super) pushes: Arc<PushStats>,
     pub(super) logins: Logins,
 }
 
@@ -133,6 +135,7 @@ impl NodeServices {
             told: watch::Sender::new(LogIndex(0)),
             outbound,
             hooks: NodeHooks::default(),
+            pushes: Arc::default(),
             logins,
         })
     }

@@ -8,7 +8,7 @@ use tokio::runtime::{Handle, Runtime};
 
 /// Threads for TLS handshakes and checks of tokens.
 const HANDSHAKE_THREADS: usize = 2;
-/// Threads that write and sign requests to hooks, and read the answers.
+/// Threads that write and sign requests to hooks and those of push subscriptions, and read the answers.
 const HOOK_THREADS: usize = 2;
 /// Threads that serve the port of the REST API, with the streams of messages over HTTP.
 const REST_THREADS: usize = 2;

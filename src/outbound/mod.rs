@@ -1,4 +1,4 @@
-//! Requests to URLs that tenants gave, such as hooks, key sets and login URLs. Nothing else in a node sends a request
+//! Requests to URLs that tenants gave, such as hooks, push subscriptions and logins. Nothing else in a node sends a request
 //! to such an address.
 //!
 //! One rule holds for all of them: the node connects only to public addresses and to those in its setting
@@ -85,6 +85,14 @@ impl Response {
     }
 }
 
+/// What the caller needs of an answer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    Answer,
+    /// The body is read only so that the connection can be used again.
+    Status,
+}
+
 /// Sends requests to URLs that tenants gave. It has a thread of its own for them.
 pub struct Outbound {
     plain: Client,
@@ -135,6 +143,19 @@ impl Outbound {
     /// # Errors
     /// Why there is no answer. Unless it is about the URL or the headers, the server may have got the request.
     pub async fn send(&self, request: Request) -> Result<Response, OutboundError> {
+        self.perform(request, Wanted::Answer).await
+    }
+
+    /// Sends `request` and returns the HTTP status, however long the answer is. It never waits for other requests, and
+    /// none wait for it: the caller must bound the requests of all tenants together.
+    ///
+    /// # Errors
+    /// As [`Outbound::send`].
+    pub async fn notify(&self, request: Request) -> Result<u16, OutboundError> {
+        self.perform(request, Wanted::Status).await.map(|answer| answer.status)
+    }
+
+    async fn perform(&self, request: Request, wanted: Wanted) -> Result<Response, OutboundError> {
         let url = self.parse(&request.url)?;
         let at = url.origin().ascii_serialization();
         let headers = headers(&request.headers)?;
@@ -145,10 +166,10 @@ impl Outbound {
         *call.body_mut() = (!body.is_empty()).then(|| body.into());
         let answer = async {
             // The semaphore is never closed.
-            let _permit = self.permits.acquire().await;
+            let _permit = if wanted == Wanted::Answer { Some(self.permits.acquire().await) } else { None };
             // Dropping the set ends the request.
             let mut task = JoinSet::new();
-            task.spawn_on(exchange(client.clone(), call, most, at.clone()), self.handle());
+            task.spawn_on(exchange(client.clone(), call, wanted, most, at.clone()), self.handle());
             let ended = || OutboundError::Failed { at: at.clone(), error: "this node is stopping".to_owned() };
             task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(ended()))
         };
@@ -246,12 +267,21 @@ fn headers(given: &[(String, String)]) -> Result<HeaderMap, OutboundError> {
     Ok(headers)
 }
 
-async fn exchange(client: Client, call: reqwest::Request, most: usize, at: String) -> Result<Response, OutboundError> {
+async fn exchange(
+    client: Client,
+    call: reqwest::Request,
+    wanted: Wanted,
+    most: usize,
+    at: String,
+) -> Result<Response, OutboundError> {
     let mut answer = client.execute(call).await.map_err(|error| OutboundError::of(&error, &at))?;
     let mut body = BytesMut::new();
     while let Some(part) = answer.chunk().await.map_err(|error| OutboundError::of(&error, &at))? {
         if body.len() + part.len() > most {
-            return Err(OutboundError::TooLarge { at, most });
+            match wanted {
+                Wanted::Answer => return Err(OutboundError::TooLarge { at, most }),
+                Wanted::Status => break,
+            }
         }
         body.extend_from_slice(&part);
     }

@@ -184,3 +184,12 @@ async fn a_private_authority_is_trusted_if_the_settings_name_it() {
     std::fs::remove_file(&file).unwrap();
     assert!(Outbound::start(&config, scripted(&[])).err().unwrap().contains("No such file"));
 }
+
+#[tokio::test]
+async fn a_notification_has_the_status_of_an_answer_that_is_too_large_to_be_read() {
+    let (outbound, (at, _, _server)) = (testing::to_loopback(), server(testing::ok("too large")).await);
+    let (url, timeout) = (format!("http://{at}"), LONG);
+    let request = Request { url, method: Method::POST, headers: Vec::new(), body: Bytes::new(), timeout, most: 1 };
+    assert!(matches!(outbound.send(request.clone()).await, Err(OutboundError::TooLarge { .. })));
+    assert_eq!(outbound.notify(request).await, Ok(200));
+}

@@ -14,6 +14,7 @@ mod t15_system_topics;
 mod t16_examples;
 mod t17_hooks;
 mod t17_http;
+mod t17_push;
 mod t20_takeover;
 mod t21_revocation;
 mod t22_sessions;

@@ -28,7 +28,7 @@ enabled = false
 
 # Streams that never end, bodies and answers of any kind, and requests to whatever host a made-up URL names.
 [[operations]]
-include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin"]
+include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription"]
 enabled = false
 "#;
 

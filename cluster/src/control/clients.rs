@@ -12,10 +12,10 @@ use super::grpc::broker_from_wire;
 use super::{ControlError, Handover};
 use crate::clock::UnixMillis;
 use crate::handle::{
-    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, SeenClient,
-    SeenConnection, TraceWanted, TracedStep,
+    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, PushProgress,
+    SeenClient, SeenConnection, SeenPush, TraceWanted, TracedStep,
 };
-use crate::ids::{Epoch, NodeId};
+use crate::ids::{Epoch, NodeId, PushId};
 use crate::limits::MAX_GRPC_MESSAGE_BYTES;
 use crate::net::Purpose;
 
@@ -72,6 +72,7 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
             broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()),
             topic: topic.to_string(),
         }),
+        ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
     };
     wire::ClientsRequest { asked: Some(asked) }
 }
@@ -95,6 +96,7 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
         Some(Asked::Receivers(wanted)) => {
             ClientsAsked::Receivers { broker: broker_from_wire(&wanted.broker)?, topic: wanted.topic.into() }
         }
+        Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
         None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
 }
@@ -114,6 +116,7 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
         .into(),
         steps: found.steps.into_iter().map(step_to_wire).collect(),
         missed: found.missed,
+        pushes: found.pushes.into_iter().map(push_to_wire).collect(),
     }
 }
 
@@ -131,7 +134,32 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         kicked: Kicked { disconnected: answer.disconnected, session },
         steps: answer.steps.into_iter().map(|step| step_from_wire(node, step)).collect(),
         missed: answer.missed,
+        pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
     })
+}
+
+fn push_to_wire(push: SeenPush) -> wire::PushRecord {
+    let PushProgress { subscribed, failures, backlog, lag, delivered_on, error } = push.progress;
+    let (error_on, error) = error.unzip();
+    wire::PushRecord {
+        id: Bytes::copy_from_slice(&push.id.0.to_be_bytes()),
+        subscribed,
+        failures,
+        backlog,
+        lag_ms: u64::try_from(lag.as_millis()).unwrap_or(u64::MAX),
+        delivered_on: delivered_on.map(|at| at.0),
+        error_on: error_on.map(|at| at.0),
+        error: error.unwrap_or_default(),
+    }
+}
+
+fn push_from_wire(node: NodeId, push: wire::PushRecord) -> Result<SeenPush, Status> {
+    let wire::PushRecord { id, subscribed, failures, backlog, lag_ms, delivered_on, error_on, error } = push;
+    let id = id[..].try_into().map_err(|_| Status::invalid_argument("the ID of a push subscription is malformed"))?;
+    let (lag, delivered_on) = (Duration::from_millis(lag_ms), delivered_on.map(UnixMillis));
+    let error = error_on.map(|at| (UnixMillis(at), error));
+    let progress = PushProgress { subscribed, failures, backlog, lag, delivered_on, error };
+    Ok(SeenPush { id: PushId(u128::from_be_bytes(id)), node, progress })
 }
 
 fn step_to_wire(step: TracedStep) -> wire::TracedStep {
@@ -248,6 +276,7 @@ mod tests {
             }),
             ClientsAsked::Trace(TraceWanted { trace: 8, broker: client.0, client: None, filter: None }),
             ClientsAsked::Receivers { broker: client.0, topic: "a".into() },
+            ClientsAsked::Pushes(client.0),
         ] {
             assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
         }
@@ -296,6 +325,18 @@ mod tests {
                 detail: "more".into(),
             }],
             missed: 4,
+            pushes: vec![SeenPush {
+                id: PushId(u128::MAX - 2),
+                node: NodeId(3),
+                progress: PushProgress {
+                    subscribed: true,
+                    failures: 1,
+                    backlog: 2,
+                    lag: Duration::from_millis(3),
+                    delivered_on: Some(UnixMillis(4)),
+                    error: Some((UnixMillis(5), "late".into())),
+                },
+            }],
         };
         assert_eq!(found_from_wire(NodeId(3), found_to_wire(found.clone())).ok(), Some(found));
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Subscription, TraceWanted, TracedStep};
+use super::{SeenPush, Subscription, TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId};
 
@@ -39,6 +39,8 @@ pub enum ClientsAsked {
         /// The topic name.
         topic: Arc<str>,
     },
+    /// How the push subscriptions of a broker go. Only asked if it has some, so every node knows the question.
+    Pushes(BrokerId),
 }
 
 /// Which clients are listed.
@@ -181,6 +183,8 @@ pub struct ClientsFound {
     pub steps: Vec<TracedStep>,
     /// How many steps are missing, because there were too many between two questions.
     pub missed: u64,
+    /// The answer to [`ClientsAsked::Pushes`]. While a subscription moves, two nodes may name it.
+    pub pushes: Vec<SeenPush>,
 }
 
 impl ClientsFound {
@@ -190,7 +194,7 @@ impl ClientsFound {
     pub fn join(all: Vec<Self>, most: usize, most_ended: usize) -> Self {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
-        let (mut steps, mut missed) = (Vec::new(), 0);
+        let (mut steps, mut missed, mut pushes) = (Vec::new(), 0, Vec::new());
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -199,6 +203,7 @@ impl ClientsFound {
             kicked.session = kicked.session.max(found.kicked.session);
             steps.extend(found.steps);
             missed += found.missed;
+            pushes.extend(found.pushes);
         }
         let rank = |client: &SeenClient| (client.connection.is_some(), client.epoch);
         clients.sort_by(|a, b| a.key.cmp(&b.key).then_with(|| rank(b).cmp(&rank(a))));
@@ -212,7 +217,7 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self { clients, up_to, ended, kicked, steps, missed }
+        Self { clients, up_to, ended, kicked, steps, missed, pushes }
     }
 }
 

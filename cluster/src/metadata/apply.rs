@@ -9,8 +9,8 @@ use super::nodes::Lease;
 use super::outcome::{Outcome, Refused, RefusedKind};
 use super::state::State;
 use super::{
-    access, accounts, backup, brokers, cluster, keys, leaving, namespaces, nodes, outside, placement, revocations,
-    tokens,
+    access, accounts, backup, brokers, cluster, keys, leaving, namespaces, nodes, outside, placement, pushes,
+    revocations, tokens,
 };
 use crate::clock::UnixMillis;
 use crate::ids::LogIndex;
@@ -83,6 +83,7 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::Stored(change) => stored::run(state, cx, change),
         Body::Administer(command) => administration::run(state, cx, command),
         Body::Outside(change) => outside::run(state, cx, change),
+        Body::Push(change) => pushes::run(state, cx, change),
     }
 }
 

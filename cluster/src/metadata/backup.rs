@@ -21,10 +21,11 @@ use super::journal::Change;
 use super::namespaces::Namespace;
 use super::outcome::Outcome;
 use super::outside::{self, OutsideOf};
+use super::pushes::{self, Push};
 use super::state::State;
 use super::tokens::{ApiToken, MAX_API_TOKENS};
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, BrokerId, NamespaceId, TokenId};
+use crate::ids::{AccountId, BrokerId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
 use crate::limits::MAX_REVOCATIONS;
 
@@ -67,6 +68,7 @@ pub enum Entry {
         record: AuditRecord,
     },
     Outside(OutsideOf),
+    Push(Push),
 }
 
 impl Entry {
@@ -79,6 +81,7 @@ impl Entry {
             | Self::GrantedToken { .. }
             | Self::Audited { .. } => Level::SIXTH,
             Self::Outside(_) => Level::SEVENTH,
+            Self::Push(_) => Level::EIGHTH,
             _ => Level::FOURTH,
         }
     }
@@ -95,6 +98,7 @@ pub enum Cursor {
     Tokens(Option<TokenId>),
     Stored(Option<TextHash>),
     Audit(u64),
+    Pushes(Option<(BrokerId, PushId)>),
 }
 
 impl Cursor {
@@ -154,7 +158,13 @@ impl State {
                     last = number;
                 }
                 let full = part.len() == PART;
-                (part, full.then_some(Cursor::Audit(last)))
+                // Nodes of earlier releases do not know what follows.
+                let next = (self.level >= Level::EIGHTH).then_some(Cursor::Pushes(None));
+                (part, full.then_some(Cursor::Audit(last)).or(next))
+            }
+            Cursor::Pushes(after) => {
+                let (part, last) = part(&self.pushes.all, after, |it| Entry::Push(it.as_ref().clone()));
+                (part, last.map(|key| Cursor::Pushes(Some(key))))
             }
         }
     }
@@ -240,6 +250,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::GrantedToken { token, grant } => take_token(state, cx, token, *grant),
             Entry::Audited { number, record } => state.access.administration.audit.restore(*number, record),
             Entry::Outside(entry) => outside::restore(state, entry),
+            Entry::Push(push) => pushes::restore(state, push),
         }
     }
     Ok(Outcome::Done)

@@ -202,6 +202,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.access.trust.forget_broker(&broker);
     state.access.stored.forget(id);
     state.outside.forget(id);
+    super::pushes::forget(state, id);
     state.brokers.remove(&id);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)

@@ -14,6 +14,7 @@ use super::keys::{Kid, NewKey};
 use super::names::Name;
 use super::nodes::NodeCard;
 use super::outside::OutsideChange;
+use super::pushes::PushChange;
 use super::tokens::Scope;
 use crate::clock::UnixMillis;
 use crate::consensus::UnknownCommand;
@@ -221,6 +222,8 @@ pub enum CommandBody {
     Administer(Administer),
     /// A change of the servers outside the cluster on which a broker relies.
     Outside(OutsideChange),
+    /// Creates, changes or deletes a push subscription.
+    Push(PushChange),
 }
 
 impl CommandBody {
@@ -235,6 +238,7 @@ impl CommandBody {
             Self::Stored(_) => Level::SIXTH,
             Self::Administer(_) => Level::SIXTH,
             Self::Outside(_) => Level::SEVENTH,
+            Self::Push(_) => Level::EIGHTH,
             _ => Level::FIRST,
         }
     }

@@ -25,6 +25,7 @@ mod nodes;
 mod outcome;
 mod outside;
 mod placement;
+mod pushes;
 mod replicated;
 mod requests;
 mod revocations;
@@ -62,6 +63,10 @@ pub use outside::hooks::{HookRules, MAX_HOOK_TOPICS};
 pub use outside::logins::{Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_LOGIN_KEYS, TokenRules};
 pub use outside::{OutsideChange, OutsideOf};
 pub use placement::{MAX_SHARDS, slot_of};
+pub use pushes::{
+    MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
+    is_push_client_id,
+};
 pub use replicated::MetadataMachine;
 pub use revocations::MAX_JTI_BYTES;
 pub use state::State;

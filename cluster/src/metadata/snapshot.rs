@@ -11,8 +11,10 @@ use crate::level::Level;
 const STATE: u8 = 2;
 /// First byte at [`Level::SIXTH`]: the state and `Access` follow.
 const STATE_AND_ACCESS: u8 = 3;
-/// First byte since [`Level::SEVENTH`]: the state, `Access` and `Outside` follow.
+/// First byte at [`Level::SEVENTH`]: the state, `Access` and `Outside` follow.
 const WITH_OUTSIDE: u8 = 4;
+/// First byte since [`Level::EIGHTH`]: `Pushes` follows these.
+const WITH_PUSHES: u8 = 5;
 
 impl State {
     /// Encodes the whole state, so that every node of the cluster can read it. The same commands give the same bytes.
@@ -21,8 +23,10 @@ impl State {
             postcard::to_extend(self, vec![STATE])
         } else if self.level < Level::SEVENTH {
             postcard::to_extend(&(self, &self.access), vec![STATE_AND_ACCESS])
-        } else {
+        } else if self.level < Level::EIGHTH {
             postcard::to_extend(&(self, &self.access, &self.outside), vec![WITH_OUTSIDE])
+        } else {
+            postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes), vec![WITH_PUSHES])
         };
         encoded.expect("writing to a vector cannot fail").into()
     }
@@ -31,6 +35,10 @@ impl State {
     pub fn from_snapshot(bytes: &[u8]) -> Result<State, UnknownCommand> {
         const WHAT: &str = "metadata snapshot";
         let mut state: State = match version_of(bytes) {
+            Some(WITH_PUSHES) => {
+                let (state, access, outside, pushes) = decode_versioned(bytes, WITH_PUSHES, WHAT)?;
+                State { access, outside, pushes, ..state }
+            }
             Some(WITH_OUTSIDE) => {
                 let (state, access, outside) = decode_versioned(bytes, WITH_OUTSIDE, WHAT)?;
                 State { access, outside, ..state }

@@ -19,6 +19,7 @@ use super::nodes::{NodeRecord, Nodes};
 use super::outcome::Outcome;
 use super::outside::Outside;
 use super::placement::Placement;
+use super::pushes::Pushes;
 use super::requests::Requests;
 use super::tokens::ApiToken;
 use crate::clock::UnixMillis;
@@ -57,6 +58,9 @@ pub struct State {
     /// Stored after `access`.
     #[serde(skip)]
     pub(super) outside: Outside,
+    /// Stored after `outside`.
+    #[serde(skip)]
+    pub(super) pushes: Pushes,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]
@@ -92,6 +96,7 @@ impl Default for State {
             leaving: OrdMap::new(),
             access: Access::default(),
             outside: Outside::default(),
+            pushes: Pushes::default(),
             index: Index::default(),
             journal: Journal::default(),
             applied: LogIndex(0),

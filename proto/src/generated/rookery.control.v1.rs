@@ -373,7 +373,7 @@ pub struct WaitAppliedResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6")]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
@@ -390,6 +390,9 @@ pub mod clients_request {
         Trace(super::TracedMessages),
         #[prost(message, tag = "5")]
         Receivers(super::TopicName),
+        /// The push subscriptions of this broker: 16 bytes, big-endian.
+        #[prost(bytes, tag = "6")]
+        Pushes(::prost::bytes::Bytes),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -485,6 +488,30 @@ pub struct ClientsResponse {
     /// How many further steps were not kept.
     #[prost(uint64, tag = "7")]
     pub missed: u64,
+    /// The push subscriptions that the node runs, or tries to run.
+    #[prost(message, repeated, tag = "8")]
+    pub pushes: ::prost::alloc::vec::Vec<PushRecord>,
+}
+/// How a push subscription goes, see the cluster crate. Times are Unix milliseconds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PushRecord {
+    /// 16 bytes, big-endian.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub subscribed: bool,
+    #[prost(uint32, tag = "3")]
+    pub failures: u32,
+    #[prost(uint64, tag = "4")]
+    pub backlog: u64,
+    #[prost(uint64, tag = "5")]
+    pub lag_ms: u64,
+    #[prost(uint64, optional, tag = "6")]
+    pub delivered_on: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "7")]
+    pub error_on: ::core::option::Option<u64>,
+    #[prost(string, tag = "8")]
+    pub error: ::prost::alloc::string::String,
 }
 /// A client that is connected, or whose session waits for it.
 #[derive(Clone, PartialEq, ::prost::Message)]

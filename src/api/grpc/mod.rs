@@ -8,6 +8,7 @@ mod cluster;
 mod keys;
 mod logins;
 mod namespaces;
+mod pushes;
 mod stored;
 mod tokens;
 
@@ -19,6 +20,7 @@ use rookery_proto::admin::cluster_server::ClusterServer;
 use rookery_proto::admin::keys_server::KeysServer;
 use rookery_proto::admin::logins_server::LoginsServer;
 use rookery_proto::admin::namespaces_server::NamespacesServer;
+use rookery_proto::admin::push_subscriptions_server::PushSubscriptionsServer;
 use rookery_proto::admin::tokens_server::TokensServer;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Routes;
@@ -47,6 +49,7 @@ pub fn routes(service: Service) -> Routes {
         .add_service(ClientsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(LoginsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(PushSubscriptionsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(ClusterServer::new(api).max_decoding_message_size(MAX_REQUEST_BYTES));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(rookery_proto::DESCRIPTORS)
@@ -59,6 +62,7 @@ pub fn routes(service: Service) -> Routes {
         .with_service_name("rookery.admin.v1.Clients")
         .with_service_name("rookery.admin.v1.Audit")
         .with_service_name("rookery.admin.v1.Logins")
+        .with_service_name("rookery.admin.v1.PushSubscriptions")
         .build_v1();
     match reflection {
         Ok(reflection) => routes = routes.add_service(reflection),

@@ -34,7 +34,7 @@ const NO_MAJORITY: Code =
 const UNKNOWN: Code =
     code(2002, 504, "it may have been done; send the same request again, with the same `Idempotency-Key`");
 const NOT_EVERYWHERE: Code =
-    code(2003, 504, "it is done and stays done, but the nodes that the message names may not respect it yet");
+    code(2003, 504, "it is done and stays done, but some nodes may not respect it yet; the message says more");
 const INTERNAL: Code = code(2004, 500, "the node has a fault");
 pub const NO_MESSAGE: Code = code(3000, 400, "the broker takes no such message or subscription");
 pub const TOPIC: Code =

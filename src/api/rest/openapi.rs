@@ -4,12 +4,12 @@ use serde_json::{Map, Value, json};
 
 use super::BASE;
 use super::codes::CODES;
-use super::fields::{Field, Place};
+use super::fields::{Field, Kind, Place};
 use super::messages::describe;
 use super::results::components;
 use super::routes::{ROUTES, Route};
 
-/// A pattern for a part of a path: an ID, or a name as in [`Kind::Name`](super::fields::Kind::Name).
+/// A pattern for a part of a path: an ID, or a name as in [`Kind::Name`].
 const NAME_OR_ID: &str = "^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)$";
 
 /// The OpenAPI 3.1 document of this API.
@@ -81,6 +81,7 @@ pub fn part_of_path(name: &str) -> Value {
     let (doc, schema) = match name {
         "account" => ("The ID of an account.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
         "client" => ("A client ID.", json!({"type": "string", "minLength": 1})),
+        "subscription" => ("The name of a push subscription.", Kind::Name.schema()),
         "topic" => ("A topic, with its slashes.", json!({"type": "string", "minLength": 1})),
         "token" => ("The ID of an API token.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
         _ => ("A name or an ID.", json!({"type": "string", "pattern": NAME_OR_ID})),

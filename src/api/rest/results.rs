@@ -3,6 +3,7 @@
 
 mod clients;
 mod logins;
+mod pushes;
 
 use serde_json::{Map, Value, json};
 
@@ -247,6 +248,10 @@ pub enum Answer {
     TokenRevoked,
     Audit,
     Login,
+    Push,
+    Pushes,
+    /// Null. Unlike with `Nothing`, the request cannot depend on an `etag`.
+    PushDeleted,
 }
 
 impl Answer {
@@ -273,7 +278,7 @@ impl Answer {
             }
             (Self::Unrevoked, Reply::Unrevoked(missing)) => Json::Value(json!({ "not_revoked": missing })),
             (Self::Keys, Reply::Keys(keys)) => Json::Object(vec![("keys".to_owned(), list(KEY, &keys))]),
-            (Self::Nothing, Reply::Done) => Json::Value(Value::Null),
+            (Self::Nothing | Self::PushDeleted, Reply::Done) => Json::Value(Value::Null),
             (Self::Clients, Reply::Clients(part)) => clients::listed(&part),
             (Self::Trace, Reply::Trace(view)) => clients::traced(&view),
             (Self::Client, Reply::Client(one)) => clients::described(&one),
@@ -293,6 +298,8 @@ impl Answer {
                 .with("next", page.next.into())
                 .with("dropped", page.dropped.into()),
             (Self::Login, Reply::Login(view)) => object(logins::LOGIN, &view),
+            (Self::Push, Reply::Push(one)) => object(pushes::PUSH, &one),
+            (Self::Pushes, Reply::Pushes(all)) => list(pushes::PUSH, &all),
             _ => return None,
         })
     }
@@ -330,7 +337,7 @@ impl Answer {
                 "required": ["not_revoked"],
             }),
             Self::Keys => json!({"type": "object", "properties": {"keys": many("Key")}, "required": ["keys"]}),
-            Self::Nothing => json!({"type": "null"}),
+            Self::Nothing | Self::PushDeleted => json!({"type": "null"}),
             Self::Clients => clients::list_schema(),
             Self::Trace => clients::trace_schema(),
             Self::Client => clients::description_schema(),
@@ -373,6 +380,8 @@ impl Answer {
                 "required": ["records", "next", "dropped"],
             }),
             Self::Login => one("Login"),
+            Self::Push => one("PushSubscription"),
+            Self::Pushes => many("PushSubscription"),
         }
     }
 }
@@ -411,5 +420,6 @@ pub fn components() -> Value {
         "Token": described(TOKEN),
         "AuditRecord": described(AUDIT),
         "Login": described(logins::LOGIN),
+        "PushSubscription": described(pushes::PUSH),
     })
 }

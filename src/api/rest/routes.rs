@@ -5,6 +5,7 @@ mod hooks;
 mod keys;
 mod logins;
 mod names;
+mod pushes;
 mod stored;
 
 use rookery_cluster::limits::MAX_CREDENTIALS_PER_CALL;
@@ -388,6 +389,13 @@ pub const ROUTES: &[Route] = &[
     logins::DESCRIBE,
     logins::SET,
     logins::REMOVE,
+    pushes::LIST,
+    pushes::CREATE,
+    pushes::DESCRIBE,
+    pushes::UPDATE,
+    pushes::PAUSE,
+    pushes::RESUME,
+    pushes::DELETE,
 ];
 
 /// The changes of how clients authenticate.

@@ -121,7 +121,7 @@ impl Service {
         Ok(Reply::Trace(traced(state, trace, found, &silent)))
     }
 
-    async fn ask(&self, state: &State, asked: ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
+    pub(super) async fn ask(&self, state: &State, asked: ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
         self.0.cluster.clients(state.live_set().keys().copied().collect(), asked).await
     }
 }
@@ -163,7 +163,7 @@ fn names(state: &State, nodes: &[NodeId]) -> Vec<String> {
     nodes.iter().map(|node| name(state, *node)).collect()
 }
 
-fn name(state: &State, node: NodeId) -> String {
+pub(super) fn name(state: &State, node: NodeId) -> String {
     state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
 }
 

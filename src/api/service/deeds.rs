@@ -1,11 +1,11 @@
 //! What the audit log says of each change: what it changes, and how. Texts of callers that may be secrets are left out: URLs
-//! of hooks, and the tokens of clients.
+//! of hooks and push subscriptions, and the tokens of clients.
 
 use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_cluster::metadata::{BrokerLimits, Deed, Level, LoginFrom, Origin, Preset, Scope, State};
 
 use super::Caller;
-use crate::api::action::{Action, BrokerRef, ClientsAction, NamesAction, Target};
+use crate::api::action::{Action, BrokerRef, ClientsAction, NamesAction, PushAction, Target};
 use crate::api::client_auth::{AUTH_TYPES, AuthChange, CLIENT_ID_FROM, name_of};
 use crate::api::hooks::{HookChange, ON_FAILURE};
 use crate::api::keys::Rotation;
@@ -155,6 +155,7 @@ impl Caller<'_> {
                 };
                 About { details: details.to_owned(), ..self.of_broker(broker) }
             }
+            Action::Push(action, broker) => About { details: pushed(action), ..self.of_broker(broker) },
             Action::RemoveNode { node } => About { subject: node.clone(), ..self.somewhere() },
             _ => self.somewhere(),
         }
@@ -232,6 +233,25 @@ fn rules(change: &HookChange) -> [Option<String>; 2] {
         change.topics.as_ref().map(|_| "on_publish_topics".to_owned()),
         change.deliver_on_failure.map(|deliver| format!("on_publish_failure={}", name_of(deliver, ON_FAILURE))),
     ]
+}
+
+/// The push subscription that a call is about, and what the call sets.
+fn pushed(action: &PushAction) -> String {
+    let dead = |topic: &Option<String>| format!("dead_letter_topic={}", topic.as_deref().unwrap_or_default());
+    let attempts = |attempts: u32| format!("attempts={attempts}");
+    let set = match action {
+        PushAction::Create { filter, target, .. } => {
+            let dead = target.dead_letter_topic.is_some().then(|| dead(&target.dead_letter_topic));
+            [Some(format!("filter={filter}")), dead, Some(attempts(target.attempts))]
+        }
+        PushAction::Update(_, patch) => [
+            patch.url.as_ref().map(|_| "url".to_owned()),
+            patch.dead_letter_topic.as_ref().map(dead),
+            patch.attempts.map(attempts),
+        ],
+        _ => Default::default(),
+    };
+    list([action.name().map(|name| format!("name={name}"))].into_iter().chain(set))
 }
 
 fn lifetime(lifetime: Lifetime) -> String {

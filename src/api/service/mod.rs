@@ -17,6 +17,7 @@ mod messages;
 mod names;
 mod namespaces;
 mod passwords;
+mod pushes;
 mod request;
 mod revocations;
 mod tokens;
@@ -253,6 +254,7 @@ impl Service {
             Action::ReadAudit { after, limit } => caller.read_audit(after, limit),
             Action::SetLogin { broker, rules } => self.set_login(caller, &broker, rules).await,
             Action::DescribeLogin { broker } => self.describe_login(caller, &broker),
+            Action::Push(action, broker) => self.pushes(caller, &broker, action).await,
             _ => self.brokers(caller, action).await,
         }
     }

@@ -6,7 +6,7 @@ use rookery_cluster::ids::NamespaceId;
 use rookery_cluster::metadata::{Administer, Name, Preset, Role, TokenGrant};
 
 use super::*;
-use crate::api::action::{ClientsAction, ClientsFilter, NamesAction, StoredPage};
+use crate::api::action::{ClientsAction, ClientsFilter, NamesAction, PushAction, StoredPage, TargetFields};
 use crate::api::service::Call;
 use crate::api::{AuthChange, HookChange, Rotation, Wanted};
 use crate::auth::{Clients, Order, TopicAcl};
@@ -27,6 +27,8 @@ const VIEWER: &[&str] = &[
     "Clients Describe",
     "Clients Receivers",
     "ListStored",
+    "Push List",
+    "Push Describe",
 ];
 /// What a User may do besides.
 const USER: &[&str] = &[
@@ -44,6 +46,11 @@ const USER: &[&str] = &[
     "IssuePasswords",
     "DeleteStored",
     "SetLogin",
+    "Push Create",
+    "Push Update",
+    "Push Pause",
+    "Push Resume",
+    "Push Delete",
 ];
 
 /// One of each kind. Nothing of what they name exists.
@@ -121,6 +128,13 @@ fn one_of_each() -> Vec<Action> {
         Action::ReadAudit { after: 0, limit: 1 },
         Action::SetLogin { broker: broker(), rules: None },
         Action::DescribeLogin { broker: broker() },
+        Action::Push(PushAction::create(name(), "x".into(), TargetFields::default()), broker()),
+        Action::Push(PushAction::List, broker()),
+        Action::Push(PushAction::Describe(name()), broker()),
+        Action::Push(PushAction::Update(name(), TargetFields::default().into()), broker()),
+        Action::Push(PushAction::Pause(name()), broker()),
+        Action::Push(PushAction::Resume(name()), broker()),
+        Action::Push(PushAction::Delete(name()), broker()),
     ]
 }
 
@@ -129,12 +143,12 @@ fn kind(action: &Action) -> String {
     format!("{action:?}").chars().take_while(|letter| letter.is_alphanumeric()).collect()
 }
 
-/// The same. Actions on clients and on names have a second name.
+/// The same. Actions on clients, names and push subscriptions have a second name.
 fn kind_in_full(action: &Action) -> String {
     let text = format!("{action:?}");
     let mut words = text.split(|letter: char| !letter.is_alphanumeric());
     match (words.next(), words.next()) {
-        (Some(first @ ("Clients" | "Names")), Some(second)) => format!("{first} {second}"),
+        (Some(first @ ("Clients" | "Names" | "Push")), Some(second)) => format!("{first} {second}"),
         _ => kind(action),
     }
 }

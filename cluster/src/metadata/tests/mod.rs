@@ -7,6 +7,7 @@ mod names;
 mod nodes;
 mod outside;
 mod props;
+mod pushes;
 mod stored;
 mod tenants;
 mod trust;

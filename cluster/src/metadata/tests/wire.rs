@@ -195,7 +195,7 @@ fn a_snapshot_of_another_kind_is_not_restored() {
     let mut machine = MetadataMachine::new(Box::new(|_, _| {}));
     assert!(machine.restore(&[]).is_err());
     assert!(machine.restore(&snapshot[..snapshot.len() - 1]).is_err());
-    assert!(machine.restore(&[&[5], &snapshot[1..]].concat()).is_err());
+    assert!(machine.restore(&[&[6], &snapshot[1..]].concat()).is_err());
     assert_eq!(machine.restore(&snapshot), Ok(()));
     assert_eq!(machine.snapshot(), snapshot);
 }
@@ -203,7 +203,7 @@ fn a_snapshot_of_another_kind_is_not_restored() {
 #[test]
 fn nodes_can_read_the_snapshot_until_the_cluster_is_at_a_level_that_they_do_not_know() {
     let mut log = Log::with_broker();
-    for (level, version) in [(Level::FIFTH, 2), (Level::SIXTH, 3), (Level::SEVENTH, 4)] {
+    for (level, version) in [(Level::FIFTH, 2), (Level::SIXTH, 3), (Level::SEVENTH, 4), (Level::EIGHTH, 5)] {
         log.done(Body::RaiseLevel { to: level });
         let snapshot = log.state.snapshot();
         assert_eq!(snapshot[0], version);

@@ -1,0 +1,28 @@
+//! Which node runs a push subscription. PURE.
+
+use rookery_cluster::ids::{NodeId, PushId};
+use rookery_cluster::topics::mix;
+
+/// The node among `live` that runs the subscription. Nodes of all versions must choose the same one, or they would take
+/// the session from each other. When a node comes or goes, only its own subscriptions move (rendezvous hashing).
+pub fn runner(id: PushId, live: impl Iterator<Item = NodeId>) -> Option<NodeId> {
+    live.max_by_key(|node| mix(mix(node.0) ^ id.0 as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_nodes_get_some_and_only_those_of_a_lost_node_move() {
+        let among = |id, nodes: &[u64]| runner(PushId(id), nodes.iter().copied().map(NodeId)).map(|node| node.0);
+        for node in 1..=3 {
+            let share = (0..300).filter(|id| among(*id, &[1, 2, 3]) == Some(node)).count();
+            assert!((70..130).contains(&share), "node {node} has {share} of 300");
+        }
+        for id in (0..300).filter(|id| among(*id, &[1, 2, 3]) != Some(2)) {
+            assert_eq!(among(id, &[3, 1]), among(id, &[1, 2, 3]));
+        }
+        assert_eq!(among(1, &[]), None);
+    }
+}
