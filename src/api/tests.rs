@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_broker::core::Settings;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use rookery_cluster::distance::RoundTrip;
@@ -30,7 +31,6 @@ use super::serve::{BOUNDS, Bounds, Protocol, serve_within};
 use super::*;
 use crate::auth::{Sealer, Verifier, new_api_token};
 use crate::messages::fake::Fake;
-use rookery_broker::core::Settings;
 
 mod access;
 mod accounts;

@@ -4,7 +4,6 @@ use std::io::{ErrorKind, Read, Write};
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
-
 use rookery_broker::mqtt::codec::{ReasonCode, Version};
 
 use super::BenchError;

@@ -4,9 +4,8 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use rookery_cluster::clock::{Clock, SystemClock};
-
 use rookery_broker::mqtt::codec::{Disconnect, Packet, QoS, ReasonCode};
+use rookery_cluster::clock::{Clock, SystemClock};
 
 use super::options::BenchOptions;
 use super::process::memory;

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 use mio::{Events, Poll, Token};
-use rookery_cluster::clock::{Clock, Moment, SystemClock};
-
 use rookery_broker::mqtt::codec::{QoS, Version};
+use rookery_cluster::clock::{Clock, Moment, SystemClock};
 
 use super::conn::{Conn, SCRATCH_BYTES};
 use super::flow::Flow;

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-
 use rookery_broker::mqtt::codec::Version;
 
 use super::{BenchError, wild};

@@ -6,7 +6,6 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-
 use rookery_broker::mqtt::codec::{
     Connack, Connect, MAX_PACKET, Packet, PacketId, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version,
     decode, encode, split,

@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use rookery_cluster::clock::{Clock, Moment, SystemClock};
-
 use rookery_broker::mqtt::codec::{Packet, ReasonCode};
+use rookery_cluster::clock::{Clock, Moment, SystemClock};
 
 use super::churn::{Span, join, measure};
 use super::options::BenchOptions;

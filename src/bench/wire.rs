@@ -1,10 +1,10 @@
 //! The packets of the hot loop. They are made from a template and scanned in place, without allocation. (Packets before
 //! the hot loop go through the codec.)
 
-use crate::client::message;
 use rookery_broker::mqtt::codec::{DecodeError, Packet, PacketId, Publish, QoS, Version, encode};
 
 use super::options::STAMP_BYTES;
+use crate::client::message;
 
 /// The first bytes of a message's payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,13 +4,13 @@ use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Clock as _, SystemClock, UnixMillis};
 use serde_json::Value;
 
 use super::Failure;
 use crate::api::rfc3339;
 use crate::client::{ClientError, Options, Trust};
-use rookery_broker::mqtt::codec::ReasonCode;
 
 /// Reasons that may pass without any action.
 const PASSING: &[ReasonCode] = &[

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use rookery_broker::mqtt::codec::{QoS, Version};
 
 use super::Failure;
 use super::connect::{DEV_DIR, dev_info, read_file, variable};
 use super::explain::explain;
 use crate::client::{Client, ClientError, Options, ServerUrl, Trust};
 use crate::dev::DevInfo;
-use rookery_broker::mqtt::codec::{QoS, Version};
 
 /// The server, and the client's identity.
 #[derive(Debug, Args)]

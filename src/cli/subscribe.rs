@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use rookery_broker::mqtt::codec::Publish;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use serde_json::json;
 
@@ -18,7 +19,6 @@ use super::serve::stop_signal;
 use crate::auth::Lifetime;
 use crate::client::{Client, ClientError, Event, Options};
 use crate::telemetry::tell;
-use rookery_broker::mqtt::codec::Publish;
 
 /// Pause before the first attempt to reconnect. Each further pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);

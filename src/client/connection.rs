@@ -4,11 +4,10 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rookery_broker::mqtt::codec::{MAX_PACKET, Packet, Sender, Version, decode, encode, split};
 use rookery_cluster::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Sleep;
-
-use rookery_broker::mqtt::codec::{MAX_PACKET, Packet, Sender, Version, decode, encode, split};
 
 use super::ClientError;
 

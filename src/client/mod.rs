@@ -19,17 +19,15 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::net::{BoxStream, Stream};
-
-use rookery_broker::mqtt::codec::{
-    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
-    Unsubscribe, Version,
-};
-
 use connection::Connection;
 pub use dial::system_authorities;
 pub use error::ClientError;
 pub use options::{Options, Scheme, ServerUrl, Trust};
+use rookery_broker::mqtt::codec::{
+    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
+    Unsubscribe, Version,
+};
+use rookery_cluster::net::{BoxStream, Stream};
 pub use text::read_text;
 
 /// A connected client.

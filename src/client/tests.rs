@@ -1,6 +1,7 @@
 use std::pin::Pin;
 
 use bytes::BytesMut;
+use rookery_broker::mqtt::codec::{MAX_PACKET, Sender, Suback, decode, encode, split};
 use rookery_cluster::net::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -8,7 +9,6 @@ use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, 
 use tokio_tungstenite::tungstenite::http::header::SEC_WEBSOCKET_PROTOCOL;
 
 use super::*;
-use rookery_broker::mqtt::codec::{MAX_PACKET, Sender, Suback, decode, encode, split};
 
 /// A server for one client, whose packets and answers the test decides.
 pub struct Script {

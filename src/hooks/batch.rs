@@ -9,12 +9,11 @@ use std::fmt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rookery_broker::core::HookMessage;
 use rookery_cluster::clock::UnixMillis;
 use serde::de::{Deserializer as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-
-use rookery_broker::core::HookMessage;
 
 /// What is wrong with a payload that is neither a string nor an array of bytes.
 const NO_PAYLOAD: &str = "the payload is neither a text nor bytes";

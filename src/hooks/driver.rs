@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use rookery_broker::core::Verdict;
 use rookery_cluster::conditions::ENDED;
 use rookery_cluster::ids::{AccountId, BrokerId, ClientId};
 use rookery_cluster::metadata::State;
@@ -15,7 +16,6 @@ use super::queue::{Batch, Health, Next, Queue};
 use super::stats::Outcome;
 use super::{Arrived, Inbox, Parts, batch, signed};
 use crate::auth::{SigningKey, signing_key};
-use rookery_broker::core::Verdict;
 
 /// A broker with messages that wait for its hook, or with a hook that fails.
 #[derive(Default)]

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rookery_broker::core::{HookMessage, Verdict};
+use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{AccountId, BrokerId, ClientId};
 use rookery_cluster::metadata::{Level, State};
 use tokio::sync::Semaphore;
@@ -12,8 +14,6 @@ use super::queue::{BATCH_BYTES, Batch};
 use super::signed::{self, DEADLINE, NO_KEY};
 use super::stats::{Fate, HookStats, Outcome};
 use crate::auth::SigningKey;
-use rookery_broker::core::{HookMessage, Verdict};
-use rookery_broker::{Mail, Mailbox};
 use crate::outbound::{OutboundError, Request};
 
 /// Largest answer, as a multiple of the request: JSON has up to 14 bytes for each byte of a `Uint8Array`.

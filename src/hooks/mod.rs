@@ -19,6 +19,8 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use rookery_broker::Mailbox;
+use rookery_broker::core::HookMessage;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::metadata::State;
 use tokio::runtime::Handle;
@@ -28,8 +30,6 @@ use tokio::task::JoinSet;
 pub use self::stats::{HookStats, Outcome};
 use crate::auth::Sealer;
 use crate::outbound::{Outbound, OutboundError, Request, Response};
-use rookery_broker::Mailbox;
-use rookery_broker::core::HookMessage;
 
 /// Sends requests to hooks.
 pub trait Web: Send + Sync + 'static {

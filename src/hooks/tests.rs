@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ed25519_dalek::{Signature, VerifyingKey};
+use rookery_broker::Mail;
+use rookery_broker::core::Verdict;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
 use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId};
 use rookery_cluster::metadata::{
@@ -16,8 +18,6 @@ use serde_json::{Value, json};
 use super::hook::ACCOUNT_REQUESTS;
 use super::*;
 use crate::auth::generate_key;
-use rookery_broker::Mail;
-use rookery_broker::core::Verdict;
 
 pub(super) const A: BrokerId = BrokerId(1);
 const B: BrokerId = BrokerId(2);

@@ -9,6 +9,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use rookery_broker::core::Transport;
+use rookery_broker::transport::Movable;
+use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
 use tokio::io::unix::AsyncFd;
 use tokio::time::{sleep, timeout_at};
 
@@ -19,9 +22,6 @@ use super::proxy::read_header;
 use super::tls::ClientTls;
 use super::{Bounds, Failure, ListenerStats, Refusal, setting};
 use crate::config::Network;
-use rookery_broker::core::Transport;
-use rookery_broker::transport::Movable;
-use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
 
 /// Pause after an accept error. File descriptors become free when connections end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

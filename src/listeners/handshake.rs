@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use rookery_broker::core::Transport;
+use rookery_broker::transport::{Incoming, Movable};
 use rustls::HandshakeKind;
 use rustls::server::Acceptor;
 use tokio_rustls::LazyConfigAcceptor;
@@ -11,8 +13,6 @@ use tokio_rustls::server::TlsStream;
 use super::Failure;
 use super::tls::ClientTls;
 use super::websocket::websocket;
-use rookery_broker::core::Transport;
-use rookery_broker::transport::{Incoming, Movable};
 
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {

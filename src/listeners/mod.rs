@@ -25,18 +25,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::core::Transport;
+use rookery_broker::{Mailbox, Seats, Tally};
 use rookery_cluster::limits::CONNECT_DEADLINE;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
-use crate::config::{LimitsConfig, ListenersConfig, Network, why_not};
-use rookery_broker::core::Transport;
-use rookery_broker::{Mailbox, Seats, Tally};
-
 use self::accept::Listener;
 pub use self::stats::{Failure, ListenerStats, Refusal};
 use self::tls::ClientTls;
+use crate::config::{LimitsConfig, ListenersConfig, Network, why_not};
 
 /// Most handshakes in progress at one listener; it accepts no more until one ends. Each needs about 20 KB for TLS. One
 /// that makes no progress ends after [`Bounds::deadline`].

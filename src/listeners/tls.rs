@@ -4,13 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use rookery_broker::core::Transport;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::pki::{PkiError, server_config_for_clients, server_config_with_certificates};
 use rustls::ServerConfig;
 use rustls::crypto::ring::Ticketer;
 use rustls::server::{ResolvesServerCert, ServerSessionMemoryCache};
-
-use rookery_broker::core::Transport;
 
 /// The protocol that a client's list of protocols (ALPN) must have: `mqtt` for MQTT over TLS, `http/1.1` for WebSocket.
 /// A client without a list is accepted, because few MQTT libraries send one.

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode, RetainHandling, SubscribeFilter};
 
 use super::{Messages, Published, Refused, Room};
 use crate::auth::visitor_id;
 use crate::client::{Client, Event};
-use rookery_broker::core::Admitted;
-use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode, RetainHandling, SubscribeFilter};
 
 /// Longest time that a program may wait for an answer.
 pub const MOST_PATIENCE: Duration = Duration::from_secs(120);

@@ -5,16 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_broker::core::{Admitted, Transport};
+use rookery_broker::mqtt::codec::{Connect, Version};
+use rookery_broker::transport::Incoming;
+use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::shares::Place;
 use super::{Messages, Refused};
 use crate::client::Client;
-use rookery_broker::{Mail, Mailbox};
-use rookery_broker::core::{Admitted, Transport};
-use rookery_broker::mqtt::codec::{Connect, Version};
-use rookery_broker::transport::Incoming;
 
 /// Bytes that may wait in each direction between the worker and the HTTP response.
 const PIPE_BYTES: usize = 64 << 10;

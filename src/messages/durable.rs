@@ -5,14 +5,14 @@ use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
+use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::handle::{ClientKey, ClientsAsked};
 use tokio::sync::oneshot;
 
 use super::{Messages, Refused};
-use rookery_broker::core::Admitted;
-use rookery_broker::{Mail, Mailbox};
 use crate::client::{Client, Event};
-use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
 
 /// The address that administrators see: the connection comes from nowhere.
 const NOWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);

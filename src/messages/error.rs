@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::client::ClientError;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::mqtt::session::Ending;
+
+use crate::client::ClientError;
 
 /// A refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]

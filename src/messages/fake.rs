@@ -3,6 +3,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_broker::Mail;
+use rookery_broker::core::Settings;
+use rookery_broker::mqtt::codec::{
+    Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
+};
+use rookery_broker::transport::Incoming;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::Acl;
@@ -10,12 +16,6 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::client::tests::Script;
-use rookery_broker::Mail;
-use rookery_broker::core::Settings;
-use rookery_broker::mqtt::codec::{
-    Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
-};
-use rookery_broker::transport::Incoming;
 
 /// The client's credential.
 pub const SECRET: &str = "the.clients.token";

@@ -19,25 +19,24 @@ mod tests;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub use ask::{Asked, MOST_PATIENCE};
+pub use durable::Durable;
+pub use error::Refused;
+use pace::Pace;
+pub use publish::Published;
+use rookery_broker::Mailbox;
+use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::rng::SharedRng;
+pub use room::Room;
+use shares::Shares;
+pub use stream::{Arrived, Kept, Subscription, Wanted};
 use tokio::sync::{Semaphore, watch};
 
 use crate::auth::Denied;
-use pace::Pace;
-use rookery_broker::Mailbox;
-use rookery_broker::core::{Admitted, AuthRequest};
-use shares::Shares;
-
-pub use ask::{Asked, MOST_PATIENCE};
-pub use durable::Durable;
-pub use error::Refused;
-pub use publish::Published;
-pub use room::Room;
-pub use stream::{Arrived, Kept, Subscription, Wanted};
 
 /// Most subscriptions and requests for answers at one time. The API's port accepts more connections than
 /// this, so there is always room for other requests.

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use rookery_broker::core::{Admitted, Settings};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::mqtt::session::Rates;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId};
 
 use super::Refused;
-use rookery_broker::core::{Admitted, Settings};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::mqtt::session::Rates;
 
 /// Most clients whose pace is remembered. If there are more, the one that was quiet for the longest time is forgotten.
 const MAX_CLIENTS: usize = 4096;

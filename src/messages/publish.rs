@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
-use tokio::sync::oneshot;
-
-use super::{Messages, Refused};
 use rookery_broker::Mail;
 use rookery_broker::core::{Admitted, ProgramPublish};
 use rookery_broker::mqtt::codec::{
     EncodeError, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode_publish, encode, split,
 };
 use rookery_broker::mqtt::session::allow;
+use rookery_cluster::limits::PUBLISH_TIMEOUT;
+use tokio::sync::oneshot;
+
+use super::{Messages, Refused};
 
 /// Messages of one request that may wait for their acknowledgements.
 const AT_ONCE: usize = 256;

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId};
 
 use super::{Messages, Refused};
-use rookery_broker::core::Admitted;
-use rookery_broker::mqtt::codec::ReasonCode;
 
 /// Most connections of one client at one time: subscriptions, and requests that wait for answers.
 pub(super) const CONNECTIONS: usize = 32;

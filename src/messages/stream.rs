@@ -9,12 +9,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
 use std::num::NonZeroU16;
 
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
+
 use super::connect::Inside;
 use super::{Messages, Refused};
 use crate::auth::{lasting_visitor_id, visitor_id};
 use crate::client::Event;
-use rookery_broker::core::Admitted;
-use rookery_broker::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
 
 /// How many of the newest messages come again after a break.
 const HELD: u16 = 100;

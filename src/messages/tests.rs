@@ -2,6 +2,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use rookery_broker::core::Settings;
+use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
 
 use super::fake::{Fake, subscribed};
 use super::room::{MOST, UNIT};
@@ -9,8 +11,6 @@ use super::shares::CONNECTIONS;
 use super::*;
 use crate::client::message;
 use crate::client::tests::Script;
-use rookery_broker::core::Settings;
-use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
 
 const FROM: std::net::SocketAddr = std::net::SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_broker::core::{Admitted, Certificate};
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{State, is_push_client_id};
@@ -9,7 +10,6 @@ use rookery_cluster::topics::Acl;
 
 use super::limits::settings_of;
 use crate::auth::{Certified, Denied, Verified, still_certified, still_valid, visitor_still_valid};
-use rookery_broker::core::{Admitted, Certificate};
 
 /// Admits a client with a token, which may also have a certificate.
 pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certified>) -> Result<Admitted, Denied> {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_broker::Mail;
+use rookery_broker::core::CopyCursor;
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::SessionCopies;
@@ -20,8 +22,6 @@ use tokio::sync::oneshot;
 use super::services::NodeServices;
 use crate::api::{BackupAsked, BackupPart};
 use crate::auth::{Sealer, reseal, reseal_client_authority};
-use rookery_broker::Mail;
-use rookery_broker::core::CopyCursor;
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::core::{AuthRequest, ConnKey};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Mail, Mailbox};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::services::NodeServices;
 use crate::auth::{Denied, Reason, client_of_password};
-use rookery_broker::core::{AuthRequest, ConnKey};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Mail, Mailbox};
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
 const TASKS: usize = 2;

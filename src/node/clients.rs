@@ -6,14 +6,14 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use rookery_broker::Mail;
+use rookery_broker::core::PAST_CONNECTIONS;
 use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, KickedSession};
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::limits::CLAIM_TIMEOUT;
 use tokio::sync::oneshot;
 
 use super::services::NodeServices;
-use rookery_broker::Mail;
-use rookery_broker::core::PAST_CONNECTIONS;
 
 /// How long a node may take to answer. The others' answers do not wait for it any longer.
 const ANSWER: Duration = Duration::from_secs(3);

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::core::{Bulletin, Facts, Figures, Watched};
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::ids::{BrokerId, NodeId, WorkerId};
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::store::Store;
-
-use rookery_broker::core::{Bulletin, Facts, Figures, Watched};
 
 /// One for each worker; the clones share their data. The lock is held only for a look-up.
 #[derive(Clone)]

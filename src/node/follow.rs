@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::Mail;
 use rookery_cluster::claims::LocalShards;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, NodeId};
@@ -20,7 +21,6 @@ use tokio::sync::watch;
 use super::limits::{self, settings_of};
 use super::services::NodeServices;
 use super::stores::Stores;
-use rookery_broker::Mail;
 
 /// Keeps the addresses of the other nodes as the metadata has them, and starts the replicas of session shards that are
 /// placed here. Runs from the start, because a node without addresses reaches nobody.

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::RwLock;
+use rookery_broker::core::{DropReason, Dropped};
+use rookery_broker::{Accountant, WorkerStats};
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::forward::Forward;
@@ -20,8 +22,6 @@ use crate::hooks::HookStats;
 use crate::listeners::reload::ReloadStats;
 use crate::listeners::{Counters, ListenerStats};
 use crate::telemetry::{Health, Page};
-use rookery_broker::core::{DropReason, Dropped};
-use rookery_broker::{Accountant, WorkerStats};
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
 const DROP_REASONS: [DropReason; 19] = [

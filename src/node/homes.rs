@@ -9,6 +9,8 @@ mod saved;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::Mail;
+use rookery_broker::core::{Admitted, Entrusted, Whereabouts};
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::handle::{Home, KeptSession, SessionOffer, Subscription};
 use rookery_cluster::ids::WorkerId;
@@ -20,8 +22,6 @@ pub(super) use self::offers::{leave, offered};
 pub(super) use self::saved::{SessionSaver, take_up};
 use super::limits::settings_of;
 use super::services::NodeServices;
-use rookery_broker::Mail;
-use rookery_broker::core::{Admitted, Entrusted, Whereabouts};
 
 /// Most sessions that this node takes over at one time.
 const AT_ONCE: usize = 256;

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use rookery_broker::core::{HookMessage, HookTopics, Verdict};
+use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::metadata::{Broker, HookRules, Level, State};
 use tokio::runtime::Handle;
 
@@ -11,8 +13,6 @@ use super::threads::Threads;
 use crate::auth::Sealer;
 use crate::hooks::{HookStats, Hooks, Parts};
 use crate::telemetry::Page;
-use rookery_broker::core::{HookMessage, HookTopics, Verdict};
-use rookery_broker::{Mail, Mailbox};
 
 /// Asks hooks for this node's workers.
 #[derive(Default)]

@@ -3,11 +3,11 @@
 #[cfg(test)]
 mod tests;
 
+use rookery_broker::core::{QoS, Settings, UserNameRule, WillPolicy};
 use rookery_cluster::metadata::{Broker, BrokerLimits, State};
 use rookery_cluster::retained::Bounds;
 
 use super::hooks;
-use rookery_broker::core::{QoS, Settings, UserNameRule, WillPolicy};
 
 /// The broker's limits, and which messages go to its hook.
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {

@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use rookery_broker::Mail;
+use rookery_broker::core::AuthRequest;
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::ids::{AccountId, BrokerId};
 use rookery_cluster::limits::CONNECT_DEADLINE;
@@ -13,9 +16,6 @@ use super::services::{NameOf, NodeServices, broker_of_name};
 use crate::auth::{Denied, LoginMemory, LoginRequest, Verified, check_token};
 use crate::logins::{KeySets, LONGEST_ASK, Place, Places, ask};
 use crate::outbound::Outbound;
-use rookery_broker::Mail;
-use rookery_broker::core::AuthRequest;
-use rookery_broker::mqtt::codec::ReasonCode;
 
 /// An answer is remembered for at least this long. The check that asked needs it once more.
 const LEAST_AGE_MS: u64 = 5000;

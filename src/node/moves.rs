@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rookery_broker::core::Fetched;
+use rookery_broker::{Answer, Mail};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{KeptSessions, SessionCopies, SessionReply, fence, fence_at_last};
 use rookery_cluster::handle::{
@@ -14,8 +16,6 @@ use tokio::sync::oneshot;
 
 use super::services::NodeServices;
 use super::{backup, clients, homes};
-use rookery_broker::core::Fetched;
-use rookery_broker::{Answer, Mail};
 
 /// See [`rookery_broker::Services::fetch`].
 pub(super) fn fetch(services: Arc<NodeServices>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer) {

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Accountant, Mail, Mailbox, Stop, Worker, WorkerConfig};
 use rookery_cluster::claims::{LocalShards, Sessions};
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::consensus::SharedConsensus;
@@ -42,8 +44,6 @@ use crate::api::{Service, Tools};
 use crate::config::Config;
 use crate::listeners::reload::ReloadStats;
 use crate::listeners::{Bounds, Listeners};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Accountant, Mail, Mailbox, Stop, Worker, WorkerConfig};
 
 /// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
 /// expires.

@@ -3,6 +3,9 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
+use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::clock::{Moment, SharedClock, UnixMillis};
 use rookery_cluster::consensus::BoxFuture;
@@ -22,13 +25,6 @@ use rookery_cluster::retained::store::Store;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use crate::auth::{Denied, Verified, Verifier, certified};
-use crate::outbound::Outbound;
-use crate::push::PushStats;
-use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
-
 use super::admission::{admit, admit_certified, still_admits};
 use super::catch_up::CatchUp;
 use super::checks::Checks;
@@ -39,6 +35,9 @@ use super::log_limit::LogLimit;
 use super::logins::Logins;
 use super::moves;
 use super::visitors::Tickets;
+use crate::auth::{Denied, Verified, Verifier, certified};
+use crate::outbound::Outbound;
+use crate::push::PushStats;
 
 /// SUBSCRIBEs that may count subscribers on other nodes at one time. All of them wait for a dead node, so this also
 /// bounds the open calls to it (R18).

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
+use rookery_broker::core::{Admitted, AuthRequest, View as _};
+use rookery_broker::{Mailbox, Services as _};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
@@ -18,8 +20,6 @@ use super::limits::settings_of;
 use super::services::NodeServices;
 use crate::auth::{Denied, api_token_kid, credential_kid};
 use crate::messages::{Gate, Ticket};
-use rookery_broker::core::{Admitted, AuthRequest, View as _};
-use rookery_broker::{Mailbox, Services as _};
 
 /// The beginning of a ticket. No credential begins with it.
 const TICKET: &str = "http ticket ";

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use rookery_broker::core::Settings;
+use rookery_broker::mqtt::codec::{Publish, ReasonCode};
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::conditions::ENDED;
 use rookery_cluster::handle::PushProgress;
@@ -17,9 +19,7 @@ use super::backlog::{Backlog, Next};
 use super::letters::{self, Taken};
 use super::send::{self, Sent};
 use super::stats::{Fate, Listed};
-use rookery_broker::core::Settings;
 use crate::messages::{Durable, Refused};
-use rookery_broker::mqtt::codec::{Publish, ReasonCode};
 
 /// How often the messages in the session are counted, while some wait.
 const COUNT_EVERY: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
+use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, QoS, Version, encode};
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use serde::Serialize;
 
 use crate::hooks::batch::{Entry, array};
-use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, QoS, Version, encode};
 
 /// The user properties that a dead letter gets: its former topic, the subscription's name, and the last error.
 const ADDED: [&str; 3] = ["rookery-topic", "rookery-subscription", "rookery-error"];

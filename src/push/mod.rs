@@ -20,6 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::core::Settings;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Broker, State};
@@ -28,7 +29,6 @@ use tokio::task::JoinSet;
 
 pub use self::stats::PushStats;
 use crate::auth::Sealer;
-use rookery_broker::core::Settings;
 use crate::messages::Messages;
 use crate::outbound::Outbound;
 

@@ -1,5 +1,6 @@
 //! Sends one batch of a push subscription: to its URL, or to its dead-letter topic.
 
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_cluster::metadata::{Push, State};
 
 use super::Parts;
@@ -10,7 +11,6 @@ use super::subscription::admitted;
 use crate::auth::signing_key;
 use crate::hooks::{Outcome, signed};
 use crate::messages::Published;
-use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 
 /// Most bytes of an answer that are read. After a longer one, the next request may need a new connection.
 const ANSWER_BYTES: usize = 1 << 20;

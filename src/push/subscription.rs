@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::core::{Admitted, Settings};
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use rookery_cluster::metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 use rookery_cluster::topics::Acl;
@@ -13,7 +14,6 @@ use super::backlog::{HELD_MESSAGES, pause};
 use super::delivery::Delivery;
 use super::stats::Listed;
 use super::{Parts, place};
-use rookery_broker::core::{Admitted, Settings};
 
 /// How long the session is kept while no node runs the subscription, seconds.
 const SESSION_EXPIRY: u32 = 7 * 24 * 3600;

@@ -2,9 +2,7 @@
 //! withdrawn.
 
 use rookery_broker::mqtt::codec::ReasonCode;
-
 use rookery_jepsen::cluster::until;
-
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, connect, credentials, ended, output, refusal, start, three};

@@ -1,12 +1,12 @@
 //! A malformed packet ends its own connection and no other, with the standard's reason code if there is one.
 
 use rookery_broker::mqtt::codec::QoS;
+use rookery_jepsen::cluster::DEADLINE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::harness::{connect as admitted, credentials, next_message, start};
-use rookery_jepsen::cluster::DEADLINE;
 
 /// A CONNECT of this protocol level with the client ID and token.
 pub fn connect(level: u8, client: &str, token: &str) -> Vec<u8> {

@@ -22,7 +22,10 @@ use axum::http::{HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+pub use document::describe;
 use percent_encoding::percent_decode_str;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::ReasonCode;
 
 use super::codes::{
     CREDENTIAL, Code, Failure, INVALID, MAYBE_PUBLISHED, NO_MESSAGE, NO_METHOD, NO_TOKEN, TOO_FAST, TOO_LARGE, TOPIC,
@@ -35,9 +38,6 @@ use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::service::{Barred, Call, Service, Shown};
 use crate::auth::Denied;
 use crate::messages::Refused;
-pub use document::describe;
-use rookery_broker::core::Admitted;
-use rookery_broker::mqtt::codec::ReasonCode;
 
 /// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

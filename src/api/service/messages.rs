@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
+use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::metadata::{Scope, State};
 
 use super::audit::Trail;
@@ -14,7 +15,6 @@ use crate::api::refused::Why;
 use crate::api::rights::permit_messages;
 use crate::auth::{Denied, looks_like_api_token};
 use crate::messages::Messages;
-use rookery_broker::core::{Admitted, AuthRequest};
 
 /// What a request shows, and where.
 #[derive(Clone, Copy, Debug)]

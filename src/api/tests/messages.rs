@@ -3,6 +3,7 @@
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Method, Request, Response};
 use futures_util::{FutureExt as _, StreamExt as _};
+use rookery_broker::mqtt::codec::{PacketId, QoS, ReasonCode};
 use rookery_cluster::metadata::Role;
 use serde_json::{Value, json};
 
@@ -10,7 +11,6 @@ use super::*;
 use crate::api::rest::respond;
 use crate::client::message;
 use crate::messages::fake::SECRET;
-use rookery_broker::mqtt::codec::{PacketId, QoS, ReasonCode};
 
 const LONG: &str = "/client/v4/accounts/00000000000000000000000000000001/pubsub/namespaces/demo/brokers/hello";
 

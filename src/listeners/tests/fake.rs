@@ -6,6 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::core::{
+    Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Quota, Settings, Tally, Transport, Verdict, View,
+};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Answer, Mail, Mailbox, Services};
 use rookery_cluster::clock::{Clock, Moment, SystemClock, UnixMillis};
 use rookery_cluster::handle::{
     ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, KeptSession, Leave, Replicas, Run, SendError,
@@ -13,12 +18,6 @@ use rookery_cluster::handle::{
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::store::Store;
-
-use rookery_broker::core::{
-    Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Quota, Settings, Tally, Transport, Verdict, View,
-};
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Answer, Mail, Mailbox, Services};
 
 type Owner = (BrokerId, ClientId);
 

@@ -1,11 +1,11 @@
 //! WebSocket on the level of bytes, with a client that can send any frame.
 
+use rookery_broker::transport::{Incoming, Offence, Read};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::task::JoinSet;
 
 use super::super::websocket::websocket;
 use super::*;
-use rookery_broker::transport::{Incoming, Offence, Read};
 
 const REQUEST: &str = "GET /mqtt HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                        Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\

@@ -16,6 +16,9 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rookery_broker::core::{Settings, Stats};
+use rookery_broker::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version, encode};
+use rookery_broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
 use rookery_cluster::clock::{Clock, SystemClock};
 use rookery_cluster::handle::ClusterEvent;
 use rookery_cluster::ids::{ClusterId, Incarnation, NodeId, NodeLife, WorkerId};
@@ -29,13 +32,9 @@ use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 
+use self::fake::Fake;
 use super::*;
 use crate::client::{Client, Event, Options, Trust};
-use rookery_broker::core::{Settings, Stats};
-use rookery_broker::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version, encode};
-use rookery_broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
-
-use self::fake::Fake;
 
 /// A host name for which the resolver signs certificates.
 const NAME: &str = "dev.acme.rookery.localhost";

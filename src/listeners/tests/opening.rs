@@ -2,10 +2,10 @@
 
 use std::net::TcpListener as StdListener;
 
+use rookery_broker::mqtt::codec::QoS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use rookery_broker::mqtt::codec::QoS;
 
 #[tokio::test]
 async fn a_port_in_use_is_named_and_nothing_is_started() {

@@ -1,6 +1,7 @@
 //! Each transport alone: what gets through, and what is refused.
 
 use futures_util::{SinkExt, StreamExt};
+use rookery_broker::mqtt::codec::{QoS, Sender, decode, split};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
@@ -8,7 +9,6 @@ use tokio_tungstenite::tungstenite::http::{HeaderValue, StatusCode};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::*;
-use rookery_broker::mqtt::codec::{QoS, Sender, decode, split};
 
 #[tokio::test]
 async fn a_round_trip_over_each_transport() {

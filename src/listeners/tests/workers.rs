@@ -3,14 +3,14 @@
 use std::io::{Read as _, Write as _};
 
 use bytes::BytesMut;
+use rookery_broker::core::DropReason;
+use rookery_broker::mqtt::codec::{Connect, Packet, QoS, Version, encode};
+use rookery_broker::mqtt::session::Dropped;
 use rookery_cluster::handle::{Holder, InterestChange};
 
 use super::fake::{BROKER, PEER};
 use super::*;
 use crate::client::{ClientError, message as publish};
-use rookery_broker::core::DropReason;
-use rookery_broker::mqtt::codec::{Connect, Packet, QoS, Version, encode};
-use rookery_broker::mqtt::session::Dropped;
 
 /// Connects a subscriber of `t/#` to one worker, then a publisher to the other.
 async fn on_two_workers(world: &World, transport: Transport) -> (Client, Client) {

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rookery_broker::Mail;
+use rookery_broker::core::Whereabouts;
 use rookery_cluster::handle::{Home, KeptSession};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
@@ -13,8 +15,6 @@ use tokio::task::JoinSet;
 
 use super::super::services::NodeServices;
 use super::{AT_ONCE, Coming, take_in, worker_for};
-use rookery_broker::Mail;
-use rookery_broker::core::Whereabouts;
 
 /// How often this node looks for such sessions.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

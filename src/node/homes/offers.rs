@@ -8,6 +8,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_broker::Mail;
+use rookery_broker::core::{Fetched, Whereabouts};
+use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::control::{KeptSessions, SessionReply};
 use rookery_cluster::handle::{Home, KeptSession, SessionAsked, SessionOffer};
@@ -19,9 +22,6 @@ use tokio::task::JoinSet;
 use super::super::moves::fetched;
 use super::super::services::NodeServices;
 use super::{Coming, take_in};
-use rookery_broker::Mail;
-use rookery_broker::core::{Fetched, Whereabouts};
-use rookery_broker::mqtt::codec::ReasonCode;
 
 /// How long a stopping node waits for others to take its sessions over. It writes the rest to its disk. A container is
 /// killed ten seconds after it was told to stop.

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::Save;
+use rookery_broker::core::Whereabouts;
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::disk::{SharedDisk, SystemDisk};
 use rookery_cluster::handle::{Home, KeptSession, SavedSession};
@@ -15,8 +17,6 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::super::services::NodeServices;
 use super::{AT_ONCE, Coming, take_in};
-use rookery_broker::Save;
-use rookery_broker::core::Whereabouts;
 
 /// Roughly how many bytes of saved sessions are loaded at one time.
 const READ_BYTES: usize = 4 << 20;

@@ -10,6 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
+use rookery_broker::mqtt::codec::{
+    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Sender, Subscribe, SubscribeFilter,
+    Version, decode, encode, split,
+};
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{ClaimEvent, SessionGrant, SubscriptionChanges};
 use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, WorkerId};
@@ -17,11 +22,6 @@ use rookery_cluster::metadata::Preset;
 use rookery_cluster::topics::Acl;
 
 use super::*;
-use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
-use rookery_broker::mqtt::codec::{
-    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Sender, Subscribe, SubscribeFilter,
-    Version, decode, encode, split,
-};
 
 const B: BrokerId = BrokerId(9);
 

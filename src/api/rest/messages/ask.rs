@@ -6,13 +6,13 @@ use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use axum::response::Response;
+use rookery_broker::mqtt::codec::Publish;
 
 use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, NO_ANSWER, NOBODY};
 use super::Visit;
 use super::fields::PATIENCE;
 use super::publish::message;
 use crate::messages::Asked;
-use rookery_broker::mqtt::codec::Publish;
 
 /// The type of an answer that does not say what it is.
 const BYTES: &str = "application/octet-stream";

@@ -3,11 +3,11 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use rookery_broker::mqtt::codec::{MessageProperties, PayloadFormat, Publish, QoS};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::super::given::Given;
-use rookery_broker::mqtt::codec::{MessageProperties, PayloadFormat, Publish, QoS};
 
 /// A message. Members that are missing have the value of the URL's parameters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

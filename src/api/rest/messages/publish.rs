@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
+use rookery_broker::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
 use serde_json::{Value, json};
 
 use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, UNAVAILABLE};
@@ -11,7 +12,6 @@ use super::body::read;
 use super::note::{Note, usual};
 use super::{Visit, code};
 use crate::messages::{Published, Refused, Room};
-use rookery_broker::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
 
 /// Largest body with several messages, bytes.
 const MAX_LINES_BYTES: usize = 4 << 20;

@@ -10,6 +10,7 @@ use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::response::Response;
 use futures_util::FutureExt as _;
+use rookery_broker::mqtt::codec::QoS;
 use serde_json::json;
 
 use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, TOO_FAST, UNAVAILABLE};
@@ -19,7 +20,6 @@ use super::fields::KEPT;
 use super::note::Note;
 use crate::api::awake::Awake;
 use crate::messages::{Arrived, Kept, Messages, Refused, Subscription, Wanted};
-use rookery_broker::mqtt::codec::QoS;
 
 /// A response without events gets a comment this often. So both sides notice a broken connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);

@@ -1,8 +1,9 @@
 //! The page "MQTT compatibility": what the beta refuses, with which reason code, and what CONNACK announces. Each limit
 //! also works without the others.
 
-use super::*;
 use rookery_broker::mqtt::codec::{MessageProperties, Will};
+
+use super::*;
 
 #[test]
 fn qos_1_and_2_are_refused_with_0x9b() {

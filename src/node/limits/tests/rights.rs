@@ -1,10 +1,10 @@
 //! The token's ACL on publishes, subscriptions and wills.
 
+use rookery_broker::mqtt::codec::{MessageProperties, Will};
 use rookery_cluster::ids::SessionId;
 
 use super::rows::refused_in_each_way;
 use super::*;
-use rookery_broker::mqtt::codec::{MessageProperties, Will};
 
 fn allowed(publish: &[&str], subscribe: &[&str]) -> World {
     let owned = |filters: &[&str]| filters.iter().map(ToString::to_string).collect::<Vec<_>>();

@@ -1,11 +1,11 @@
 //! The page "Limits", and limits that are not on that page.
 
+use rookery_broker::core::Watch;
+use rookery_broker::mqtt::codec::Unsubscribe;
 use rookery_cluster::ids::SessionId;
 use rookery_cluster::limits::CONNECT_DEADLINE;
 
 use super::*;
-use rookery_broker::core::Watch;
-use rookery_broker::mqtt::codec::Unsubscribe;
 
 mod retained;
 mod subscribers;

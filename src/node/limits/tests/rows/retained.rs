@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use rookery_broker::core::{DropReason, Retaining, Unkept};
 use rookery_cluster::handle::Replicas;
 use rookery_cluster::retained::{Bounds, Record, Source, Stamp, Table, Time};
 
 use super::*;
-use rookery_broker::core::{DropReason, Retaining, Unkept};
 
 /// A store that holds one message, `kept`.
 #[derive(Debug)]

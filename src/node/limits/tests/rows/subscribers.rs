@@ -1,7 +1,8 @@
 //! "Subscribers per topic": the limit counts the subscribers of all nodes.
 
-use super::*;
 use rookery_broker::SharedQuota;
+
+use super::*;
 
 #[test]
 fn subscribers_per_topic() {
