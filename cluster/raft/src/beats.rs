@@ -74,10 +74,12 @@ impl Beats {
 
     pub(crate) fn voted(&self, group: GroupId) {
         self.pulse.lock().voted(group, self.clock.now());
+        self.hurry();
     }
 
     pub(crate) fn yields(&self, group: GroupId) {
         self.pulse.lock().yields(group, self.clock.now());
+        self.hurry();
     }
 
     /// Whether a replica that stands so would have another leader.
@@ -99,6 +101,9 @@ impl Beats {
     pub(crate) fn beaten(&self, body: &Bytes) -> Result<Bytes, BadBytes> {
         let (from, claims) = wire::beat_from_bytes(body)?;
         let strangers = self.pulse.lock().beaten(from, &claims, self.clock.now());
+        if claims.iter().any(|claim| !claim.holds) {
+            self.hurry();
+        }
         Ok(wire::strangers_to_bytes(&strangers))
     }
 

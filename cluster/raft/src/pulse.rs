@@ -17,15 +17,15 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The same while the node is calm, and a majority has answered all that the group's leader sent.
 pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(8);
 /// A leader whose calls no majority has answered for this long leads no more: the node is heard, its replica hangs.
-const HANGS: Duration = Duration::from_secs(5);
-/// A later answer to a beat shows distance, lost packets or a busy machine.
+const HANGS: Duration = Duration::from_secs(7);
+/// A later turn, or a later answer to a beat, shows distance, lost packets or a busy machine.
 const PROMPT: Duration = Duration::from_millis(100);
-/// A node is calm when all its beats were answered promptly for this long.
+/// A node is calm when all its beats were sent and answered promptly for this long.
 const CALM_AFTER: Duration = Duration::from_secs(10);
 /// A calm node waits this many times as long between two beats. Its beats are not delayed, so followers need fewer.
 const CALM_FACTOR: u32 = 2;
 
-const _: () = assert!(2 * HEARTBEAT.as_millis() < HANGS.as_millis());
+const _: () = assert!(3 * HEARTBEAT.as_millis() < HANGS.as_millis());
 const _: () =
     assert!(META_BEAT.as_millis() * CALM_FACTOR as u128 + 2 * PROMPT.as_millis() < META_ELECTION_MAX.as_millis());
 
@@ -150,6 +150,8 @@ pub(crate) struct Pulse {
     /// When groups send their next heartbeats, together and with a beat: those in use, and all.
     heartbeat: Moment,
     heartbeat_all: Moment,
+    /// When the next turn is due.
+    next: Moment,
     /// From when on the node is calm, unless something happens until then.
     calm_from: Moment,
     /// The longest round trip to another member.
@@ -158,8 +160,8 @@ pub(crate) struct Pulse {
 
 impl Pulse {
     pub(crate) fn new(me: NodeId) -> Self {
-        let (groups, peers, beat, beat_all, heartbeat, heartbeat_all, calm_from, far) = Default::default();
-        Self { me, groups, peers, beat, beat_all, heartbeat, heartbeat_all, calm_from, far }
+        let (groups, peers, beat, beat_all, heartbeat, heartbeat_all, next, calm_from, far) = Default::default();
+        Self { me, groups, peers, beat, beat_all, heartbeat, heartbeat_all, next, calm_from, far }
     }
 
     pub(crate) fn add(&mut self, group: GroupId, times: Times, now: Moment, draw: u64) {
@@ -252,14 +254,16 @@ impl Pulse {
         }
         due.beats.retain(|peer, _| all || hurried.contains(peer));
         due.beats.keys().for_each(|peer| _ = self.peers.entry(*peer).or_default().asked.get_or_insert(now));
+        self.next = due.next;
         due
     }
 
-    /// Whether the followers of all groups that this node leads have lately answered each beat promptly.
+    /// Whether this node has lately run in time, and the followers of its groups have answered each beat promptly.
     fn is_calm(&mut self, now: Moment) -> bool {
         let follows =
             |id| self.groups.values().any(|group| group.standing.leads && group.standing.members.contains(id));
-        if self.peers.iter().any(|(id, peer)| peer.is_late(now) && follows(id)) {
+        let stalled = now.since(self.next) > PROMPT;
+        if stalled || self.peers.iter().any(|(id, peer)| peer.is_late(now) && follows(id)) {
             self.calm_from = now + CALM_AFTER;
         }
         now >= self.calm_from
@@ -316,7 +320,9 @@ impl Pulse {
         if known.is_late(now) || strangers.as_ref().is_none_or(|groups| !groups.is_empty()) {
             self.calm_from = now + CALM_AFTER;
         }
-        (known.answered, known.asked) = (Some(now), None);
+        // The answer stands for the beat that a calm node leaves out, too. Otherwise it would give up after a shorter stall.
+        let left_out = if now >= self.calm_from { META_BEAT * (CALM_FACTOR - 1) } else { Duration::ZERO };
+        (known.answered, known.asked) = (Some(now + left_out), None);
         known.takes_beats = Some(strangers.is_some());
         let leads = |id: &GroupId| self.groups.get(id).is_some_and(|group| group.standing.leads);
         strangers.unwrap_or_default().into_iter().filter(leads).collect()

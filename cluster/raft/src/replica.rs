@@ -93,7 +93,7 @@ impl Replica {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        runtime.spawn(make_snapshots(raft.clone(), signals.clone()));
+        runtime.spawn(watch(raft.clone(), signals.clone(), beats.clone()));
         Ok(Self { me, group, raft, signals, beats })
     }
 
@@ -287,9 +287,10 @@ fn check_gap(config: &GroupConfig, file: &SnapshotFile) -> Result<(), StartError
     Err(StartError::Gap { group: config.group, path: file.path().to_owned(), purged, snapshot })
 }
 
-/// Asks for a snapshot each time that the state machine says that one is due.
-async fn make_snapshots(raft: Raft, signals: Arc<Signals>) {
-    let mut ended = raft.server_metrics();
+/// Asks for a snapshot each time that the state machine says that one is due, and tells `beats` when the role of the
+/// replica or the members change.
+async fn watch(raft: Raft, signals: Arc<Signals>, beats: Arc<Beats>) {
+    let mut role = raft.server_metrics();
     loop {
         tokio::select! {
             () = signals.snapshot_due.notified() => {
@@ -297,9 +298,10 @@ async fn make_snapshots(raft: Raft, signals: Arc<Signals>) {
                     return;
                 }
             }
-            // The metrics end with the Raft core; what changes in them means nothing here.
-            changed = ended.changed() => if changed.is_err() {
-                return;
+            changed = role.changed() => match changed {
+                Ok(()) => beats.hurry(),
+                // The metrics end with the Raft core.
+                Err(_) => return,
             },
         }
     }

@@ -373,13 +373,27 @@ fn an_idle_leader_sends_little_while_its_beats_are_answered_promptly() {
 }
 
 #[test]
+fn a_calm_leader_that_stalls_keeps_leading_and_sends_at_the_full_rate() {
+    for later in (0..500).step_by(50) {
+        let mut pair = Pair::calm();
+        pair.now = pair.now + Duration::from_millis(later);
+        pair.run(11);
+        pair.now = pair.now + Duration::from_millis(900);
+        assert!(pair.pulse.holds(GROUP, pair.now), "{later}");
+        pair.run(1);
+        assert_eq!(pair.run(8).0, 32, "{later}");
+    }
+}
+
+#[test]
 fn an_idle_leader_that_hangs_on_a_proposal_gives_up_in_time() {
     for later in 0..IDLE_HEARTBEAT.as_secs() {
         let mut pair = Pair::calm();
         pair.run(later);
+        pair.now = pair.now + STEP;
         pair.pulse.used(GROUP, pair.now);
         pair.replicas_answer = false;
-        pair.run(4);
+        pair.run(6);
         assert!(pair.pulse.holds(GROUP, pair.now), "{later}: a heartbeat may take that long");
         pair.run(1);
         assert!(!pair.pulse.holds(GROUP, pair.now), "{later}");

@@ -161,7 +161,9 @@ fn strangers_are_refused() {
     let groups = cluster.nodes[0].groups().clone();
     cluster.nodes[0].on(async |_| {
         // The service itself, without the server's interceptor: the request names nobody.
-        let mut client = RaftClient::new(groups.service());
+        let mut routes = tonic::service::Routes::builder();
+        groups.add_service_to(&mut routes);
+        let mut client = RaftClient::new(routes.routes());
         let refused = client.exchange(tokio_stream::iter(Vec::<Calls>::new())).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::PermissionDenied);
         let mut named = tonic::Request::new(tokio_stream::iter(Vec::<Calls>::new()));
