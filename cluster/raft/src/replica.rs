@@ -252,7 +252,9 @@ impl Replica {
         }
         self.beats.hand_over(self.group, metrics.borrow_watched().current_term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
-        let led = metrics.wait_until(|m| m.current_leader == Some(to.0));
+        // A leader that has left the group never hears of its successor.
+        let left = |m: &RaftMetrics<Types>| m.membership_config.membership().get_node(&self.me.0).is_none();
+        let led = metrics.wait_until(|m| m.current_leader == Some(to.0) || left(m));
         match timeout(TRANSFER, led).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ProposeError::Unknown),

@@ -44,6 +44,7 @@ impl Placement {
             changing: BTreeSet::new(),
             pauses: BTreeMap::new(),
             transfers: BTreeMap::new(),
+            transferring: None,
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(controller.run());
@@ -59,6 +60,8 @@ struct Controller {
     changing: BTreeSet<GroupId>,
     pauses: BTreeMap<GroupId, Pause>,
     transfers: BTreeMap<GroupId, Moment>,
+    /// The group whose leadership is being transferred.
+    transferring: Option<GroupId>,
 }
 
 struct Pause {
@@ -72,6 +75,8 @@ impl Controller {
     async fn run(mut self) {
         let mut watch = self.metadata.watch();
         let mut changes: JoinSet<Change> = JoinSet::new();
+        // A transfer may take seconds, and a new node loses its lease unless it becomes a member meanwhile.
+        let mut transfer = JoinSet::new();
         loop {
             let view = watch.borrow_and_update().clone();
             let candidates = candidates(&view);
@@ -80,7 +85,7 @@ impl Controller {
             self.change_members(&view, &candidates, &mut changes);
             leaving::report(&self.consensus, &self.metadata, &view).await;
             leaving::forget(&self.consensus, &self.metadata, &view).await;
-            self.transfer_leadership(&view, &candidates).await;
+            self.transfer_leadership(&view, &candidates, &mut transfer);
             let now = self.clock.now();
             let wait = now.next(LOOK_EVERY).lazily().since(now);
             let next = async {
@@ -90,6 +95,10 @@ impl Controller {
                         if let Ok(done) = done {
                             self.changed(done);
                         }
+                        true
+                    }
+                    Some(_) = transfer.join_next() => {
+                        self.transferring = None;
                         true
                     }
                     () = tokio::time::sleep(wait) => true,
@@ -123,7 +132,8 @@ impl Controller {
         let now = self.clock.now();
         for group in groups(view) {
             let paused = self.pauses.get(&group).is_some_and(|p| now < p.until);
-            if paused || self.changing.len() >= CHANGES_AT_ONCE || self.changing.contains(&group) {
+            let busy = self.changing.contains(&group) || self.transferring == Some(group);
+            if paused || busy || self.changing.len() >= CHANGES_AT_ONCE {
                 continue;
             }
             let status = self.consensus.status(group);
@@ -161,7 +171,10 @@ impl Controller {
     }
 
     /// On the leader of a shard that another node should lead: transfers the leadership, of one shard at a time.
-    async fn transfer_leadership(&mut self, view: &State, candidates: &[Candidate]) {
+    fn transfer_leadership(&mut self, view: &State, candidates: &[Candidate], transfer: &mut JoinSet<()>) {
+        if self.transferring.is_some() {
+            return;
+        }
         let now = self.clock.now();
         for group in groups(view) {
             let status = self.consensus.status(group);
@@ -178,12 +191,17 @@ impl Controller {
             let Some(to) = to.filter(|to| *to != self.node && status.voters.contains(to)) else { continue };
             info!(%group, %to, "transferring a group's leadership");
             self.transfers.insert(group, now);
-            let transfer = tokio::time::timeout(PROPOSE_TIMEOUT, self.consensus.transfer_leader(group, to));
-            if let Err(why) = transfer.await.unwrap_or(Err(ProposeError::Unknown)) {
-                info!(%group, %to, %why, "could not transfer a group's leadership");
-            }
+            self.transferring = Some(group);
+            transfer.spawn(hand_over(self.consensus.clone(), group, to));
             return;
         }
+    }
+}
+
+async fn hand_over(consensus: SharedConsensus, group: GroupId, to: NodeId) {
+    let transfer = tokio::time::timeout(PROPOSE_TIMEOUT, consensus.transfer_leader(group, to));
+    if let Err(why) = transfer.await.unwrap_or(Err(ProposeError::Unknown)) {
+        info!(%group, %to, %why, "could not transfer a group's leadership");
     }
 }
 
@@ -245,6 +263,15 @@ mod tests {
     struct Raft {
         metadata: Mutex<(MetadataMachine, LogIndex)>,
         groups: watch::Sender<BTreeMap<GroupId, GroupStatus>>,
+        /// If set, transfers of the leadership never end, and this counts them.
+        hanging_transfers: Option<watch::Sender<usize>>,
+    }
+
+    fn raft(hanging_transfers: Option<watch::Sender<usize>>) -> (Arc<Raft>, Metadata) {
+        let (machine, view) = handle::machine();
+        let metadata = Mutex::new((machine, LogIndex(0)));
+        let raft = Arc::new(Raft { metadata, groups: watch::Sender::default(), hanging_transfers });
+        (raft.clone(), Metadata::new(raft, view, Arc::new(Still), Arc::new(SystemRng)))
     }
 
     impl Consensus for Raft {
@@ -282,6 +309,10 @@ mod tests {
             async { Ok(()) }.boxed()
         }
         fn transfer_leader(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
+            if let Some(count) = &self.hanging_transfers {
+                count.send_modify(|count| *count += 1);
+                return std::future::pending().boxed();
+            }
             let status = GroupStatus { leader: Some(to), leads: false, ..self.status(group) };
             self.groups.send_modify(|groups| drop(groups.insert(group, status)));
             async { Ok(()) }.boxed()
@@ -298,9 +329,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn groups_grow_with_the_cluster_and_share_the_lead() {
-        let (machine, view) = handle::machine();
-        let raft = Arc::new(Raft { metadata: Mutex::new((machine, LogIndex(0))), groups: watch::Sender::default() });
-        let metadata = Metadata::new(raft.clone(), view, Arc::new(Still), Arc::new(SystemRng));
+        let (raft, metadata) = raft(None);
         let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
         join(&metadata, 1).await;
         metadata.watch().wait_for(|v| v.replicas(GroupId(16)) == [NodeId(1)]).await.unwrap();
@@ -318,10 +347,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_new_node_gets_the_metadata_while_a_transfer_hangs() {
+        let (count, mut transfers) = watch::channel(0);
+        let (raft, metadata) = raft(Some(count));
+        let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
+        for node in 1..=3 {
+            join(&metadata, node).await;
+        }
+        transfers.wait_for(|count| *count == 1).await.unwrap();
+        join(&metadata, 4).await;
+        let mut groups = raft.groups.subscribe();
+        let added = groups.wait_for(|groups| groups[&GroupId::METADATA].learners == [NodeId(4)]);
+        // The clock is paused, and moves on only when all tasks wait.
+        tokio::time::timeout(LOOK_EVERY, added).await.expect("before the transfer times out").unwrap();
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_level_rises_once_every_node_supports_it() {
-        let (machine, view) = handle::machine();
-        let raft = Arc::new(Raft { metadata: Mutex::new((machine, LogIndex(0))), groups: watch::Sender::default() });
-        let metadata = Metadata::new(raft.clone(), view, Arc::new(Still), Arc::new(SystemRng));
+        let (raft, metadata) = raft(None);
         join(&metadata, 1).await;
         join(&metadata, 2).await;
         let register = |incarnation, level| {
@@ -341,9 +384,7 @@ mod tests {
     /// One of four nodes leaves. The plan may want a new member to lead the groups that it leads.
     #[tokio::test(start_paused = true)]
     async fn a_leader_that_is_to_go_hands_on_to_a_member() {
-        let (machine, view) = handle::machine();
-        let raft = Arc::new(Raft { metadata: Mutex::new((machine, LogIndex(0))), groups: watch::Sender::default() });
-        let metadata = Metadata::new(raft.clone(), view, Arc::new(Still), Arc::new(SystemRng));
+        let (raft, metadata) = raft(None);
         for node in 1..=4 {
             join(&metadata, node).await;
         }
