@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 use rookery_broker::core::{HookMessage, HookTopics, Verdict};
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::metadata::{Broker, HookRules, Level, State};
-use tokio::runtime::Handle;
 
 use super::services::NodeServices;
 use super::threads::Threads;
@@ -50,11 +49,6 @@ impl NodeHooks {
                 answer.post(Mail::Hooked(messages.into_iter().map(|message| (message.token, Verdict::Fail)).collect()));
             }
         }
-    }
-
-    /// The threads of the hooks, which push subscriptions use too.
-    pub fn threads(&self) -> Handle {
-        self.running.get().map_or_else(Handle::current, |(_, threads)| threads.handle())
     }
 
     /// What became of messages and requests.

@@ -8,16 +8,25 @@ use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::State;
 use tokio::task::JoinSet;
 
+use super::NodeError;
 use super::authority::Authority;
 use super::limits::settings_of;
 use super::services::NodeServices;
+use super::threads::Threads;
 use super::visitors::Visitors;
+use crate::config::OutboundConfig;
 use crate::messages::Messages;
-use crate::push::{self, Parts, PushStats};
+use crate::outbound::Notifier;
+use crate::push::{self, Parts, PushStats, Rooms};
 use crate::telemetry::Page;
 
 /// Starts the driver as one of `tasks`. The workers must have the sessions from this node's disk by now.
-pub(super) fn start(tasks: &mut JoinSet<()>, services: &Arc<NodeServices>, authority: &Authority) {
+pub(super) fn start(
+    tasks: &mut JoinSet<()>,
+    services: &Arc<NodeServices>,
+    authority: &Authority,
+    outbound: &OutboundConfig,
+) -> Result<(), NodeError> {
     let rng = &authority.rng;
     let gate = Arc::new(Visitors::new(services.clone(), rng.clone()));
     let parts = Parts {
@@ -28,11 +37,23 @@ pub(super) fn start(tasks: &mut JoinSet<()>, services: &Arc<NodeServices>, autho
         sealer: authority.sealer.clone(),
         clock: services.clock.clone(),
         domain: services.domain.clone(),
-        outbound: services.outbound.clone(),
+        notifier: Notifier::start(outbound).map_err(NodeError::Outbound)?,
+        rooms: Rooms::default(),
         stats: services.pushes.clone(),
     };
-    // Raft and leases must not wait while requests are written and signed (R18).
-    tasks.spawn_on(push::run(parts), &services.hooks.threads());
+    spawn_apart(tasks, push::run(parts))
+}
+
+/// Runs `driver` on threads that end with `tasks`. Raft, leases (R18) and hooks must not wait while requests are written
+/// and signed.
+fn spawn_apart(tasks: &mut JoinSet<()>, driver: impl Future<Output = ()> + Send + 'static) -> Result<(), NodeError> {
+    let threads = Threads::pushes().map_err(NodeError::Threads)?;
+    tasks.spawn_on(driver, &threads.handle());
+    tasks.spawn(async move {
+        let _threads = threads;
+        std::future::pending::<()>().await;
+    });
+    Ok(())
 }
 
 /// What this node tells administrators about the push subscriptions of a broker.
@@ -74,4 +95,17 @@ pub(super) fn metrics(stats: &PushStats, state: &State, now: Moment, page: &mut 
         "Requests of push subscriptions, by how they ended.",
         stats.requests().map(|(outcome, n)| ([("outcome", outcome.to_owned())], n)),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn push_subscriptions_have_threads_of_their_own() {
+        let (mut tasks, (tell, told)) = (JoinSet::new(), tokio::sync::oneshot::channel());
+        let driver = async move { tell.send(std::thread::current().name().map(str::to_owned)).unwrap() };
+        spawn_apart(&mut tasks, driver).unwrap();
+        assert_eq!(told.await.unwrap().as_deref(), Some("pushes"));
+    }
 }

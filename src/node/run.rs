@@ -390,7 +390,7 @@ impl Node {
         let (members, swim) = self.membership(life, &mut tasks).await?;
         homes::take_up(&self.services, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
-        pushes::start(&mut tasks, &self.services, &self.authority);
+        pushes::start(&mut tasks, &self.services, &self.authority, &self.config.outbound)?;
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());

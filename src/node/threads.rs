@@ -8,8 +8,10 @@ use tokio::runtime::{Handle, Runtime};
 
 /// Threads for TLS handshakes and checks of tokens.
 const HANDSHAKE_THREADS: usize = 2;
-/// Threads that write and sign requests to hooks and those of push subscriptions, and read the answers.
+/// Threads that write and sign requests to hooks, and read the answers.
 const HOOK_THREADS: usize = 2;
+/// Threads that run push subscriptions, and write and sign their requests.
+const PUSH_THREADS: usize = 2;
 /// Threads that serve the port of the REST API, with the streams of messages over HTTP.
 const REST_THREADS: usize = 2;
 
@@ -30,6 +32,11 @@ impl Threads {
     /// The threads that ask on-publish hooks.
     pub fn hooks() -> io::Result<Self> {
         Self::start("hooks", HOOK_THREADS)
+    }
+
+    /// The threads that run push subscriptions.
+    pub fn pushes() -> io::Result<Self> {
+        Self::start("pushes", PUSH_THREADS)
     }
 
     /// The threads that answer HTTP requests.

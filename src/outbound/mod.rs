@@ -89,7 +89,7 @@ impl Response {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted {
     Answer,
-    /// The body is read only so that the connection can be used again.
+    /// The body is not kept. It is read only so that the connection can be used again.
     Status,
 }
 
@@ -144,15 +144,6 @@ impl Outbound {
     /// Why there is no answer. Unless it is about the URL or the headers, the server may have got the request.
     pub async fn send(&self, request: Request) -> Result<Response, OutboundError> {
         self.perform(request, Wanted::Answer).await
-    }
-
-    /// Sends `request` and returns the HTTP status, however long the answer is. It never waits for other requests, and
-    /// none wait for it: the caller must bound the requests of all tenants together.
-    ///
-    /// # Errors
-    /// As [`Outbound::send`].
-    pub async fn notify(&self, request: Request) -> Result<u16, OutboundError> {
-        self.perform(request, Wanted::Status).await.map(|answer| answer.status)
     }
 
     async fn perform(&self, request: Request, wanted: Wanted) -> Result<Response, OutboundError> {
@@ -216,6 +207,29 @@ impl Outbound {
     }
 }
 
+/// Sends requests of which only the HTTP status matters. It shares no thread, connection or look-up of names with an
+/// [`Outbound`], so hooks and logins never wait for these requests.
+pub struct Notifier(Outbound);
+
+impl Notifier {
+    /// Prepares for requests.
+    ///
+    /// # Errors
+    /// As [`Outbound::start`].
+    pub fn start(config: &OutboundConfig) -> Result<Self, String> {
+        Outbound::start(config, Arc::new(SystemNames::default())).map(Self)
+    }
+
+    /// Sends `request` and returns the HTTP status, however long the answer is. The caller must bound the requests of
+    /// all tenants together.
+    ///
+    /// # Errors
+    /// As [`Outbound::send`].
+    pub async fn notify(&self, request: Request) -> Result<u16, OutboundError> {
+        self.0.perform(request, Wanted::Status).await.map(|answer| answer.status)
+    }
+}
+
 impl Drop for Outbound {
     fn drop(&mut self) {
         // A runtime must not block another runtime's thread until its tasks have ended.
@@ -275,15 +289,15 @@ async fn exchange(
     at: String,
 ) -> Result<Response, OutboundError> {
     let mut answer = client.execute(call).await.map_err(|error| OutboundError::of(&error, &at))?;
-    let mut body = BytesMut::new();
+    let (mut body, mut read) = (BytesMut::new(), 0);
     while let Some(part) = answer.chunk().await.map_err(|error| OutboundError::of(&error, &at))? {
-        if body.len() + part.len() > most {
-            match wanted {
-                Wanted::Answer => return Err(OutboundError::TooLarge { at, most }),
-                Wanted::Status => break,
-            }
+        read += part.len();
+        match wanted {
+            Wanted::Answer if read > most => return Err(OutboundError::TooLarge { at, most }),
+            Wanted::Answer => body.extend_from_slice(&part),
+            Wanted::Status if read > most => break,
+            Wanted::Status => {}
         }
-        body.extend_from_slice(&part);
     }
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.to_string(), value.to_str().ok()?.to_owned()));
     let headers = answer.headers().iter().filter_map(text).collect();

@@ -14,7 +14,7 @@ use crate::config::Network;
 
 /// Names that are looked up at a time. Each takes a thread, which waits for the system's resolver, and goes on waiting
 /// when the request has ended. One account's requests with slow names must leave some for others.
-const LOOKUPS: usize = 256;
+pub(super) const LOOKUPS: usize = 256;
 
 /// Resolves the names of hosts.
 pub trait Names: Send + Sync + 'static {
@@ -22,7 +22,7 @@ pub trait Names: Send + Sync + 'static {
     fn lookup(&self, host: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>>;
 }
 
-/// The system's resolver.
+/// The system's resolver. Each value has look-ups of its own.
 pub struct SystemNames(Arc<Semaphore>);
 
 impl Default for SystemNames {

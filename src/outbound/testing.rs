@@ -8,14 +8,22 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use super::{Outbound, SystemNames};
+use super::{Notifier, Outbound, SystemNames};
 use crate::config::OutboundConfig;
+
+fn loopback() -> OutboundConfig {
+    rookery_cluster::pki::install_crypto();
+    OutboundConfig { allow: vec!["127.0.0.0/8".parse().unwrap()], ca: None }
+}
 
 /// Sends requests to loopback too.
 pub fn to_loopback() -> Arc<Outbound> {
-    rookery_cluster::pki::install_crypto();
-    let config = OutboundConfig { allow: vec!["127.0.0.0/8".parse().unwrap()], ca: None };
-    Arc::new(Outbound::start(&config, Arc::new(SystemNames::default())).unwrap())
+    Arc::new(Outbound::start(&loopback(), Arc::new(SystemNames::default())).unwrap())
+}
+
+/// Sends notifications to loopback too.
+pub fn notifier() -> Notifier {
+    Notifier::start(&loopback()).unwrap()
 }
 
 /// An answer with status 200 and this body.

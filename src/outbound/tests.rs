@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
@@ -191,5 +192,27 @@ async fn a_notification_has_the_status_of_an_answer_that_is_too_large_to_be_read
     let (url, timeout) = (format!("http://{at}"), LONG);
     let request = Request { url, method: Method::POST, headers: Vec::new(), body: Bytes::new(), timeout, most: 1 };
     assert!(matches!(outbound.send(request.clone()).await, Err(OutboundError::TooLarge { .. })));
-    assert_eq!(outbound.notify(request).await, Ok(200));
+    assert_eq!(testing::notifier().notify(request).await, Ok(200));
+}
+
+#[tokio::test]
+async fn the_answer_to_a_notification_is_not_kept() {
+    let (notifier, (at, _, _server)) = (testing::notifier(), server(testing::ok("unused")).await);
+    let answer = notifier.0.perform(get(format!("http://{at}")), Wanted::Status).await.unwrap();
+    assert_eq!((answer.status, answer.body.len()), (200, 0));
+}
+
+#[test]
+fn notifications_cannot_use_up_the_look_ups_of_other_requests() {
+    let (notifier, outbound) = (testing::notifier(), testing::to_loopback());
+    // The only thread for look-ups is busy, so they hang as with a silent DNS server.
+    let silent = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+    let (_release, released) = std::sync::mpsc::sync_channel::<()>(0);
+    silent.spawn_blocking(move || released.recv());
+    let inside = silent.enter();
+    let hanging = (0..names::LOOKUPS).map(|_| notifier.0.plain_names.names.lookup("127.0.0.1".into()).now_or_never());
+    assert_eq!(hanging.flatten().count(), 0);
+    drop(inside);
+    let found = async { tokio::time::timeout(LONG, outbound.plain_names.resolve("127.0.0.1")).await };
+    assert!(matches!(outbound.handle().block_on(found), Ok(Ok(_))));
 }

@@ -13,14 +13,14 @@ use crate::hooks::queue::{BATCH_BYTES, BATCH_MESSAGES};
 pub const HELD_MESSAGES: usize = 2 * BATCH_MESSAGES;
 /// The same in bytes. The last message may exceed it.
 const HELD_BYTES: usize = 2 * BATCH_BYTES;
-/// The pause after a first failure. Each further failure doubles it.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// Longest pause between two requests.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The retry delay after a first failure. Each further failure doubles it.
+const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The longest retry delay.
+const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// The pause after `failures` failures in a row.
-pub fn pause(failures: u32) -> Duration {
-    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(LONGEST_PAUSE)
+/// The retry delay after `failures` failures in a row.
+pub fn retry_delay(failures: u32) -> Duration {
+    FIRST_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(LONGEST_RETRY_DELAY)
 }
 
 /// Why a request failed.
@@ -65,7 +65,7 @@ struct Batch {
     /// How many; 0: there is no batch.
     size: usize,
     failures: u32,
-    /// When the pause after the last failure ends.
+    /// When the retry delay after the last failure ends.
     due: Moment,
     /// Its attempts are used up. Each message gets a last request of its own, so that only those are dead letters which
     /// the server refuses.
@@ -151,16 +151,26 @@ impl<T> Backlog<T> {
         }
         batch.failures = batch.failures.saturating_add(1);
         match why {
-            _ if attempts.is_none_or(|attempts| batch.failures < attempts) => batch.due = now + pause(batch.failures),
+            _ if attempts.is_none_or(|attempts| batch.failures < attempts) => {
+                batch.due = now + retry_delay(batch.failures)
+            }
             Failure::Unavailable => batch.dead = batch.size,
             _ if several => batch.apart = true,
             _ => batch.dead = 1,
         }
     }
 
-    /// The broker has not taken the dead letters. They stay, and the URL gets another chance after a pause.
+    /// Like [`Backlog::done`], for those of the oldest messages that `settled` marks. The others keep their order.
+    pub fn done_with(&mut self, settled: &[bool]) -> Vec<T> {
+        let (gone, kept): (Vec<_>, Vec<_>) = self.held.drain(..settled.len()).zip(settled).partition(|(_, is)| **is);
+        let count = gone.len();
+        gone.into_iter().chain(kept).rev().for_each(|(message, _)| self.held.push_front(message));
+        self.done(count)
+    }
+
+    /// The broker cannot take the dead letters now. They stay, and the URL gets another chance after the retry delay.
     pub fn keep_dead_letters(&mut self, now: Moment) {
-        (self.batch.dead, self.batch.due) = (0, now + pause(self.batch.failures));
+        (self.batch.dead, self.batch.due) = (0, now + retry_delay(self.batch.failures));
     }
 
     /// The subscription was changed: the messages have all their attempts again, and the first one is now.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use rookery_broker::core::Settings;
-use rookery_broker::mqtt::codec::{Publish, ReasonCode};
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::conditions::ENDED;
 use rookery_cluster::handle::PushProgress;
@@ -30,8 +30,8 @@ pub(super) struct Delivery<'a> {
     /// The subscription as it was when the last request began.
     push: Arc<Push>,
     session: Durable,
-    /// The limits of the session's queue, messages and bytes. A session reads them only when a connection begins.
-    queue: (usize, usize),
+    /// See [`queue_of`].
+    queue: (usize, usize, QoS),
     listed: &'a Listed,
     backlog: Backlog<Taken>,
     /// At most one task. It ends with the connection.
@@ -93,11 +93,12 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// Ends the connection if the broker has other limits for queues now. The next connection has them.
+    /// Ends the connection if the broker has other limits for queues, or another QoS. The next connection has them.
     fn check_queue(&self, state: &State) -> Result<(), Refused> {
         match state.broker(self.push.broker).map(|broker| queue_of(&(self.parts.settings)(state, broker))) {
             Some(queue) if queue != self.queue => {
-                Err(Refused::with(ReasonCode::ADMINISTRATIVE_ACTION, "the broker's limits for queues were changed"))
+                let what = "the broker's limits for queues or its max_qos were changed";
+                Err(Refused::with(ReasonCode::ADMINISTRATIVE_ACTION, what))
             }
             _ => Ok(()),
         }
@@ -121,7 +122,7 @@ impl<'a> Delivery<'a> {
         Ok(())
     }
 
-    /// Begins to send what is due. Returns when the pause after a failure ends.
+    /// Begins to send what is due. Returns when the retry delay ends.
     fn begin(&mut self, state: Arc<State>) -> Result<Option<Moment>, Refused> {
         // After a deletion, the task of the subscription drops this connection.
         let Some(push) = state.push(self.push.broker, self.push.id).cloned() else { return Ok(None) };
@@ -140,7 +141,7 @@ impl<'a> Delivery<'a> {
         let (parts, failure) = (self.parts.clone(), self.failure.clone());
         self.sending.spawn(async move {
             match next {
-                Next::DeadLetter(_) => send::to_dead_letters(&parts, &push, messages, &failure).await,
+                Next::DeadLetter(_) => send::to_dead_letters(&parts, &state, &push, messages, &failure).await,
                 _ => send::to_url(&parts, &state, &push, &messages).await,
             }
         });
@@ -166,8 +167,9 @@ impl<'a> Delivery<'a> {
                 self.failure = error;
                 Vec::new()
             }
-            Sent::DeadLetters(count, error) => {
-                let done = self.backlog.done(count);
+            Sent::Withdrawn => Vec::new(),
+            Sent::DeadLetters(settled, error) => {
+                let done = self.backlog.done_with(&settled);
                 if let Some(error) = error {
                     tracing::warn!(%broker, %subscription, error, "a push subscription keeps its dead letters and tries again");
                     self.backlog.keep_dead_letters(now);
@@ -192,8 +194,10 @@ impl<'a> Delivery<'a> {
     }
 }
 
-fn queue_of(settings: &Settings) -> (usize, usize) {
-    (settings.queue_messages, settings.queue_bytes)
+/// What a session reads only when a connection begins: the messages and bytes that its queue may hold, and the QoS of
+/// its subscription.
+pub(super) fn queue_of(settings: &Settings) -> (usize, usize, QoS) {
+    (settings.queue_messages, settings.queue_bytes, settings.qos().min(QoS::AtLeastOnce))
 }
 
 impl Drop for Delivery<'_> {

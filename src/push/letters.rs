@@ -5,7 +5,6 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, QoS, Version, encode};
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::limits::MAX_PACKET_BYTES;
 use serde::Serialize;
 
 use crate::hooks::batch::{Entry, array};
@@ -16,6 +15,10 @@ const ADDED: [&str; 3] = ["rookery-topic", "rookery-subscription", "rookery-erro
 const OMITTED: &str = "rookery-omitted-bytes";
 /// What a user property counts for besides its texts: its bytes in JSON, and some of its memory.
 const PROPERTY_BYTES: usize = 16;
+/// Most bytes that one byte of a message takes in JSON: `\u0000`.
+const ESCAPED_BYTES: usize = 6;
+/// Most bytes of JSON around a message: the names of its members, numbers and punctuation.
+const ENTRY_BYTES: usize = 256;
 
 /// A message that was taken from the session.
 #[derive(Clone, Debug)]
@@ -51,6 +54,12 @@ pub fn size(message: &Publish) -> usize {
     texts.chain(users).chain(others).sum()
 }
 
+/// Most bytes that [`body`] returns for the same arguments, if there are messages. It reads no payload.
+pub fn most_body_bytes(host: &str, subscription: &str, messages: &[Taken]) -> usize {
+    let around = ENTRY_BYTES + host.len() + subscription.len();
+    messages.iter().map(|taken| around + ESCAPED_BYTES * size(&taken.message)).sum()
+}
+
 /// The body of a request of `subscription`, which belongs to the broker `host`.
 pub fn body(host: &str, subscription: &str, messages: &[Taken]) -> Vec<u8> {
     array(messages.iter().enumerate().map(|(mid, Taken { message, on, .. })| {
@@ -71,11 +80,13 @@ pub struct Envelope<'a> {
     pub qos: QoS,
     pub subscription: &'a str,
     pub error: &'a str,
+    /// The broker's `packet_bytes`.
+    pub max_packet: usize,
 }
 
 impl Envelope<'_> {
-    /// The dead letter of a message, and whether it is whole. If it would exceed the largest packet, it has only the
-    /// added properties. Otherwise a publisher could stop the subscription for good with one message.
+    /// The dead letter of a message, and whether it is whole. If it would exceed the broker's largest packet, it has
+    /// only the added properties.
     pub fn dead_letter(&self, message: Publish) -> (Publish, bool) {
         let Publish { topic, payload, mut properties, .. } = message;
         let (omitted, values) = (payload.len(), [topic, self.subscription.to_owned(), self.error.to_owned()]);
@@ -88,7 +99,7 @@ impl Envelope<'_> {
         let empty = Publish { topic: self.topic.to_owned(), qos: self.qos, packet_id, ..Publish::default() };
         let whole = Publish { payload, properties, ..empty.clone() };
         let bytes = encode(&Packet::Publish(Box::new(whole.clone())), Version::V5, &mut BytesMut::new());
-        if bytes.is_ok_and(|bytes| bytes <= MAX_PACKET_BYTES) {
+        if bytes.is_ok_and(|bytes| bytes <= self.max_packet) {
             return (whole, true);
         }
         added.push((OMITTED.to_owned(), omitted.to_string()));
@@ -102,7 +113,9 @@ mod tests {
 
     use super::*;
 
-    const ENVELOPE: Envelope<'_> = Envelope { topic: "dead", qos: QoS::AtLeastOnce, subscription: "s", error: "500" };
+    const MAX_PACKET: usize = 64_000;
+    const ENVELOPE: Envelope<'_> =
+        Envelope { topic: "dead", qos: QoS::AtLeastOnce, subscription: "s", error: "500", max_packet: MAX_PACKET };
 
     fn pairs(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
@@ -137,6 +150,17 @@ mod tests {
     }
 
     #[test]
+    fn a_body_is_never_larger_than_foreseen() {
+        let mut empty = message("");
+        empty.topic.clear();
+        empty.properties.user_properties.clear();
+        for message in [Publish::default(), empty, message(vec![0; 1000]), message(vec![255; 1000])] {
+            let taken = [Taken { message, at: <_>::default(), on: UnixMillis(u64::MAX) }];
+            assert!(body("host", "s", &taken).len() <= most_body_bytes("host", "s", &taken));
+        }
+    }
+
+    #[test]
     fn a_dead_letter_says_where_it_comes_from_and_does_not_expire() {
         let (letter, whole) = ENVELOPE.dead_letter(message("text"));
         assert_eq!((letter.topic.as_str(), &letter.payload[..], whole), ("dead", &b"text"[..], true));
@@ -148,9 +172,9 @@ mod tests {
 
     #[test]
     fn a_dead_letter_that_would_not_fit_into_a_packet_has_no_payload() {
-        let (letter, whole) = ENVELOPE.dead_letter(message(vec![0; MAX_PACKET_BYTES - 70]));
+        let (letter, whole) = ENVELOPE.dead_letter(message(vec![0; MAX_PACKET - 70]));
         assert!(!whole && letter.payload.is_empty());
-        let omitted = (OMITTED.to_owned(), (MAX_PACKET_BYTES - 70).to_string());
+        let omitted = (OMITTED.to_owned(), (MAX_PACKET - 70).to_string());
         assert_eq!(letter.properties.user_properties.last(), Some(&omitted));
     }
 }

@@ -6,15 +6,18 @@
 //!
 //! Three modules are pure. [`place`] chooses the node, [`backlog`] decides what is sent when, and [`letters`] writes
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
-//! batch.
+//! batch. [`room`] bounds the memory for bodies.
 
 mod backlog;
 mod delivery;
 mod letters;
 mod place;
+mod room;
 mod send;
 mod stats;
 mod subscription;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,10 +30,11 @@ use rookery_cluster::metadata::{Broker, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub use self::room::Rooms;
 pub use self::stats::PushStats;
 use crate::auth::Sealer;
 use crate::messages::Messages;
-use crate::outbound::Outbound;
+use crate::outbound::Notifier;
 
 /// How long a node that has started waits before it runs the subscriptions that existed. If the whole cluster starts,
 /// another node may have their queues on its disk, and a connection would make these out of date (P5).
@@ -53,7 +57,9 @@ pub struct Parts {
     /// `node.domain`, with which the brokers' host names end.
     pub domain: String,
     /// Sends the requests.
-    pub outbound: Arc<Outbound>,
+    pub notifier: Notifier,
+    /// Bounds the bodies of the requests.
+    pub rooms: Rooms,
     /// Shows how the subscriptions go.
     pub stats: Arc<PushStats>,
 }

@@ -22,16 +22,19 @@ pub(super) enum Fate {
     DeadLetterCut,
     /// Dropped: nobody subscribes to the dead-letter topic.
     DeadLetterUnheard,
+    /// Dropped: the broker will never take its dead letter. For example, the hook has dropped it.
+    DeadLetterRefused,
     /// Dropped: it has QoS 0, and the connection to the session ended.
     Dropped,
 }
 
 impl Fate {
-    const ALL: [(Self, &str); 5] = [
+    const ALL: [(Self, &str); 6] = [
         (Self::Delivered, "delivered"),
         (Self::DeadLetter, "dead_letter"),
         (Self::DeadLetterCut, "dead_letter_cut"),
         (Self::DeadLetterUnheard, "dead_letter_unheard"),
+        (Self::DeadLetterRefused, "dead_letter_refused"),
         (Self::Dropped, "dropped"),
     ];
 }

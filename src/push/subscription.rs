@@ -6,19 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::core::{Admitted, Settings};
-use rookery_cluster::limits::MAX_PACKET_BYTES;
 use rookery_cluster::metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 use rookery_cluster::topics::Acl;
 
-use super::backlog::{HELD_MESSAGES, pause};
+use super::backlog::{HELD_MESSAGES, retry_delay};
 use super::delivery::Delivery;
 use super::stats::Listed;
 use super::{Parts, place};
 
 /// How long the session is kept while no node runs the subscription, seconds.
 const SESSION_EXPIRY: u32 = 7 * 24 * 3600;
-/// Longest pause between two tries to connect.
-const RECONNECT_PAUSE: Duration = Duration::from_secs(4);
+/// Longest delay between two tries to connect.
+const RECONNECT_DELAY: Duration = Duration::from_secs(4);
 /// How often a node tries to end the session of a deleted subscription. If no node succeeds, the session expires.
 const END_TRIES: u32 = 20;
 
@@ -55,7 +54,7 @@ async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
                 tracing::warn!(%broker, %subscription, error = why, "this node cannot run a push subscription; it tries again");
             }
             listed.status.lock().progress.error = Some((parts.clock.wall(), why));
-            tokio::time::sleep(pause(failures).min(RECONNECT_PAUSE)).await;
+            tokio::time::sleep(retry_delay(failures).min(RECONNECT_DELAY)).await;
         }
     }
 }
@@ -80,7 +79,7 @@ async fn end_session(parts: &Parts, push: &Push) {
         if parts.messages.end_session(&by).await.is_ok() {
             return;
         }
-        tokio::time::sleep(pause(failures).min(RECONNECT_PAUSE)).await;
+        tokio::time::sleep(retry_delay(failures).min(RECONNECT_DELAY)).await;
     }
     let client = push.client_id();
     tracing::warn!(%client, "this node could not end the session of a deleted push subscription; if `rookery client list` shows it, kick it with --session");
@@ -89,21 +88,16 @@ async fn end_session(parts: &Parts, push: &Push) {
 /// The client that stands for the subscription. `None` if its broker was deleted.
 pub(super) fn admitted(parts: &Parts, push: &Push) -> Option<Admitted> {
     let state = parts.state.borrow().clone();
-    // The limits for a device's connection do not fit here. Those for queues and topics hold.
-    let settings = Settings {
+    // The limits for a device's connection do not fit here. The filter was checked when the subscription was created,
+    // and each connection must be able to subscribe to it again.
+    let own = Settings {
         max_client_id: usize::from(MAX_CLIENT_ID_BYTES),
-        max_packet: MAX_PACKET_BYTES,
         max_session_expiry: SESSION_EXPIRY,
         send_maximum: u16::try_from(HELD_MESSAGES).unwrap_or(u16::MAX),
-        keep_alive_maximum: 0,
-        connections: 0,
-        packets_per_second: 0,
-        bytes_per_second: 0,
-        publishes_per_second: 0,
-        ..(parts.settings)(&state, state.broker(push.broker)?)
+        ..Settings::default()
     };
+    let settings = (parts.settings)(&state, state.broker(push.broker)?).with_exemptions(&own);
     let client = push.client_id();
-    // The metadata has checked the filter.
     let acl = Acl::new(&["#".to_owned()], std::slice::from_ref(&push.filter), &client).ok()?;
     Some(Admitted {
         broker: push.broker,

@@ -93,7 +93,7 @@ async fn takes(server: &Shared, expected: &[impl ToString]) {
 }
 
 #[tokio::test]
-async fn t17_a_push_subscription_delivers_in_order_whatever_fails() {
+async fn t17_a_push_subscription_retries_in_order_and_goes_on_after_its_idle_node_is_killed() {
     let mut cluster = three().await;
     let info = cluster.info().clone();
     let keys = ["broker", "public-keys", &info.broker, "--namespace", &info.namespace, "--output", "json"];

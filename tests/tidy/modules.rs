@@ -339,7 +339,7 @@ pub const MODULES: &[Module] = &[
     ),
     pure("src/push/place", &[], &[IDS, TOPICS]),
     pure("src/push/backlog", &[], &[CLOCK, "src/hooks/queue"]),
-    pure("src/push/letters", &["base64"], &[CLOCK, LIMITS, CODEC, "src/hooks/batch"]),
+    pure("src/push/letters", &["base64"], &[CLOCK, CODEC, "src/hooks/batch"]),
     driver(
         "src/push",
         &["futures_util", "parking_lot", "tokio"],
@@ -348,7 +348,6 @@ pub const MODULES: &[Module] = &[
             CONDITIONS,
             HANDLE,
             IDS,
-            LIMITS,
             METADATA,
             TOPICS,
             CODEC,

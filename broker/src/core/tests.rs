@@ -20,6 +20,7 @@ mod again;
 mod confirm;
 mod drain;
 mod ends;
+mod exempt;
 mod farewell;
 mod hook;
 mod qos2;

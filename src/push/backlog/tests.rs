@@ -57,17 +57,17 @@ fn requests_and_what_is_held_are_bounded() {
 }
 
 #[test]
-fn pauses_grow_up_to_a_minute_and_end_with_a_change() {
-    let (mut backlog, mut now, mut pauses) = (with(2), NOW, Vec::new());
+fn retry_delays_grow_up_to_a_minute_and_end_with_a_change() {
+    let (mut backlog, mut now, mut delays) = (with(2), NOW, Vec::new());
     for _ in 0..40 {
         assert_eq!(backlog.next(now), Next::Send(2));
         backlog.failed(now, Failure::Refused, None);
-        let Next::Wait(until) = backlog.next(now) else { panic!("no pause") };
-        pauses.push(until.since(now).as_millis());
+        let Next::Wait(until) = backlog.next(now) else { panic!("no delay") };
+        delays.push(until.since(now).as_millis());
         now = until;
     }
-    assert_eq!(pauses[..9], [500, 1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]);
-    assert_eq!(pauses[39], 60_000);
+    assert_eq!(delays[..9], [500, 1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]);
+    assert_eq!(delays[39], 60_000);
     backlog.begin_again();
     assert_eq!(backlog.next(NOW), Next::Send(2));
 }
@@ -110,8 +110,19 @@ fn a_dead_letter_that_the_broker_refuses_is_offered_to_the_server_again() {
     (0..2).for_each(|_| backlog.failed(Moment::default(), Failure::Refused, Some(2)));
     assert_eq!(backlog.next(NOW), Next::DeadLetter(1));
     backlog.keep_dead_letters(NOW);
-    assert_eq!(backlog.next(NOW), Next::Wait(NOW + pause(2)));
-    assert_eq!(backlog.next(NOW + pause(2)), Next::Send(1));
+    assert_eq!(backlog.next(NOW), Next::Wait(NOW + retry_delay(2)));
+    assert_eq!(backlog.next(NOW + retry_delay(2)), Next::Send(1));
+}
+
+#[test]
+fn dead_letters_behind_one_that_is_kept_are_not_published_again() {
+    let mut backlog = with(5);
+    backlog.next(NOW);
+    (0..2).for_each(|_| backlog.failed(Moment::default(), Failure::Unavailable, Some(2)));
+    assert_eq!(backlog.done_with(&[true, false, true, false, true]), [0, 2, 4]);
+    backlog.keep_dead_letters(NOW);
+    assert_eq!(backlog.next(NOW + retry_delay(2)), Next::Send(2));
+    assert_eq!(backlog.done(2), [1, 3]);
 }
 
 proptest! {

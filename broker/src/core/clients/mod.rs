@@ -234,7 +234,8 @@ impl Clients {
                 Phase::Greeting | Phase::Authenticating(_) | Phase::Closing => continue,
             };
             if admitted.broker == broker {
-                admitted.settings = settings.clone();
+                let own = &admitted.settings;
+                admitted.settings = if own.exempt { Arc::new(settings.with_exemptions(own)) } else { settings.clone() };
             }
         }
     }

@@ -72,6 +72,32 @@ pub struct Settings {
     pub user_name: UserNameRule,
     /// For which topics the broker's on-publish hook is asked; `None`: it has no hook.
     pub hook: Option<Arc<HookTopics>>,
+    /// Whether these settings were made by [`Settings::with_exemptions`]. The exemptions outlast changes of the broker.
+    pub exempt: bool,
+}
+
+impl Settings {
+    /// The broker's settings for a session of the node itself. The limits for its connection and for its filter come
+    /// from `own`.
+    #[must_use]
+    pub fn with_exemptions(&self, own: &Self) -> Self {
+        Self {
+            exempt: true,
+            max_client_id: own.max_client_id,
+            max_packet: own.max_packet,
+            max_session_expiry: own.max_session_expiry,
+            send_maximum: own.send_maximum,
+            keep_alive_maximum: own.keep_alive_maximum,
+            connections: own.connections,
+            packets_per_second: own.packets_per_second,
+            bytes_per_second: own.bytes_per_second,
+            publishes_per_second: own.publishes_per_second,
+            wildcard_available: own.wildcard_available,
+            max_topic_bytes: own.max_topic_bytes,
+            max_topic_levels: own.max_topic_levels,
+            ..self.clone()
+        }
+    }
 }
 
 /// The topics for which a broker's on-publish hook is asked.
@@ -142,6 +168,7 @@ impl Default for Settings {
             connections: 0,
             user_name: UserNameRule { max_bytes: usize::from(u16::MAX), is_client_id: false },
             hook: None,
+            exempt: false,
         }
     }
 }
