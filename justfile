@@ -17,7 +17,7 @@ real name:
 
 # three nodes on this machine
 dev *arguments:
-    cargo run --release -- dev {{arguments}}
+    cargo run -- dev {{arguments}}
 
 # a Debian package
 package *arguments:
