@@ -111,8 +111,10 @@ struct Group {
     led_since: Moment,
     held: bool,
     heartbeat: Option<Moment>,
-    /// The first heartbeat, proposal or read after the last one that a majority answered.
+    /// Since when a heartbeat, proposal or read has waited for the answer of a majority.
     unanswered: Option<Moment>,
+    /// The last proposal or read.
+    used: Moment,
     /// The term in which the leadership was handed to another node.
     handed_over: Option<u64>,
     /// Whose entries were accepted last.
@@ -172,6 +174,7 @@ impl Pulse {
             held: false,
             heartbeat: None,
             unanswered: None,
+            used: now,
             handed_over: None,
             follows: None,
             heard: None,
@@ -191,7 +194,10 @@ impl Pulse {
             (group.led_since, group.heartbeat, group.held) = (now, None, true);
             (group.unanswered, self.calm_from) = (None, now + CALM_AFTER);
         }
-        group.unanswered.take_if(|sent| standing.answered.is_some_and(|ago| ago <= now.since(*sent)));
+        let answered = |sent: Moment| standing.answered.is_some_and(|ago| ago <= now.since(sent));
+        if group.unanswered.is_some_and(answered) {
+            group.unanswered = Some(group.used).filter(|used| !answered(*used));
+        }
         if before.leads && !standing.leads {
             group.waits = now;
         }
@@ -200,7 +206,9 @@ impl Pulse {
 
     /// The replica here was given a proposal or a read. If it hangs on that, heartbeats must show it soon.
     pub(crate) fn used(&mut self, group: GroupId, now: Moment) {
-        self.groups.get_mut(&group).into_iter().for_each(|group| _ = group.unanswered.get_or_insert(now));
+        let Some(group) = self.groups.get_mut(&group) else { return };
+        group.unanswered.get_or_insert(now);
+        group.used = now;
     }
 
     /// Takes note of the longest round trip to another member.
