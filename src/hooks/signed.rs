@@ -1,4 +1,4 @@
-//! Requests that a broker signs: those to its hook, and those of its push subscriptions.
+//! Signs a broker's requests to its hook and to the URLs of its push subscriptions.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The messages that a push subscription has taken from its session, and what happens to them next. PURE.
+//! The undelivered messages of a push subscription. Decides when they are sent, retried or given up. PURE.
 //!
 //! There is one request at a time, and it has the oldest messages. So they arrive in the order of the session.
 
@@ -67,8 +67,8 @@ struct Batch {
     failures: u32,
     /// When the retry delay after the last failure ends.
     due: Moment,
-    /// Its attempts are used up. Each message gets a last request of its own, so that only those are dead letters which
-    /// the server refuses.
+    /// Its attempts are used up. Each message is now sent once more, alone. It becomes a dead letter only if that
+    /// request fails too.
     apart: bool,
     /// How many of its first messages are dead letters.
     dead: usize,

@@ -1,8 +1,8 @@
 //! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/reference/push.md describes
 //! the requests.
 //!
-//! A push subscription is the session of an MQTT client inside a node. So the session's queue holds its messages, and
-//! the claim on its client ID lets only one node run it.
+//! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
+//! node runs the subscription, because only one can claim the client ID.
 //!
 //! Three modules are pure. [`place`] chooses the node, [`backlog`] decides what is sent when, and [`letters`] writes
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
@@ -36,8 +36,8 @@ use crate::auth::Sealer;
 use crate::messages::Messages;
 use crate::outbound::Notifier;
 
-/// How long a node that has started waits before it runs the subscriptions that existed. If the whole cluster starts,
-/// another node may have their queues on its disk, and a connection would make these out of date (P5).
+/// How long a node that has started waits before it runs the subscriptions that existed. After a restart of the whole
+/// cluster, another node may have a saved queue. That queue is dropped if the subscription connects first (P5).
 const START_WAIT: Duration = Duration::from_secs(10);
 
 /// What push subscriptions need from the rest of the node.

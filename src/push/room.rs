@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use rookery_cluster::ids::AccountId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A body of up to so many bytes takes no room, so it delays no other request. The number of an account's subscriptions
-/// bounds such bodies, because each subscription has one request at a time.
+/// Bodies up to this size do not count against the account's limit, and never wait. Their number is bounded, because
+/// each subscription has one request at a time.
 pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
 /// Most bytes of one account's larger bodies. Further requests wait, in the order in which they came.
 pub(super) const ACCOUNT_BODY_BYTES: usize = 32 << 20;

@@ -18,7 +18,7 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(8);
 /// A leader whose calls no majority has answered for this long leads no more: the node is heard, its replica hangs.
 const HANGS: Duration = Duration::from_secs(7);
-/// A later turn, or a later answer to a beat, shows distance, lost packets or a busy machine.
+/// A beat that is sent or answered later than this is a sign of distance, lost packets or a busy machine.
 const PROMPT: Duration = Duration::from_millis(100);
 /// A node is calm when all its beats were sent and answered promptly for this long.
 const CALM_AFTER: Duration = Duration::from_secs(10);
@@ -328,7 +328,7 @@ impl Pulse {
         if known.is_late(now) || strangers.as_ref().is_none_or(|groups| !groups.is_empty()) {
             self.calm_from = now + CALM_AFTER;
         }
-        // The answer stands for the beat that a calm node leaves out, too. Otherwise it would give up after a shorter stall.
+        // A calm node skips every second beat. The skipped one counts as answered, or a short stall would end its lead.
         let left_out = if now >= self.calm_from { META_BEAT * (CALM_FACTOR - 1) } else { Duration::ZERO };
         (known.answered, known.asked) = (Some(now + left_out), None);
         known.takes_beats = Some(strangers.is_some());
@@ -358,7 +358,7 @@ impl Pulse {
     }
 }
 
-/// Whether `at` has come. Then it moves on to the next multiple of `every`.
+/// Whether the time `at` is reached. If so, sets `at` to the next multiple of `every`.
 fn has_come(at: &mut Moment, every: Duration, now: Moment) -> bool {
     let come = now >= *at;
     if come {

@@ -39,7 +39,7 @@ pub struct Renewal {
     pub life: NodeLife,
     /// Whether its disk hangs. Then other nodes should not wait for it.
     pub disk_hangs: bool,
-    /// The term in which its replica of group 0 followed the leader, after the moment from which it counts the lease.
+    /// The term in which the node follows the leader. The node must read it after it has noted the lease's start (R2).
     pub follows: Option<u64>,
 }
 

@@ -11,8 +11,8 @@ use crate::api::action::{BrokerRef, PushAction};
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::reply::{PushView, Reply};
 
-/// How long the creation of a subscription waits until a node runs it. If that node has just died, another one takes
-/// its place within this time.
+/// How long the creation of a subscription waits until a node runs it. Long enough for a failover, in case the
+/// chosen node has just died.
 const STARTS_WITHIN: Duration = Duration::from_secs(8);
 /// How often the nodes are asked meanwhile.
 const ASK_EVERY: Duration = Duration::from_millis(50);

@@ -39,8 +39,8 @@ impl Replica {
         }
     }
 
-    /// The term in which the replica follows `leader`. Asks the Raft core, because its metrics may not show yet that it
-    /// has voted for another node.
+    /// The term in which the replica follows `leader`. Reads the vote from the Raft core: openraft's metrics lag behind,
+    /// and may still show an earlier vote.
     pub(crate) async fn follows(&self, leader: NodeId) -> Option<u64> {
         let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
         let voted = leader_of(&vote);
