@@ -36,8 +36,10 @@ impl Level {
     pub const SEVENTH: Level = Level(7);
     /// Brokers have push subscriptions.
     pub const EIGHTH: Level = Level(8);
+    /// Brokers have client events, and may be hubs or have an ingest.
+    pub const NINTH: Level = Level(9);
     /// The highest level that this binary knows.
-    pub const LATEST: Level = Level::EIGHTH;
+    pub const LATEST: Level = Level::NINTH;
 }
 
 impl fmt::Display for Level {
