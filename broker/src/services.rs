@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rookery_cluster::handle::{
-    ClaimRequest, Home, KeptSession, Leave, Replicas, Run, SendError, SessionAsked, SubscriptionChanges,
+    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
+    SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::Time;
@@ -31,6 +32,10 @@ pub trait Services: Send + Sync + 'static {
     fn abandon(&self, broker: BrokerId, client: ClientId, nonce: Nonce);
     /// Releases a claim.
     fn release(&self, broker: BrokerId, client: ClientId, epoch: Epoch, nonce: Nonce, leave: Leave);
+    /// Tells the shard that a watched connection has begun or ended.
+    fn report(&self, nonce: Nonce, report: Report);
+    /// Client events were published, or could not be.
+    fn events_published(&self, answer: EventsPublished);
     /// Stores changes of a session's subscriptions in its shard.
     fn persist(&self, changes: SubscriptionChanges);
     /// Asks a session's shard for the session's subscriptions, for `worker`. The answer comes after all messages that

@@ -232,6 +232,8 @@ impl Shared {
             Effect::Kicked { ticket, kicked } => self.kicked(ticket, kicked),
             Effect::AskHook(messages) => services.clone().ask_hook(self.mailbox(), messages),
             Effect::Published { ticket, reason } => self.published(ticket, reason),
+            Effect::Report { nonce, report } => services.report(nonce, report),
+            Effect::EventsPublished(answer) => services.events_published(answer),
             Effect::TimeWill { token, time } => services.will_timed(token, time),
             Effect::WillPublished { token } => services.will_published(token),
             Effect::WillRefused { token } => services.will_refused(token),

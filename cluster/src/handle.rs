@@ -2,6 +2,7 @@
 //! and the data in calls to the drivers. Calls never block; answers arrive as [`ClusterEvent`]s.
 
 mod clients;
+mod events;
 mod pushes;
 mod trace;
 
@@ -15,6 +16,7 @@ pub use self::clients::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession,
     Seek, SeenClient, SeenConnection,
 };
+pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::trace::{TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
@@ -66,6 +68,8 @@ pub enum ClusterEvent {
     Claim(ClaimEvent),
     /// Publish this will now (R16). Call `Sessions::will_published` when all who must accept it have done so.
     Will { token: u64, broker: BrokerId, will: FiringWill },
+    /// Publish these client events now. Answer by `Sessions::events_published`.
+    Events(EventBatch),
 }
 
 /// A will that is due.
@@ -239,6 +243,8 @@ pub struct ClaimRequest {
     pub session_expiry: u32,
     /// The client's will.
     pub will: Option<ClaimWill>,
+    /// If the shard is to make client events: the description of the connection, encoded by the broker.
+    pub watched: Option<Bytes>,
 }
 
 /// A will, as CONNECT had it.
@@ -429,4 +435,6 @@ pub enum ClaimRefusal {
     TooFast,
     /// The broker's sessions have reached their limit: CONNACK 0x97.
     QuotaExceeded,
+    /// Too many of the broker's client events are not published yet: CONNACK 0x89.
+    EventsBehind,
 }

@@ -164,3 +164,18 @@ pub struct WillName {
     /// Under which the connection served.
     pub epoch: Epoch,
 }
+
+impl WillName {
+    /// No epoch has this bit.
+    const EVENT: u64 = 1 << 63;
+
+    /// The name of a shard's client event. Events are published like wills, and may be repeated like them.
+    pub const fn of_event(shard: GroupId, number: u64) -> Self {
+        Self { shard, epoch: Epoch(Self::EVENT | number) }
+    }
+
+    /// The number of the event, if this is the name of one.
+    pub fn event(self) -> Option<u64> {
+        self.epoch.0.checked_sub(Self::EVENT)
+    }
+}

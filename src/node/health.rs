@@ -155,6 +155,8 @@ impl NodeHealth {
         );
         let inherited = "Connections that continued with the claim of their client's last connection.";
         page.counter("rookery_claims_inherited_total", inherited, claims.own.reused);
+        let unreported = "Beginnings and ends of connections that could not be reported for client events.";
+        page.counter("rookery_client_events_unreported_total", unreported, claims.own.reports_dropped);
         page.counter("rookery_claims_timed_out_total", "Claims that were not answered in time.", claims.own.timed_out);
         page.counter(
             "rookery_revocations_stuck_total",
@@ -224,6 +226,16 @@ fn workers(life: &LifeStats, page: &mut Page) {
         "rookery_claims_not_awaited_total",
         "Lost connections whose client could reconnect before every node had accepted its last publishes.",
         sum(|s| s.claims_not_awaited),
+    );
+    page.counter(
+        "rookery_client_events_total",
+        "Client events that this node published, with repetitions.",
+        sum(|s| s.events_published),
+    );
+    page.counter(
+        "rookery_drops_unreported_total",
+        "Dropped publishes that subscribers below $dropped/ were not told of.",
+        sum(|s| s.drops_unreported),
     );
     page.counter(
         "rookery_publishes_redelivered_total",

@@ -36,6 +36,7 @@ fn settings(limits: &BrokerLimits) -> Settings {
         subscription_ids_available: limits.subscription_ids,
         forward_user_properties: limits.user_properties,
         wills: if limits.wills { WillPolicy::Serve } else { WillPolicy::Ignore },
+        client_events: limits.client_events,
         max_session_expiry: limits.session_expiry_max_s,
         max_topic_bytes: usize::from(limits.topic_bytes),
         max_topic_levels: limits.topic_slashes,

@@ -1,20 +1,22 @@
 //! Connects the workers with the rest of the node, in both directions.
 
+mod view;
+
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
-use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, Settings, Transport, View};
-use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, View};
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::Sessions;
-use rookery_cluster::clock::{Moment, SharedClock, UnixMillis};
+use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{
     AppliedPort, Handover, SharedControl, SharedMeta, SubscribersPort, subscribers_elsewhere,
 };
 use rookery_cluster::forward::Forward;
 use rookery_cluster::handle::{
-    ClaimRequest, Home, KeptSession, Leave, Replicas, Run, SendError, SessionAsked, SubscriptionChanges,
+    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
+    SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, LogIndex, NodeId, NodeLife, Nonce, WorkerId};
 use rookery_cluster::leases::driver::Lease;
@@ -25,12 +27,11 @@ use rookery_cluster::retained::store::Store;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
-use super::admission::{admit, admit_certified, still_admits};
+use super::admission::{admit, admit_certified};
 use super::catch_up::CatchUp;
 use super::checks::Checks;
 use super::figures::NodeFigures;
 use super::hooks::NodeHooks;
-use super::limits::settings_of;
 use super::log_limit::LogLimit;
 use super::logins::Logins;
 use super::moves;
@@ -227,55 +228,6 @@ pub fn broker_of_name(state: &State, name: &str, domain: &str) -> NameOf {
     found.map_or(NameOf::Nobody, |broker| NameOf::Broker(broker.id))
 }
 
-/// Most nodes in a Server Reference.
-const REFERENCES: usize = 8;
-
-impl View for NodeServices {
-    fn elsewhere(&self, transport: Transport) -> Option<String> {
-        let state = self.metadata.view();
-        let own = self.life().map(|life| life.node);
-        let others = state.live_set().keys().filter(|node| Some(**node) != own).filter_map(|node| state.node(*node));
-        let addresses = others.map(|record| {
-            let at = &record.card.addresses;
-            let address: &str = match transport {
-                Transport::Tcp => &at.mqtt,
-                Transport::Tls => &at.mqtts,
-                Transport::Ws => &at.ws,
-                Transport::Wss => &at.wss,
-                // Its connection ends inside this node.
-                Transport::Http => "",
-            };
-            address
-        });
-        let known: Vec<&str> = addresses.filter(|at| !at.is_empty()).take(REFERENCES).collect();
-        (!known.is_empty()).then(|| known.join(" "))
-    }
-
-    fn serving_until(&self) -> Moment {
-        // The order matters: a lease is granted after its life is known. The workers serve under one life. The lease of
-        // the next life is not theirs, and their claims are void by then (R3).
-        let until = self.lease.serving_until();
-        if self.lease.life().as_ref() == self.life.get() { until } else { Moment::default() }
-    }
-
-    fn wall(&self) -> UnixMillis {
-        self.clock.wall()
-    }
-
-    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
-        let state = self.metadata.view();
-        still_admits(&state, admitted, self.clock.wall()).map_err(|denied| match denied {
-            Denied::NoBroker => ReasonCode::ADMINISTRATIVE_ACTION,
-            _ => ReasonCode::NOT_AUTHORIZED,
-        })
-    }
-
-    fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {
-        let state = self.metadata.view();
-        state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
-    }
-}
-
 impl Services for NodeServices {
     fn ask_hook(self: Arc<Self>, answer: Arc<Mailbox>, messages: Vec<HookMessage>) {
         self.hooks.ask(answer, messages);
@@ -345,6 +297,14 @@ impl Services for NodeServices {
 
     fn replicas(&self) -> Arc<Replicas> {
         self.forward.get().map_or_else(Arc::default, Forward::replicas)
+    }
+
+    fn report(&self, nonce: Nonce, report: Report) {
+        self.sessions.report(nonce, report);
+    }
+
+    fn events_published(&self, answer: EventsPublished) {
+        self.sessions.events_published(answer);
     }
 
     fn will_timed(&self, token: u64, time: Time) {

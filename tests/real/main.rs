@@ -12,6 +12,7 @@ mod t14_retained;
 mod t15_client_matrix;
 mod t15_system_topics;
 mod t16_examples;
+mod t17_events;
 mod t17_hooks;
 mod t17_http;
 mod t17_push;

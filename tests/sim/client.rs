@@ -409,7 +409,9 @@ impl World {
     }
 
     fn on_message(&mut self, id: SockId, publish: &Publish) {
-        if let Some(msg) = msg_of(&publish.payload) {
+        if !self.p14_heard(id, publish)
+            && let Some(msg) = msg_of(&publish.payload)
+        {
             if let Some(sock) = self.sock(id) {
                 sock.got.push(msg);
             }

@@ -27,6 +27,11 @@ pub fn run(seed: u64) -> World {
 }
 
 pub fn run_with(seed: u64, mood: Mood, sabotage: Sabotage, keepers: u64) -> World {
+    run_after(seed, mood, sabotage, keepers, |_| {})
+}
+
+/// Calls `prepare` before the first client connects.
+pub fn run_after(seed: u64, mood: Mood, sabotage: Sabotage, keepers: u64, prepare: fn(&mut World)) -> World {
     let mut dice = Rng::new(seed ^ 0x5eed);
     // Runs about leases and claims have nothing else: what they look for takes many connections.
     let rate = |of: Mood, high: u64, low: u64| match mood {
@@ -50,6 +55,7 @@ pub fn run_with(seed: u64, mood: Mood, sabotage: Sabotage, keepers: u64) -> Worl
     };
     let mut world = World::new(seed, cfg);
     world.until(RECOVERY, |w| w.all_serve());
+    prepare(&mut world);
     let length = if mood == Mood::Leases { dice.millis(9_000, 16_000) } else { dice.millis(4_000, 12_000) };
     let end = world.now + length;
     world.clients_until(end);

@@ -398,6 +398,8 @@ fn without_number(command: Bytes) -> Bytes {
         | Proposal::WillTimed { .. }
         | Proposal::Renew { .. }
         | Proposal::Rehome { .. }
+        | Proposal::WatchedClaim { .. }
+        | Proposal::Report { .. }
         | Proposal::Describe { .. } => return command,
     };
     bare.encode()

@@ -5,6 +5,7 @@ use rookery_broker::mqtt::codec::{Packet, QoS, Subscribe, SubscribeFilter, Versi
 use rookery_cluster::ids::NodeId;
 
 use crate::client::{Phase, SockId};
+use crate::invariants::p14_events::WATCHER;
 use crate::world::World;
 
 /// The number of a group: its index in [`GROUPS`], plus 1.
@@ -44,7 +45,8 @@ impl World {
 
     /// A connection of a client that is not a member.
     pub fn some_client(&mut self) -> Option<SockId> {
-        let up = self.socks.ids(|sock| sock.up() && !MEMBERS.contains(&&*sock.client));
+        let up =
+            self.socks.ids(|sock| sock.up() && !MEMBERS.contains(&&*sock.client) && !sock.client.starts_with(WATCHER));
         (!up.is_empty()).then(|| self.rng.pick(&up))
     }
 

@@ -120,7 +120,7 @@ impl World {
                 }
                 self.p03_on_takeover(id);
             }
-            Packet::Publish(publish) => {
+            Packet::Publish(publish) if !publish.topic.starts_with("$events/") => {
                 self.oracle.accepted.extend(msg_of(&publish.payload).map(|msg| (msg, id)));
                 self.p09_written(id, &publish);
                 self.shared_written(id, &publish);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
 
 use crate::client::{Links, SockId};
+use crate::invariants::p14_events::Events;
 use crate::keeper::Keepers;
 use crate::log::Group;
 use crate::net::Net;
@@ -139,6 +140,8 @@ pub struct World {
     pub socks: Links,
     pub oracle: Oracle,
     pub keepers: Keepers,
+    /// `None`: the broker has no client events.
+    pub events: Option<Events>,
     /// When the end of a run last tried something on a connection.
     pub tried: BTreeMap<(SockId, &'static str), Duration>,
     queue: BTreeMap<(Duration, u64), Job>,
@@ -162,6 +165,7 @@ impl World {
             socks: Links::default(),
             oracle: Oracle::default(),
             keepers: Keepers::default(),
+            events: None,
             tried: BTreeMap::new(),
             queue: BTreeMap::new(),
             scheduled: 0,

@@ -241,7 +241,7 @@ pub const MODULES: &[Module] = &[
     ),
     pure(
         "broker/src/core",
-        &[],
+        &["serde_json"],
         &[
             CLOCK,
             HANDLE,

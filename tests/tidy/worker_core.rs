@@ -11,6 +11,8 @@ const CORE: &str = "broker/src/core/";
 /// The handlers of a worker's core: the modules that handle events. Each may call only those before it.
 const HANDLERS: &[&str] = &[
     "trace",
+    "dropped",
+    "watch",
     "deliver",
     "credit",
     "retain",
@@ -26,6 +28,7 @@ const HANDLERS: &[&str] = &[
     "connect",
     "publish",
     "will",
+    "events",
     "hook",
     "read",
     "backup",

@@ -5,7 +5,7 @@ use rookery_cluster::ids::BrokerId;
 
 use super::clients::Buffered;
 use super::tenants::{MemoryLimit, Usage};
-use super::{ConnKey, Core, DropReason, Dropped};
+use super::{ConnKey, Core};
 
 impl Core {
     /// Takes the accounts that must be reported to the node's accountant: those that changed by `ACCOUNT_STEP_BYTES` or
@@ -33,10 +33,10 @@ impl Core {
     /// The socket took some of the connection's output: writes queued messages, which waited for that.
     pub fn drained(&mut self, now: Moment, key: ConnKey) {
         if let Some((client, output)) = self.clients.connected(key) {
-            match client.session_mut().pump(now, output) {
-                Ok(expired) => self.stats.drop(DropReason::Subscriber(Dropped::Expired), expired),
-                Err(ending) => tracing::error!(what = ending.what, "a queued message is lost"),
+            if let Err(ending) = client.session_mut().pump(now, output) {
+                tracing::error!(what = ending.what, "a queued message is lost");
             }
+            self.drop_unsent(key);
             self.continue_reads(key);
         }
         self.account_for(key);
@@ -44,8 +44,7 @@ impl Core {
 
     /// Brings its tenant's account up to date after a connection's buffers have changed.
     fn account_for(&mut self, key: ConnKey) {
-        let Some(Buffered { tenant, before, now, sent, outgrown }) = self.clients.note_buffered(key) else { return };
-        self.stats.drop(DropReason::Subscriber(Dropped::TooLarge), outgrown);
+        let Some(Buffered { tenant, before, now, sent }) = self.clients.note_buffered(key) else { return };
         self.tenants[tenant].count_bytes_sent(sent);
         self.tenants.buffered(tenant, before, now);
     }

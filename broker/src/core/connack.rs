@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::clients::Client;
 use super::read::Fault;
-use super::{ConnKey, Core, DropReason, Dropped, Effect};
+use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{Connect, PacketId};
 use crate::mqtt::session::connect;
 
@@ -20,6 +20,7 @@ impl Core {
     ) {
         let now = self.clock;
         let connack = connect::connack(connect, client.id(), client.settings(), present);
+        self.report_connected(key, &client, present, out);
         self.clients.activate(key, connect.version, &connack, client);
         self.stats.clients_admitted += 1;
         if present {
@@ -27,10 +28,10 @@ impl Core {
         } else {
             self.forget_earlier(key, out);
         }
-        match self.clients.send_waiting(now, key) {
-            Ok(expired) => self.stats.drop(DropReason::Subscriber(Dropped::Expired), expired),
-            Err(ending) => return self.fault(key, Fault::End(ending), out),
+        if let Err(ending) = self.clients.send_waiting(now, key) {
+            return self.fault(key, Fault::End(ending), out);
         }
+        self.drop_unsent(key);
         self.continue_reads(key);
         self.clients.resume(key);
     }

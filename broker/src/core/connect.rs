@@ -65,11 +65,21 @@ impl Core {
         let clean_start = connect.clean_start;
         let session_expiry = connect::session_expiry(connect, &admitted.settings);
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
-        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted) else {
+        let watched = self.describe_connection(key, connect, &admitted);
+        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, watched.is_some()) else {
             return self.stats.impossible("a claim for a connect that was not checked");
         };
         let worker = self.worker;
-        out.push(Effect::Claim(ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will }));
+        out.push(Effect::Claim(ClaimRequest {
+            broker,
+            client,
+            nonce,
+            worker,
+            clean_start,
+            session_expiry,
+            will,
+            watched,
+        }));
     }
 
     pub(super) fn on_claim(&mut self, now: Moment, event: ClaimEvent, view: &dyn View, out: &mut Vec<Effect>) {
@@ -102,7 +112,7 @@ impl Core {
                 self.on_persisted(nonce, token, Err(ReasonCode::QUOTA_EXCEEDED), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
-            ClaimEvent::Discard { broker, client, session } => self.discard(broker, &client, Some(session), out),
+            ClaimEvent::Discard { broker, client, session } => self.end_session(broker, &client, Some(session), out),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),
         }
     }
@@ -166,6 +176,9 @@ impl Core {
             ClaimRefusal::QuotaExceeded => {
                 Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of sessions")
             }
+            ClaimRefusal::EventsBehind => {
+                Ending::with(ReasonCode::SERVER_BUSY, "too many client events of this broker wait to be published")
+            }
         };
         self.refuse_claimed(key, ending, out);
     }
@@ -188,7 +201,7 @@ impl Core {
     ) {
         let (broker, id) = (client.broker(), client.id().clone());
         let Some(SessionGrant { id: session, present: true, home }) = grant else {
-            self.discard(broker, &id, None, out);
+            self.end_session(broker, &id, None, out);
             return self.activate(key, &connect, client, false, out);
         };
         if self.clients.kept(broker, &id, session).is_none() {

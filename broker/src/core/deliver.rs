@@ -39,10 +39,13 @@ impl Core {
             }
             match result {
                 Ok(Delivery::Written | Delivery::Queued) => delivered += 1,
-                Ok(Delivery::Dropped(why)) => self.count_dropped(tenant, DropReason::Subscriber(why), 1),
+                Ok(Delivery::Dropped(why)) => {
+                    self.drop_delivery(tenant, DropReason::Subscriber(why), receiver.conn, message)
+                }
                 Err(Skipped::MemoryLimit) => {
-                    let reason = limit.map(|limit| limit.drop_reason());
-                    reason.into_iter().for_each(|reason| self.count_dropped(tenant, reason, 1));
+                    if let Some(limit) = limit {
+                        self.drop_delivery(tenant, limit.drop_reason(), receiver.conn, message);
+                    }
                 }
                 Err(Skipped::Gone) => {}
             }
@@ -58,12 +61,6 @@ impl Core {
         }
         self.marked = self.marked.checked_add(1).unwrap_or(1);
         Mark { origin: origin(self.life, self.worker), number: PacketId::new(self.marked) }
-    }
-
-    /// Counts publishes of a tenant that were not delivered.
-    pub(super) fn count_dropped(&mut self, tenant: TenantIndex, reason: DropReason, n: u64) {
-        self.stats.drop(reason, n);
-        self.tenants[tenant].count_dropped(reason, n);
     }
 }
 

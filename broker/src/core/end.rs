@@ -138,6 +138,7 @@ impl Core {
     /// it after the output is flushed.
     fn retire(&mut self, key: ConnKey, flush_first: bool, farewell: Farewell, out: &mut Vec<Effect>) {
         let after = flush_first.then_some(key);
+        self.drop_unsent(key);
         match self.clients.retire(key, flush_first) {
             Remains::Nothing => {}
             Remains::Claim(broker, client, nonce) => out.push(Effect::Abandon { broker, client, nonce }),
@@ -149,13 +150,14 @@ impl Core {
     fn retire_client(
         &mut self,
         key: ConnKey,
-        client: Box<Client>,
+        mut client: Box<Client>,
         buffered: usize,
         after: Option<ConnKey>,
         farewell: Farewell,
         out: &mut Vec<Effect>,
     ) {
         self.remember(key, &client, farewell.cause);
+        self.report_disconnected(key, &client, farewell.cause, out);
         let leave = self.leave(&client, farewell);
         let release = release(&client, leave, after);
         let owner = (client.broker(), client.id().clone());
@@ -170,12 +172,10 @@ impl Core {
         match leave.keep {
             Some(keep) => _ = self.park(key, client, keep.expiry, out),
             None => {
-                self.clients.forget_successors(key);
-                self.forget_subscriptions(key, &client, out);
-                self.redeliver_all(client);
+                self.report_queue(&mut client);
+                self.delete_session(key, client, out);
             }
         }
-        self.tenants.drop_idle(tenant);
     }
 
     /// Remembers for administrators how the connection ended.

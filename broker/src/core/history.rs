@@ -53,6 +53,26 @@ pub enum Cause {
     Server(Ending),
 }
 
+impl Cause {
+    /// The reason code of the DISCONNECT, of whichever side.
+    pub fn code(self) -> Option<ReasonCode> {
+        match self {
+            Self::Client(reason) | Self::Server(Ending { reason, .. }) => Some(reason),
+            Self::Lost => None,
+        }
+    }
+
+    /// What happened, for people.
+    pub fn text(self) -> String {
+        match self {
+            Self::Client(ReasonCode::NORMAL_DISCONNECTION) => "the client disconnected".to_owned(),
+            Self::Client(reason) => format!("the client disconnected: {}", reason.name()),
+            Self::Lost => "the connection broke, or the client closed it without a DISCONNECT".to_owned(),
+            Self::Server(ending) => ending.what.to_owned(),
+        }
+    }
+}
+
 /// A connection that has ended.
 #[derive(Debug)]
 pub struct Past {
@@ -136,22 +156,14 @@ impl History {
 
 impl Past {
     fn seen(&self, node: NodeId) -> EndedConnection {
-        let (reason, why) = match self.cause {
-            Cause::Client(ReasonCode::NORMAL_DISCONNECTION) => {
-                (Some(ReasonCode::NORMAL_DISCONNECTION), "the client disconnected".to_owned())
-            }
-            Cause::Client(reason) => (Some(reason), format!("the client disconnected: {}", reason.name())),
-            Cause::Lost => (None, "the connection broke, or the client closed it without a DISCONNECT".to_owned()),
-            Cause::Server(ending) => (Some(ending.reason), ending.what.to_owned()),
-        };
         EndedConnection {
             node,
             from: self.from,
             credential: self.credential.to_string(),
             began: self.began,
             ended: self.ended,
-            reason: reason.map(ReasonCode::value),
-            why,
+            reason: self.cause.code().map(ReasonCode::value),
+            why: self.cause.text(),
         }
     }
 }

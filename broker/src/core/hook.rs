@@ -18,6 +18,7 @@ use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
+use super::dropped::Missed;
 use super::publish::publish_in;
 use super::{Core, DropReason, Effect, View};
 use crate::mqtt::codec::{PublishRef, ReasonCode, Version};
@@ -124,15 +125,18 @@ impl Core {
     /// Nobody gets this message. Its publisher is told why.
     fn drop_asked(&mut self, now: Moment, asked: Asked, why: Ending, out: &mut Vec<Effect>) {
         let tenant = self.tenants.of(asked.broker());
-        match why {
-            DROPPED => self.count_dropped(tenant, DropReason::HookDropped, 1),
-            FAILED | TOO_LARGE => self.count_dropped(tenant, DropReason::HookFailed, 1),
-            _ => *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1,
+        let message = publish_in(asked.packet()).map(|publish| Message::new(publish.topic, &publish));
+        let dropped = match why {
+            DROPPED => Some(DropReason::HookDropped),
+            FAILED | TOO_LARGE => Some(DropReason::HookFailed),
+            _ => None,
+        };
+        match dropped.zip(message.as_ref()) {
+            Some((reason, message)) => self.drop_message(tenant, reason, Missed::From(asked.client()), message),
+            None => *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1,
         }
-        if self.traces.are_on()
-            && let Some(publish) = publish_in(asked.packet())
-        {
-            self.note_step(tenant, asked.client(), (publish.topic, 0), "dropped", why.what);
+        if let Some(message) = message.filter(|_| self.traces.are_on()) {
+            self.note_step(tenant, asked.client(), (message.topic, 0), "dropped", why.what);
         }
         self.tenants.drop_idle(tenant);
         let author = match asked {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_cluster::handle::{
-    ClaimEvent, ClaimRequest, ClientKey, FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, Run,
-    SessionAsked, SessionOffer, SubscriptionChanges,
+    ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FiringWill, Holder, Home, InterestChange,
+    KeptSession, Kicked, Leave, Report, Run, SessionAsked, SessionOffer, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, WorkerId};
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
@@ -63,6 +63,8 @@ pub enum Input<'a> {
     Drain { ticket: u64, broker: BrokerId, to: Holder },
     /// A will is to be published.
     Will { token: u64, broker: BrokerId, will: &'a FiringWill },
+    /// Client events are to be published; answered by [`Effect::EventsPublished`].
+    Events(&'a EventBatch),
     /// From now on, this node gives new retained messages a later time than all acknowledged ones.
     RetainedInStep,
     /// Every retained message that was acknowledged is in this node's store.
@@ -116,6 +118,8 @@ pub enum Effect {
     /// Release a claim. With `after`, first flush this connection's output, for `limits::RELEASE_FLUSH` at most. Only
     /// then may another connection get its CONNACK.
     Release { broker: BrokerId, client: ClientId, epoch: Epoch, nonce: Nonce, leave: Leave, after: Option<ConnKey> },
+    /// Tell the shard that a watched connection has begun or ended.
+    Report { nonce: Nonce, report: Report },
     /// Store changes of a session's subscriptions; answered by [`ClaimEvent::Persisted`].
     Persist(SubscriptionChanges),
     /// Ask the shard for a session's subscriptions; answered by [`ClaimEvent::Recalled`].
@@ -139,6 +143,8 @@ pub enum Effect {
     TimeWill { token: u64, time: Time },
     /// A will was not published, or too few nodes have confirmed it (P9). Post it again later.
     WillRefused { token: u64 },
+    /// The answer to [`Input::Events`].
+    EventsPublished(EventsPublished),
     /// Tell the other workers and nodes of a filter; answered by [`Input::Barrier`].
     Subscribe { broker: BrokerId, filter: Arc<str>, token: u64 },
     /// Tell them that no client here is subscribed to the filter any more.

@@ -22,7 +22,9 @@ mod connack;
 mod connect;
 mod credit;
 mod deliver;
+mod dropped;
 mod end;
+mod events;
 mod history;
 mod hook;
 mod inputs;
@@ -44,6 +46,7 @@ mod tests;
 mod tick;
 mod trace;
 mod view;
+mod watch;
 mod will;
 
 use std::collections::BTreeMap;
@@ -59,7 +62,9 @@ pub use self::backup::CopyCursor;
 use self::clients::Clients;
 pub use self::clients::Watch;
 pub use self::deliver::origin;
+use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims};
+use self::events::Events;
 use self::history::{Calendar, History};
 use self::hook::HeldMessages;
 pub use self::hook::{HookMessage, ProgramPublish, Verdict};
@@ -97,6 +102,8 @@ pub struct Core {
     // State that only one of the other modules uses.
     moves: Moves,
     wills: Wills,
+    events: Events,
+    notices: Notices,
     /// Messages that wait for a hook, or are published by programs.
     held: HeldMessages,
     barriers: Barriers,
@@ -139,6 +146,8 @@ impl Core {
             routes: Routes::default(),
             moves: Moves::default(),
             wills: Wills::default(),
+            events: Events::default(),
+            notices: Notices::default(),
             held: HeldMessages::default(),
             barriers: Barriers::default(),
             retention: Retention::default(),
@@ -227,6 +236,7 @@ impl Core {
                 let hook = view.settings(broker).and_then(|settings| settings.hook.clone());
                 self.on_will(now, token, broker, will, hook.as_deref(), out);
             }
+            Input::Events(batch) => self.on_events(now, batch, view, out),
             Input::Hooked(verdicts) => self.on_hooked(now, verdicts, out),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
             Input::RetainedInStep => self.on_retained_in_step(),
@@ -244,6 +254,7 @@ impl Core {
             self.publish_ready(now, out);
         }
         out.extend(self.wills.take_settled());
+        out.extend(self.events.take_settled());
         out.extend(self.held.take_settled());
         out.extend(self.drained.drain(..).map(|ticket| Effect::Drained { ticket }));
         self.release_ready_claims(out);
@@ -255,6 +266,7 @@ impl Core {
     /// continue, so there may be something to flush again.
     pub fn flush(&mut self, now: Moment, out: &mut Vec<Effect>) {
         self.redeliver_waiting(now);
+        self.publish_notices(now);
         if self.held.has_questions() {
             out.push(Effect::AskHook(self.held.take_questions()));
         }
@@ -291,7 +303,7 @@ impl Core {
 
     /// Whether [`Core::flush`] has something to do.
     pub fn has_batches(&self) -> bool {
-        self.routes.is_due() || self.reads_due() || self.held.has_questions()
+        self.routes.is_due() || self.reads_due() || self.held.has_questions() || self.notices.are_due()
     }
 
     /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route

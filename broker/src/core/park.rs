@@ -100,12 +100,31 @@ impl Core {
         out: &mut Vec<Effect>,
     ) {
         if let Some((key, client)) = self.unpark(broker, client, session) {
-            self.clients.forget_successors(key);
-            self.forget_subscriptions(key, &client, out);
-            let tenant = client.tenant();
-            self.redeliver_all(client);
-            self.tenants.drop_idle(tenant);
+            self.delete_session(key, client, out);
         }
+    }
+
+    /// As [`Core::discard`], for a session that has ended. Its client never gets the messages in its queue.
+    pub(super) fn end_session(
+        &mut self,
+        broker: BrokerId,
+        client: &ClientId,
+        session: Option<SessionId>,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Some((key, mut client)) = self.unpark(broker, client, session) {
+            self.report_queue(&mut client);
+            self.delete_session(key, client, out);
+        }
+    }
+
+    /// Deletes a session that was removed from `Clients`.
+    pub(super) fn delete_session(&mut self, key: ConnKey, client: Box<Client>, out: &mut Vec<Effect>) {
+        self.clients.forget_successors(key);
+        self.forget_subscriptions(key, &client, out);
+        let tenant = client.tenant();
+        self.redeliver_all(client);
+        self.tenants.drop_idle(tenant);
     }
 
     /// Deletes the kept sessions for which `which` returns true.
@@ -113,7 +132,7 @@ impl Core {
         let kept = self.clients.kept_after(None).filter(|(_, _, client)| which(client));
         let gone: Vec<(BrokerId, ClientId)> = kept.map(|(owner, ..)| owner.clone()).collect();
         for (broker, client) in gone {
-            self.discard(broker, &client, None, out);
+            self.end_session(broker, &client, None, out);
         }
     }
 

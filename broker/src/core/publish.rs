@@ -3,6 +3,7 @@
 
 mod ask;
 mod forward;
+mod own;
 mod receive;
 
 pub(super) use self::ask::encoded;
@@ -11,6 +12,7 @@ use std::rc::Rc;
 use rookery_cluster::clock::Moment;
 
 use super::clients::Client;
+use super::dropped::Missed;
 use super::read::{Fault, Taken};
 use super::retain::Publisher;
 use super::share::Selection;
@@ -37,6 +39,8 @@ pub(super) enum Source {
     /// A will, by its number in `Wills`. Its shard waits until all workers and nodes have accepted it, also at QoS 0.
     /// Only then may the client's next connection publish.
     Will(u32),
+    /// The node itself. Nobody waits for the single message.
+    Node,
 }
 
 /// The receivers of a message that the client publishes to `topic`.
@@ -78,11 +82,11 @@ impl Core {
                 }
                 return Ok(Taken::Yes);
             }
-            Incoming::Doubtful => return self.refuse_publish(now, key, &publish, DOUBTFUL),
+            Incoming::Doubtful => return self.refuse_publish(now, key, &publish, publish.topic, DOUBTFUL),
         };
         let topic = aliased.as_deref().unwrap_or(publish.topic);
         if let Err(why) = client.may_publish(topic) {
-            return self.refuse_publish(now, key, &publish, why);
+            return self.refuse_publish(now, key, &publish, topic, why);
         }
         let asks = match &client.settings().hook {
             Some(hook) => hook.selects(topic),
@@ -122,7 +126,7 @@ impl Core {
             && let Some(client) = self.clients.active(key)
             && let Err(why) = client.may_publish_now(now)
         {
-            return self.refuse_publish(now, key, &publish, why);
+            return self.refuse_publish(now, key, &publish, topic, why);
         }
         let passed_on = (!forwards_users).then(|| publish.properties.without_user_properties()).flatten();
         self.stats.publishes_received += 1;
@@ -136,7 +140,7 @@ impl Core {
         }
         let retained = match keepers.as_ref().map(|to| self.retained(tenant, to, by, &message, None)).transpose() {
             Ok(retained) => retained.flatten(),
-            Err(why) => return self.refuse_publish(now, key, &publish, why),
+            Err(why) => return self.refuse_publish(now, key, &publish, topic, why),
         };
         self.deliver(now, tenant, &matches.receivers, Some(key), &mut message);
         self.deliver_to_members(now, tenant, &members, &mut message);
@@ -179,17 +183,18 @@ impl Core {
         now: Moment,
         key: ConnKey,
         publish: &PublishRef<'_>,
+        topic: &str,
         why: Ending,
     ) -> Result<Taken, Fault> {
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         if self.traces.are_on() {
             let (tenant, id) = (client.tenant(), client.id().clone());
-            self.note_step(tenant, &id, (publish.topic, 0), "refused", why.what);
+            self.note_step(tenant, &id, (topic, 0), "refused", why.what);
         }
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         if publish.qos == QoS::AtMostOnce && why.reason == ReasonCode::QUOTA_EXCEEDED {
-            let tenant = client.tenant();
-            self.count_dropped(tenant, DropReason::PublishRate, 1);
+            let (tenant, id) = (client.tenant(), client.id().clone());
+            self.drop_message(tenant, DropReason::PublishRate, Missed::From(&id), &Message::new(topic, publish));
             return Ok(Taken::Yes);
         }
         let Some(packet_id) = publish.packet_id.filter(|_| client.session().version == Version::V5) else {

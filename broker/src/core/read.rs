@@ -3,7 +3,7 @@
 use bytes::{Buf, BytesMut};
 use rookery_cluster::clock::Moment;
 
-use super::{ConnKey, Core, DropReason, Dropped, Effect};
+use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split};
 use crate::mqtt::session::Ending;
 
@@ -143,7 +143,7 @@ impl Core {
             return Ok(());
         };
         let session = client.session_mut();
-        let expired = match packet {
+        match packet {
             Packet::Puback(ack) => session.on_puback(now, output, ack.packet_id)?,
             Packet::Pubrec(ack) => session.on_pubrec(now, output, &ack)?,
             Packet::Pubcomp(ack) => session.on_pubcomp(now, output, ack.packet_id)?,
@@ -164,9 +164,9 @@ impl Core {
             Packet::Publish(_) | Packet::Connack(_) | Packet::Suback(_) | Packet::Unsuback(_) | Packet::Pingresp => {
                 return Err(protocol_error("packet that only a server sends"));
             }
-        };
+        }
         let writes = !output.is_empty();
-        self.stats.drop(DropReason::Subscriber(Dropped::Expired), expired);
+        self.drop_unsent(key);
         if writes {
             self.clients.mark_dirty(key);
         }

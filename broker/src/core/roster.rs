@@ -3,8 +3,7 @@
 use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection};
 
 use super::history::CONNECTIONS_PER_CLIENT;
-use super::{ConnKey, Core, Transport};
-use crate::mqtt::codec::Version;
+use super::{ConnKey, Core};
 
 /// Most subscriptions in the description of a client.
 const SUBSCRIPTIONS: usize = 1000;
@@ -39,8 +38,8 @@ impl Core {
         let session = client.session();
         let connection = line.connected.then(|| SeenConnection {
             from: line.from,
-            transport: transport(line.transport).to_owned(),
-            version: if session.version == Version::V5 { "5.0" } else { "3.1.1" }.to_owned(),
+            transport: line.transport.name().to_owned(),
+            version: session.version.name().to_owned(),
             keep_alive: session.keep_alive(),
         });
         let mut bytes = 0;
@@ -73,14 +72,4 @@ pub const PAST_CONNECTIONS: usize = CONNECTIONS_PER_CLIENT;
 
 fn count(n: usize) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
-}
-
-fn transport(transport: Transport) -> &'static str {
-    match transport {
-        Transport::Tcp => "mqtt",
-        Transport::Tls => "mqtts",
-        Transport::Ws => "ws",
-        Transport::Wss => "wss",
-        Transport::Http => "http",
-    }
 }

@@ -14,6 +14,7 @@ use rookery_cluster::handle::Holder;
 use rookery_cluster::ids::WorkerId;
 use rookery_cluster::topics::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};
 
+use super::dropped::Missed;
 use super::keys::{RouteIndex, TenantIndex};
 use super::routes::Appended;
 use super::routes::directions::Directions;
@@ -359,8 +360,8 @@ impl Core {
         match self.offer(now, tenant, filter, selection, message) {
             Offer::Taken => {}
             Offer::Sent(route) => return Some(route),
-            Offer::Crowded => self.count_dropped(tenant, DropReason::DestinationStuck, 1),
-            Offer::Nobody => self.count_dropped(tenant, DropReason::NoShareMember, 1),
+            Offer::Crowded => self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message),
+            Offer::Nobody => self.drop_message(tenant, DropReason::NoShareMember, Missed::BySome, message),
         }
         None
     }

@@ -47,6 +47,7 @@ impl DropReason {
             Self::Subscriber(Dropped::Expired) => "expired",
             Self::Subscriber(Dropped::Offline) => "offline",
             Self::Subscriber(Dropped::Forbidden) => "forbidden",
+            Self::Subscriber(Dropped::SessionEnded) => "session_ended",
             Self::BrokerMemory => "broker_memory",
             Self::NodeMemory => "node_memory",
             Self::DestinationStuck => "destination_stuck",
@@ -97,6 +98,10 @@ pub struct Stats {
     pub dropped: BTreeMap<DropReason, u64>,
     /// Wills that this worker published. (The node that leads a client's shard publishes the client's will.)
     pub wills_published: u64,
+    /// Client events that this worker published, with repetitions.
+    pub events_published: u64,
+    /// Dropped publishes that were not reported below `$dropped/`, although somebody wanted that.
+    pub drops_unreported: u64,
     /// SUBACK barriers that timed out (P8).
     pub barrier_timeouts: u64,
     /// Malformed packets and protocol errors.

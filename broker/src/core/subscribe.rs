@@ -15,7 +15,7 @@ use super::clients::{Answer, Client};
 use super::keys::TenantIndex;
 use super::read::Fault;
 use super::tenants::{Interest, Options, is_shared};
-use super::{ConnKey, Core, DropReason, Dropped, Effect};
+use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{
     Packet, PacketId, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
 };
@@ -279,9 +279,8 @@ impl Core {
         if let Some(client) = self.clients.active(key) {
             let (tenant, strategy) = (client.tenant(), client.settings().shared_strategy);
             let left = client.session_mut().take_shared(&shares);
-            let dropped = client.session_mut().forbid(|topic| acl.may_receive(topic));
+            client.session_mut().forbid(|topic| acl.may_receive(topic));
             self.redeliver(tenant, strategy, left);
-            self.count_dropped(tenant, DropReason::Subscriber(Dropped::Forbidden), dropped);
         }
         // No packet waits for the shard's answer, so any identifier will do.
         self.persist(key, PacketId::MIN, forbidden, out);

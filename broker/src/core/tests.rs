@@ -20,6 +20,7 @@ mod again;
 mod confirm;
 mod drain;
 mod ends;
+mod events;
 mod exempt;
 mod farewell;
 mod hook;
@@ -151,7 +152,10 @@ impl World {
             jti: format!("jti-{client}").into(),
             kid: "k".into(),
             expires: None,
-            acl: Arc::new(Acl::new(&["#".into()], &["#".into(), "$SYS/#".into()], client).expect("an acl")),
+            acl: Arc::new(
+                Acl::new(&["#".into()], &["#", "$SYS/#", "$events/#", "$dropped/#"].map(String::from), client)
+                    .expect("an acl"),
+            ),
             settings: Arc::new(Settings::default()),
             certificate: None,
         }

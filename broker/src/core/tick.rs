@@ -24,6 +24,7 @@ impl Core {
         let overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
         self.end_all(overdue, out);
         self.discard_overdue(now, out);
+        self.drop_expired(now);
         self.ask_again(out);
         self.find_ended(now, out);
         self.tick_given(now);

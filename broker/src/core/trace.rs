@@ -54,7 +54,7 @@ impl Trace {
 }
 
 /// The text, cut to [`TEXT`] bytes.
-fn cut(text: &str) -> String {
+pub(super) fn cut(text: &str) -> String {
     if text.len() <= TEXT {
         return text.to_owned();
     }

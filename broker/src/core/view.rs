@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::ids::{BrokerId, ClientId, LogIndex};
+use rookery_cluster::ids::{BrokerId, ClientId, LogIndex, NodeId};
 use rookery_cluster::retained::RetainedFull;
 use rookery_cluster::topics::Acl;
 
@@ -28,6 +28,19 @@ pub enum Transport {
     Http,
 }
 
+impl Transport {
+    /// Its name for administrators and in events.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "mqtt",
+            Self::Tls => "mqtts",
+            Self::Ws => "ws",
+            Self::Wss => "wss",
+            Self::Http => "http",
+        }
+    }
+}
+
 /// What a step of the core sees of the node. It does not change during the step.
 pub trait View {
     /// Until when this node may serve (R1).
@@ -41,6 +54,10 @@ pub trait View {
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
+    /// The name by which operators know a node; its number if it has none.
+    fn node_name(&self, node: NodeId) -> String {
+        node.to_string()
+    }
 }
 
 /// The credentials of a CONNECT, to be checked.

@@ -54,17 +54,18 @@ impl Wills {
         self.settled.drain(..)
     }
 
-    /// The receivers of a message. A `will` is not delivered to clients that have had it before (R16), nor to its own
-    /// client on a subscription with No Local (MQTT-3.8.3-3).
+    /// The receivers of a message. A `will` or client event is not delivered to clients that have had it before (R16),
+    /// nor a will to its own client on a subscription with No Local (MQTT-3.8.3-3).
     pub fn receivers<'a>(
         &mut self,
         now: Moment,
         clients: &Clients,
+        broker: BrokerId,
         will: Option<WillMark>,
         to: &'a [Receiver],
     ) -> Cow<'a, [Receiver]> {
         let Some(WillMark { name, client }) = will else { return Cow::Borrowed(to) };
-        let mut receivers = match self.seen.arrives(now, name) {
+        let mut receivers = match self.seen.arrives(now, broker, name) {
             None => Cow::Borrowed(to),
             Some(before) => Cow::Owned(moved_here_since(clients, before, to)),
         };
@@ -152,7 +153,7 @@ impl Core {
             Err(_) => return self.refuse_will(token, tenant, out),
         };
         message.mark = self.next_mark(publish.qos);
-        let receivers = self.wills.receivers(now, &self.clients, message.will, &matches.receivers);
+        let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
         self.deliver(now, tenant, &receivers, None, &mut message);
         let selection = Selection::again(self.tenants[tenant].strategy(), &message);
         let members = self.choose_members(now, tenant, &matches.groups, selection);

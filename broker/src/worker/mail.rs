@@ -98,6 +98,7 @@ fn on_cluster(shared: &Shared, event: ClusterEvent) {
         ClusterEvent::InterestComplete(false) => {}
         ClusterEvent::RetainedInStep => shared.step(Input::RetainedInStep),
         ClusterEvent::RetainedComplete => shared.step(Input::RetainedComplete),
+        ClusterEvent::Events(batch) => shared.step(Input::Events(&batch)),
         ClusterEvent::Claim(event) => shared.step(Input::Claim(event)),
         ClusterEvent::Will { token, broker, will } => shared.step(Input::Will { token, broker, will: &will }),
     }

@@ -8,7 +8,7 @@ use tracing::debug;
 use super::Sessions;
 use super::protocol::leader::{Action, Leader, LedShards, Metadata};
 use crate::control::{ClaimsPort, ControlError, MetaPort, Notice};
-use crate::handle::ClusterEvent;
+use crate::handle::{ClusterEvent, EventsPublished};
 use crate::ids::{BrokerId, GroupId, NodeId, NodeLife, Nonce, WorkerId};
 use crate::level::Level;
 use crate::retained::Time;
@@ -65,7 +65,7 @@ impl Sessions {
         self.0.consensus.status(group).leads
     }
 
-    fn led_shards(&self) -> LedShards {
+    pub(super) fn led_shards(&self) -> LedShards {
         self.0.shards.views().into_iter().filter(|(group, _)| self.leads(*group)).collect()
     }
 
@@ -76,9 +76,15 @@ impl Sessions {
             match action {
                 Action::Notify(notices) => self.notify(notices),
                 Action::PublishWill { token, broker, will } => {
-                    let workers = self.0.ports.read().len().max(1);
-                    let worker = WorkerId((token % workers as u64) as u16);
-                    self.post_now(worker, ClusterEvent::Will { token, broker, will });
+                    if !self.post_to_any(token, ClusterEvent::Will { token, broker, will }) {
+                        self.will_refused(token);
+                    }
+                }
+                Action::PublishEvents(batch) => {
+                    let (shard, broker) = (batch.shard, batch.broker);
+                    if !self.post_to_any(shard.0.into(), ClusterEvent::Events(batch)) {
+                        self.events_published(EventsPublished { shard, broker, through: None });
+                    }
                 }
                 // The task ends with one call, which has a deadline.
                 action => {
@@ -88,10 +94,18 @@ impl Sessions {
         }
     }
 
+    /// Posts an event that any worker can handle. `number` spreads such events over the workers. False if there are no
+    /// workers yet: a node leads shards before it has its lease.
+    fn post_to_any(&self, number: u64, event: ClusterEvent) -> bool {
+        let Some(worker) = number.checked_rem(self.0.ports.read().len() as u64) else { return false };
+        self.post_now(WorkerId(worker as u16), event);
+        true
+    }
+
     async fn call_for_leader(self, action: Action) {
         let it = &*self.0;
         match action {
-            Action::Notify(_) | Action::PublishWill { .. } => {}
+            Action::Notify(_) | Action::PublishWill { .. } | Action::PublishEvents(_) => {}
             Action::Propose(group, command) => _ = self.propose_as_leader(group, &command).await,
             Action::ProposeEnd(group, life) => {
                 self.propose_as_leader(group, &Command::Expire { life }).await;
@@ -99,9 +113,12 @@ impl Sessions {
             }
             Action::ReportStuck(group, life) => self.report_stuck(group, life).await,
             Action::ReadWills(group, wills) => {
-                let leads = it.consensus.linearize(group).await.is_ok() && self.leads(group);
-                let view = it.shards.view(group).filter(|_| leads);
+                let view = self.read_as_leader(group).await;
                 self.update_leader(|leader| leader.wills_read(group, wills, view.as_ref()));
+            }
+            Action::ReadEvents(group, brokers) => {
+                let view = self.read_as_leader(group).await;
+                self.update_leader(|leader| leader.events_read(group, brokers, view.as_ref()));
             }
             Action::ProposeForWill { token, key, proposal } => {
                 let committed = match it.lease.life() {
@@ -127,6 +144,12 @@ impl Sessions {
                 self.update_leader(|leader| leader.broker_forgotten(committed, &led));
             }
         }
+    }
+
+    /// Reads a shard, linearizably. `None` if this node does not lead it.
+    async fn read_as_leader(&self, group: GroupId) -> Option<ShardView> {
+        let leads = self.0.consensus.linearize(group).await.is_ok() && self.leads(group);
+        self.0.shards.view(group).filter(|_| leads)
     }
 
     /// Returns whether the command was committed.
@@ -189,7 +212,12 @@ impl Sessions {
         self.0.notices.lock().next_call(node)
     }
 
-    // ---- wills ----
+    // ---- wills and events ----
+
+    /// See [`Leader::events_published`].
+    pub fn events_published(&self, answer: EventsPublished) {
+        self.update_leader(|leader| leader.events_published(self.0.clock.now(), answer));
+    }
 
     /// See [`Leader::will_refused`].
     pub fn will_refused(&self, token: u64) {

@@ -41,7 +41,7 @@ use self::streams::Streams;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::SharedConsensus;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
-use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, SharedWorkerPort};
+use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, Report, SharedWorkerPort};
 use crate::ids::{BrokerId, ClientId, Epoch, GroupId, NodeId, Nonce, SessionId, WorkerId};
 use crate::leases::driver::Lease;
 use crate::sessions::ClaimKey;
@@ -155,6 +155,16 @@ impl Sessions {
     /// The connection, whose claim was granted, has ended.
     pub fn release(&self, broker: BrokerId, client: ClientId, epoch: Epoch, nonce: Nonce, leave: Leave) {
         self.update(|registry, now| registry.release(now, ClaimKey { broker, client }, nonce, epoch, leave));
+    }
+
+    /// A watched connection has begun or ended. Its claim must not be released before.
+    pub fn report(&self, nonce: Nonce, report: Report) {
+        self.update(|registry, _| registry.report(nonce, report));
+    }
+
+    /// Whether the shards have answered all reports, and those that this node leads have no events to publish.
+    pub fn are_events_settled(&self) -> bool {
+        self.0.registry.lock().has_reported() && self.led_shards().values().all(|view| view.events.is_empty())
     }
 
     /// The connection has ended before its claim was answered.

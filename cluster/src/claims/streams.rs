@@ -207,13 +207,13 @@ impl ShardStream {
     fn push(
         self: &Arc<Self>,
         life: NodeLife,
-        proposal: Proposal,
+        mut proposal: Proposal,
         urgency: Urgency,
         waiter: Waiter,
     ) -> Result<Ticket, ProposeError> {
         let Context { clock, shards, .. } = &self.context;
         // Only claims need the epoch.
-        let applied = if let Proposal::Claim { .. } = proposal { shards.epoch(self.group) } else { Epoch(0) };
+        let applied = if proposal.heard_mut().is_some() { shards.epoch(self.group) } else { Epoch(0) };
         let now = clock.now();
         let mut state = self.state.lock();
         let earlier = state.begin_life(life)?;

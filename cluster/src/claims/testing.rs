@@ -437,6 +437,7 @@ impl Node {
             clean_start: true,
             session_expiry,
             will: None,
+            watched: None,
         });
     }
 

@@ -80,6 +80,7 @@ impl Entry {
             | Self::Stored { .. }
             | Self::GrantedToken { .. }
             | Self::Audited { .. } => Level::SIXTH,
+            Self::Broker(broker) => broker.settings.limits.level().max(Level::FOURTH),
             Self::Outside(_) => Level::SEVENTH,
             Self::Push(_) => Level::EIGHTH,
             _ => Level::FOURTH,

@@ -209,6 +209,11 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
 }
 
 impl BrokerPatch {
+    /// The level from which nodes can read it.
+    pub(super) fn level(&self) -> Level {
+        self.limits.as_ref().map_or(Level::FIRST, BrokerLimits::level)
+    }
+
     /// Whether the patch may forbid what was allowed (P2). It may also set what is set already.
     pub fn may_restrict(&self) -> bool {
         let Self { name, on_publish, limits, claim_mode, description: _, expiration: _, preset: _ } = self;

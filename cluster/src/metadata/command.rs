@@ -11,6 +11,7 @@ use super::access::trust::TrustCommand;
 use super::backup::Entry;
 use super::brokers::{BrokerPatch, BrokerSettings};
 use super::keys::{Kid, NewKey};
+use super::limits::BrokerLimits;
 use super::names::Name;
 use super::nodes::NodeCard;
 use super::outside::OutsideChange;
@@ -233,6 +234,9 @@ impl CommandBody {
             Self::Restore { entries } => entries.iter().map(Entry::level).fold(Level::FOURTH, Level::max),
             Self::IfUnchanged { change, .. } => change.level().max(Level::FIFTH),
             Self::Administer(Administer::Audited { change, .. }) => change.level().max(Level::SIXTH),
+            Self::CreateBroker { settings, .. } => settings.limits.level(),
+            Self::UpdateBroker { patch, .. } => patch.level(),
+            Self::ChangeBroker { patch, limits, .. } => patch.level().max(BrokerLimits::level_of(limits)),
             Self::Trust(_) => Level::SIXTH,
             Self::Names(_) => Level::SIXTH,
             Self::Stored(_) => Level::SIXTH,

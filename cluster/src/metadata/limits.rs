@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 pub use self::record::LimitEntry;
 use super::namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES};
 use super::outcome::Refused;
+use crate::level::Level;
 use crate::limits::MAX_PACKET_BYTES;
 use crate::topics::ShareStrategy;
 
@@ -140,6 +141,10 @@ record::record! {
         /// Each shard enforces its share. More: 0x97 in SUBACK.
         session_filter_bytes: u64 = 0,
     }
+    4 watched Watched {
+        /// Whether the beginning and the end of each connection are published below `$events/`.
+        client_events: bool = false,
+    }
 }
 
 impl BrokerLimits {
@@ -158,6 +163,16 @@ impl BrokerLimits {
     pub fn with(mut self, changes: &[(String, u64)]) -> Result<Self, Refused> {
         changes.iter().try_for_each(|(key, value)| self.set(key, *value))?;
         Ok(self)
+    }
+
+    /// The level from which nodes can read these limits.
+    pub(super) fn level(&self) -> Level {
+        if self.client_events { Level::NINTH } else { Level::FIRST }
+    }
+
+    /// The level from which nodes know the limits that `changes` names.
+    pub(super) fn level_of(changes: &[(String, u64)]) -> Level {
+        if changes.iter().any(|(key, _)| key == "client_events") { Level::NINTH } else { Level::FIRST }
     }
 
     fn standard() -> Self {
@@ -194,6 +209,7 @@ impl BrokerLimits {
             shared_strategy: ShareStrategy::Local,
             sessions: 100_000,
             session_filter_bytes: 256 << 20,
+            client_events: false,
         }
     }
 
@@ -317,7 +333,7 @@ mod tests {
         let bytes = postcard::to_allocvec(&(7_u8, &beta, 9_u8)).unwrap();
         assert_eq!(postcard::from_bytes(&bytes), Ok((7_u8, beta, 9_u8)));
         let mut other_version = postcard::to_allocvec(&BrokerLimits::beta()).unwrap();
-        other_version[1] = 4;
+        other_version[1] = 5;
         assert!(postcard::from_bytes::<BrokerLimits>(&other_version).is_err());
         assert!(postcard::from_bytes::<BrokerLimits>(&other_version[..20]).is_err());
     }

@@ -115,6 +115,7 @@ impl ShardState {
             Some(old) => {
                 record.lost(old.by);
                 self.attached.remove(&old.by);
+                self.events.unwatch(old.by);
                 out.push(Effect::Refuse { key: key.clone(), to: old.by, why: Refusal::Superseded });
                 self.discount(old.by.life);
             }

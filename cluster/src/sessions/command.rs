@@ -116,6 +116,13 @@ pub enum Command {
         /// The entries of the part.
         entries: Vec<BackupEntry>,
     },
+    /// Every worker and node with a subscriber has accepted these client events. Since level 9.
+    EventsPublished {
+        /// The broker.
+        broker: BrokerId,
+        /// The number of the last one.
+        through: u64,
+    },
 }
 
 /// What a command did.
@@ -190,6 +197,8 @@ pub enum Refusal {
     /// Not final. The holder now serves a later connection, which the claimant's node had not heard of. The node may
     /// claim again.
     Outdated,
+    /// The broker has [`super::EVENT_BACKLOG`] unpublished client events in this shard. Since level 9.
+    EventsBehind,
 }
 
 /// What the driver on the leader should do at once. A lost effect costs time, never safety: revocations stay in

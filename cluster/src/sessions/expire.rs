@@ -6,13 +6,15 @@ use crate::ids::{Incarnation, NodeLife};
 
 impl ShardState {
     /// Ends `life` and all earlier incarnations of its node, and their numbered streams. This handles only claims with
-    /// a waiting claimant, a will or a session. All others count as free from now on, and the sweep removes them.
+    /// a waiting claimant, a will, a session or events. All others count as free from now on, and the sweep removes
+    /// them.
     pub(super) fn expire(&mut self, life: NodeLife, out: &mut Vec<Effect>) -> Outcome {
         if self.has_ended(life) {
             return Outcome::Done;
         }
         self.expired.insert(life.node, life.incarnation);
         self.end_streams(life);
+        self.end_watched();
         let contested: Vec<ClaimKey> = self
             .pending
             .iter()

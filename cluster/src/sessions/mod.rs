@@ -13,6 +13,7 @@ mod bounds;
 mod claim;
 mod command;
 mod durable;
+mod events;
 mod expire;
 mod forget;
 mod homes;
@@ -28,6 +29,8 @@ mod tests;
 mod tests_bounds;
 #[cfg(test)]
 mod tests_durable;
+#[cfg(test)]
+mod tests_events;
 #[cfg(test)]
 mod tests_homes;
 #[cfg(test)]
@@ -46,6 +49,7 @@ mod wills;
 pub use backup::{BackupEntry, Cursor, Part};
 pub use bounds::{Bounded, ShardLimits, Tally};
 pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal};
+pub use events::Unpublished;
 pub use homes::Homeless;
 pub use machine::{Machine, Observer};
 pub use numbered::{Numbered, Proposal};
@@ -64,5 +68,8 @@ pub const GONE_MEMORY: usize = 8;
 pub const RECALL_BYTES: usize = 256 << 10;
 /// Sessions of a deleted broker that one command removes, and as many of its wills.
 pub const FORGET_STEP: usize = 256;
+/// Unpublished events of one broker at which the shard refuses its watched claims. The ends of connections still get
+/// their events.
+pub const EVENT_BACKLOG: usize = 65_536;
 /// Records that each command checks while claims of ended incarnations are being removed.
 pub const SWEEP_STEP: usize = 64;

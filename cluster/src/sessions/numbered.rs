@@ -6,11 +6,12 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::state::Claim;
 use super::{ClaimKey, Claimant, Effect, Outcome, Refusal, ShardLimits, ShardState, Will};
-use crate::handle::{Home, Leave};
+use crate::handle::{Home, Leave, Report};
 use crate::ids::{Epoch, NodeLife, Nonce, Sequence, SessionId};
 use crate::retained::Time;
 
@@ -130,6 +131,37 @@ pub enum Proposal {
         /// Gives only filters after this one.
         after: Option<Arc<str>>,
     },
+    /// Like [`Proposal::Claim`], and the shard makes client events for the connection. Since level 9.
+    #[expect(missing_docs, reason = "the fields of `Claim`")]
+    WatchedClaim {
+        key: ClaimKey,
+        nonce: Nonce,
+        clean_start: bool,
+        session_expiry: u32,
+        heard: Epoch,
+        will: Option<Will>,
+        /// The description of the connection, encoded by the broker.
+        connection: Bytes,
+    },
+    /// A watched connection has begun or ended. Since level 9.
+    Report {
+        /// The client.
+        key: ClaimKey,
+        /// The connection.
+        nonce: Nonce,
+        /// What its worker says.
+        report: Report,
+    },
+}
+
+impl Proposal {
+    /// If this is a claim: the last epoch that its node had heard of.
+    pub fn heard_mut(&mut self) -> Option<&mut Epoch> {
+        match self {
+            Self::Claim { heard, .. } | Self::WatchedClaim { heard, .. } => Some(heard),
+            _ => None,
+        }
+    }
 }
 
 impl ShardState {
@@ -180,6 +212,13 @@ impl ShardState {
             Proposal::Renew { key, nonce, epoch } => self.renew(&key, by(nonce), epoch, out),
             Proposal::Rehome { key, session, from, to } => self.rehome(&key, session, from, to),
             Proposal::Describe { key, session, after } => self.describe(&key, session, after.as_ref()),
+            Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
+                let claim = Claim { by: by(nonce), clean_start, session_expiry };
+                self.watching(key.clone(), claim.by, connection, |it| {
+                    it.claim(key, claim, will, Some(heard), limits, out)
+                })
+            }
+            Proposal::Report { key, nonce, report } => self.report(&key, by(nonce), report),
         }
     }
 
@@ -187,9 +226,9 @@ impl ShardState {
     /// been lost.
     fn spent(&self, life: NodeLife, what: &Proposal) -> Outcome {
         let standing = match what {
-            Proposal::Claim { key, nonce, .. } | Proposal::Renew { key, nonce, .. } => {
-                self.standing(key, Claimant { life, nonce: *nonce })
-            }
+            Proposal::Claim { key, nonce, .. }
+            | Proposal::WatchedClaim { key, nonce, .. }
+            | Proposal::Renew { key, nonce, .. } => self.standing(key, Claimant { life, nonce: *nonce }),
             Proposal::Recall { key, nonce, after } => {
                 Some(self.recall(key, Claimant { life, nonce: *nonce }, after.as_ref()))
             }

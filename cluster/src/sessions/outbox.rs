@@ -214,6 +214,8 @@ fn broker_of(what: &Proposal) -> BrokerId {
         | Proposal::Renew { key, .. }
         | Proposal::Rehome { key, .. }
         | Proposal::Describe { key, .. }
+        | Proposal::WatchedClaim { key, .. }
+        | Proposal::Report { key, .. }
         | Proposal::Subscribe { key, .. }
         | Proposal::Recall { key, .. } => key.broker,
     }

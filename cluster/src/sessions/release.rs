@@ -35,6 +35,7 @@ impl ShardState {
         let Some(mut record) = self.records.remove(key) else { return };
         let Claim { by: old, .. } = record.held.claim;
         self.discount(old.life);
+        self.events.released(old, record.held.epoch);
         self.detach(key, old, record.held.epoch, leave, out);
         let Some(claim) = record.waiting.take() else { return };
         self.recount(key.broker, |tally| tally.waiting -= 1);
@@ -62,6 +63,7 @@ impl ShardState {
         let Claim { by, .. } = self.records.get_mut(key)?.waiting.take()?;
         self.recount(key.broker, |tally| tally.waiting -= 1);
         self.attached.remove(&by);
+        self.events.unwatch(by);
         self.discount(by.life);
         Some(by)
     }

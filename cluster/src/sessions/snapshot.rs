@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::command::{decode, encode};
 use super::durable::{Attached, Session};
+use super::events::Events;
 use super::state::{Bucket, Record, Revocation, Sweep};
 use super::tick::Timer;
 use super::wills::DueWill;
@@ -15,8 +16,11 @@ use crate::consensus::UnknownCommand;
 use crate::ids::{Epoch, Incarnation, NodeId, NodeLife, Sequence};
 use crate::level::Level;
 
-/// Version 4 lacks `level`.
+/// Client events follow the fields of version 5. Only shards that have made some write it, and they do so only when
+/// every node knows them.
+const WITH_EVENTS: u8 = 6;
 const VERSION: u8 = 5;
+/// Lacks `level`.
 const VERSION_4: u8 = 4;
 /// What version 4 lacks: the first level.
 const FIRST_LEVEL: [u8; 1] = [1];
@@ -69,6 +73,9 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
+        if !self.events.are_unused() {
+            return encode(WITH_EVENTS, &(&stored, &self.events));
+        }
         if self.level == Level::FIRST {
             // A replica may still run the first release, which reads no version after 4.
             let mut bytes = encode(VERSION_4, &stored);
@@ -84,10 +91,14 @@ impl ShardState {
     /// The bytes are not a snapshot, or one of a version that this binary does not know.
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
-        let stored: Stored = match bytes.first() {
-            Some(&VERSION_4) => decode(VERSION_4, &[bytes, &FIRST_LEVEL].concat(), WHAT)?,
-            _ => decode(VERSION, bytes, WHAT)?,
+        let (stored, events): (Stored, Events) = match bytes.first() {
+            Some(&VERSION_4) => (decode(VERSION_4, &[bytes, &FIRST_LEVEL].concat(), WHAT)?, Events::default()),
+            Some(&WITH_EVENTS) => decode(WITH_EVENTS, bytes, WHAT)?,
+            _ => (decode(VERSION, bytes, WHAT)?, Events::default()),
         };
+        if events.last >= EPOCHS {
+            return Err(UnknownCommand(format!("{WHAT}: event {}", events.last)));
+        }
         let Stored { last_epoch, time, ticker, expired, records, buckets, sweep, streams, .. } = stored;
         if last_epoch.0 >= EPOCHS {
             return Err(UnknownCommand(format!("{WHAT}: epoch {}", last_epoch.0)));
@@ -96,7 +107,7 @@ impl ShardState {
             return Err(UnknownCommand(format!("{WHAT}: not one number for each timer")));
         }
         let expired = expired.into_iter().collect();
-        let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, ..Self::default() };
+        let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, events, ..Self::default() };
         streams.keys().for_each(|life| state.count(*life));
         for (key, record) in &records {
             state.count(record.held.claim.by.life);

@@ -7,6 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::durable::{Attached, Session};
+use super::events::{Events, Unpublished};
 use super::homes::Homeless;
 use super::tick::Timer;
 use super::wills::DueWill;
@@ -50,6 +51,8 @@ pub struct ShardState {
     pub(super) firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
     pub(super) will_times: OrdMap<(ClaimKey, Epoch), u64>,
+    /// The watched connections, and their events.
+    pub(super) events: Events,
     /// Shard time at which sessions without a connection expire. Derived from `sessions`.
     pub(super) ending: BTreeSet<(u64, ClaimKey)>,
     /// What each broker has in this shard. Derived from `sessions`, `records` and the wills.
@@ -165,6 +168,8 @@ pub struct ShardView {
     pub firing: OrdMap<(ClaimKey, Epoch), Bytes>,
     /// Hybrid times of these wills, where the message is retained and a worker has chosen its time.
     pub will_times: OrdMap<(ClaimKey, Epoch), u64>,
+    /// Client events to be published.
+    pub events: Unpublished,
     /// What each broker has in this shard.
     pub tallies: OrdMap<BrokerId, Tally>,
     /// Whether a takeover allowance or the sweep needs further ticks.
@@ -184,7 +189,12 @@ impl ShardView {
 
     /// Whether the shard's leader has something to do.
     pub fn waits(&self) -> bool {
-        self.wants_ticks || self.next_due.is_some() || !self.pending.is_empty() || !self.firing.is_empty()
+        self.wants_ticks || self.next_due.is_some() || !self.pending.is_empty() || self.has_to_publish()
+    }
+
+    /// Whether wills or client events are to be published.
+    pub fn has_to_publish(&self) -> bool {
+        !self.firing.is_empty() || !self.events.is_empty()
     }
 
     /// Whether the session has ended. False for a session that may have begun after this view.
@@ -214,6 +224,7 @@ impl ShardState {
             }
             Command::Copy { .. } => Outcome::Done,
             Command::Restore { home, entries } => self.restore_entries(home, entries),
+            Command::EventsPublished { broker, through } => self.events.published(broker, through),
         };
         self.sweep_step();
         outcome
@@ -231,6 +242,7 @@ impl ShardState {
             homeless: self.homeless.clone(),
             firing: self.firing.clone(),
             will_times: self.will_times.clone(),
+            events: self.events.unpublished.clone(),
             tallies: self.tallies.clone(),
             next_due: self.wanted_within(),
             timers_set: self.timers_set,

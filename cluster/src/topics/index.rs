@@ -48,6 +48,11 @@ impl<K: Ord, V> Index<K, V> {
         self.len == 0
     }
 
+    /// Whether some filter begins with this level, which is no wildcard.
+    pub fn has_first_level(&self, level: &str) -> bool {
+        self.root.children.contains_key(level)
+    }
+
     /// Adds or replaces the entry of `key` under `filter`. Gives the old one.
     pub fn insert(&mut self, filter: &str, key: K, value: V) -> Option<V> {
         let hasher = self.hasher;

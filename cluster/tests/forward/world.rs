@@ -115,7 +115,10 @@ impl Worker {
             ClusterEvent::Barrier { token, seen } => heard.barriers.push((token, seen)),
             ClusterEvent::InterestComplete(complete) => heard.complete = complete,
             ClusterEvent::RetainedComplete => heard.keeps_all = true,
-            ClusterEvent::RetainedInStep | ClusterEvent::Claim(_) | ClusterEvent::Will { .. } => {}
+            ClusterEvent::RetainedInStep
+            | ClusterEvent::Claim(_)
+            | ClusterEvent::Will { .. }
+            | ClusterEvent::Events(_) => {}
         }
     }
 

@@ -224,6 +224,10 @@ impl Services for Fake {
         answer(Fetched::Gone);
     }
 
+    fn report(&self, _: Nonce, _: rookery_cluster::handle::Report) {}
+
+    fn events_published(&self, _: rookery_cluster::handle::EventsPublished) {}
+
     fn will_timed(&self, _: u64, _: rookery_cluster::retained::Time) {}
 
     fn will_published(&self, _: u64) {}

@@ -31,6 +31,9 @@ const HAND_OVER: Duration = Duration::from_secs(4);
 const TOGETHER: Duration = Duration::from_millis(250);
 /// Clients whose connections were closed have reconnected to other nodes by then, and have moved their sessions there.
 const BACK_WITHIN: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for the client events of its connections. Without the wait, they might say that the
+/// node was lost, or be published twice.
+const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 /// Sessions in one call.
 const IN_ONE_CALL: usize = 32;
 const CALLS: usize = 8;
@@ -44,6 +47,7 @@ pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: Reason
     services.stops.store(true, Ordering::Relaxed);
     let away = kept(services).await;
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::CloseAll { reason }));
+    let _ = tokio::time::timeout(REPORTED_WITHIN, reported(services)).await;
     let state = services.metadata.view();
     let Some(life) = services.life().filter(|_| state.level() >= Level::THIRD) else { return };
     let others: Vec<NodeId> = state.live_set().keys().copied().filter(|node| *node != life.node).collect();
@@ -57,6 +61,18 @@ pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: Reason
         hand_over(services, &others, kept(services).await).await;
     };
     let _ = tokio::time::timeout(HAND_OVER, all).await;
+}
+
+/// Waits until the workers have ended their connections, and the client events about that are settled.
+async fn reported(services: &NodeServices) {
+    for mailbox in services.mailboxes() {
+        let (done, is_done) = oneshot::channel();
+        mailbox.post(Mail::Sync(Box::new(move || _ = done.send(()))));
+        let _ = is_done.await;
+    }
+    while !services.sessions.are_events_settled() {
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
 }
 
 /// The sessions that the workers keep for clients that are away.

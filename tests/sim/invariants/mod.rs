@@ -11,6 +11,7 @@ mod p07_order;
 mod p08_subscribed_is_served;
 pub mod p09_retained;
 mod p10_wills;
+pub mod p14_events;
 pub mod shared;
 
 pub use p06_once::{Publisher, Receiver};

@@ -8,7 +8,7 @@ use rookery_cluster::claims::protocol::query::{Query, Step};
 use rookery_cluster::claims::protocol::registry::{Action, Bounds, Purpose, Registry, Request};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::control::{Notice, NoticeKind};
-use rookery_cluster::handle::{ClaimEvent, ClaimRequest, Leave};
+use rookery_cluster::handle::{ClaimEvent, ClaimRequest, Leave, Report};
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, NodeLife, Nonce, WorkerId};
 use rookery_cluster::sessions::{ClaimKey, Outcome, Proposal};
 
@@ -69,6 +69,10 @@ impl World {
         leave: Leave,
     ) {
         self.update(node, |registry, now| registry.release(now, ClaimKey { broker, client }, nonce, epoch, leave));
+    }
+
+    pub fn report(&mut self, node: NodeId, nonce: Nonce, report: Report) {
+        self.update(node, |registry, _| registry.report(nonce, report));
     }
 
     pub fn abandon_claim(&mut self, node: NodeId, broker: BrokerId, client: ClientId, nonce: Nonce) {

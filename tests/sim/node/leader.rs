@@ -3,6 +3,7 @@
 
 use rookery_cluster::claims::protocol::leader::{Action, LedShards, Metadata};
 use rookery_cluster::control::{Notice, NoticeKind};
+use rookery_cluster::handle::EventsPublished;
 use rookery_cluster::ids::{BrokerId, GroupId, NodeId, NodeLife, Nonce};
 use rookery_cluster::level::Level;
 use rookery_cluster::metadata::State;
@@ -132,10 +133,30 @@ impl World {
                     None => answered.call(self, None),
                 }
             }
+            Action::ReadEvents(group, brokers) => self.linearize(at, group, move |w, read| {
+                let leads = read && w.leads(id, group).is_some();
+                let node = w.node(id);
+                let actions = node.claims.leader.events_read(group, brokers, node.views.get(group).filter(|_| leads));
+                w.act_as_leader(id, actions);
+            }),
+            Action::PublishEvents(batch) => {
+                self.p14_made(&batch);
+                let (shard, broker) = (batch.shard, batch.broker);
+                match self.node(id).broker.as_ref().map(|it| it.life) {
+                    Some(life) => self.post(life, shard.0 as u16 % self.cfg.workers, Mail::Events(batch)),
+                    None => self.events_published(id, EventsPublished { shard, broker, through: None }),
+                }
+            }
             Action::FindDeleted(_) | Action::ForgetBroker(..) => {
                 self.broken(format!("node {id}: no broker is deleted here"))
             }
         }
+    }
+
+    pub fn events_published(&mut self, node: NodeId, answer: EventsPublished) {
+        let now = self.local(node);
+        let action = self.node(node).claims.leader.events_published(now, answer);
+        self.act_as_leader(node, action);
     }
 
     // ---- notices ----

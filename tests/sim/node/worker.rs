@@ -10,10 +10,11 @@ use rookery_broker::core::{
 };
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{ClaimEvent, FiringWill, Holder, InterestChange, Run, SendError};
+use rookery_cluster::handle::{ClaimEvent, EventBatch, FiringWill, Holder, InterestChange, Run, SendError};
 use rookery_cluster::ids::{BrokerId, NodeId, NodeLife, WorkerId};
 use rookery_cluster::interest::{self, Interest};
 use rookery_cluster::metadata::State;
+use rookery_cluster::topics::Acl;
 
 use super::Node;
 use super::kept::Asked;
@@ -60,6 +61,7 @@ pub enum Mail {
     Fetched { conn: ConnKey, reply: Fetched },
     Drain { broker: BrokerId, to: Holder, done: Once<()> },
     Will { token: u64, broker: BrokerId, will: FiringWill },
+    Events(EventBatch),
     Recheck,
     Sync(Once<()>),
 }
@@ -231,6 +233,7 @@ impl World {
             Mail::Drain { broker, to, done } => self.drain(life, worker, broker, to, done),
             Mail::Fetched { conn, reply } => self.input(life, worker, Input::Fetched { conn, reply }),
             Mail::Will { token, broker, will } => self.open_will(life, worker, token, broker, &will),
+            Mail::Events(batch) => self.input(life, worker, Input::Events(&batch)),
             Mail::Recheck => self.input(life, worker, Input::Recheck { broker: Some(BROKER) }),
             Mail::Sync(done) => done.call(self, ()),
         }
@@ -286,6 +289,8 @@ impl World {
         match effect {
             Effect::Authenticate { conn, request } => self.authenticate(life, worker, conn, *request),
             Effect::Claim(request) => self.claim(node, request),
+            Effect::Report { nonce, report } => self.report(node, nonce, report),
+            Effect::EventsPublished(answer) => self.events_published(node, answer),
             Effect::Abandon { broker, client, nonce } => self.abandon_claim(node, broker, client, nonce),
             Effect::Release { broker, client, epoch, nonce, leave, after } => {
                 self.note(|| format!("worker {worker} of {life}: gives {client} back: {leave:?}"));
@@ -373,8 +378,8 @@ impl World {
                 jti: jti.as_str().into(),
                 kid: "a".into(),
                 expires: None,
-                acl: Arc::new(rookery_cluster::topics::Acl::all()),
-                settings: Arc::new(Settings::default()),
+                acl: Arc::new(Acl::new(&["#".into()], &["#".into(), "$events/#".into()], "").expect("valid")),
+                settings: Arc::new(Settings { client_events: w.events.is_some(), ..Settings::default() }),
                 certificate: None,
             };
             let result = if good { Ok(admitted()) } else { Err(ReasonCode::NOT_AUTHORIZED) };

@@ -101,12 +101,21 @@ impl Clients {
     }
 
     /// The token is valid. Returns the nonce for a claim on the client ID; `None` if no token was being checked.
-    pub fn claim(&mut self, now: Moment, key: ConnKey, worker: WorkerId, admitted: Admitted) -> Option<Nonce> {
+    /// `watched`: the claim asks for client events.
+    pub fn claim(
+        &mut self,
+        now: Moment,
+        key: ConnKey,
+        worker: WorkerId,
+        admitted: Admitted,
+        watched: bool,
+    ) -> Option<Nonce> {
         let nonce = self.new_nonce(worker);
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
                 conn.phase = Phase::Claiming(Box::new(Claiming { connect, admitted, nonce, since: now }));
+                conn.watched = watched;
             }
             other => {
                 conn.phase = other;
@@ -115,6 +124,11 @@ impl Clients {
         }
         self.claims.insert(nonce, key);
         Some(nonce)
+    }
+
+    /// Whether the connection's shard makes client events for it.
+    pub fn is_watched(&self, key: ConnKey) -> bool {
+        self.conn(key).is_some_and(|conn| conn.watched)
     }
 
     /// A nonce for a claim of this worker.

@@ -41,6 +41,8 @@ pub(super) struct Conn {
     pub blocked_on: Option<RouteIndex>,
     /// Whether the client has sent DISCONNECT, and so expects no more packets.
     pub left: bool,
+    /// Whether its shard makes client events for it.
+    pub watched: bool,
     /// The claim that is released once the output is flushed or the socket is closed.
     pub releasing: Option<Nonce>,
     pub phase: Phase,
@@ -165,6 +167,7 @@ impl Conn {
             dirty: false,
             blocked_on: None,
             left: false,
+            watched: false,
             releasing: None,
             phase: Phase::Greeting,
         }

@@ -69,8 +69,6 @@ pub struct Buffered {
     pub now: usize,
     /// Bytes that its socket took in between.
     pub sent: u64,
-    /// Messages dropped from its queue because its Maximum Packet Size became smaller.
-    pub outgrown: u64,
 }
 
 impl Clients {
@@ -379,14 +377,10 @@ impl Clients {
     /// Measures the client's buffers, and returns the change since the last call.
     pub fn note_buffered(&mut self, key: ConnKey) -> Option<Buffered> {
         let conn = self.conn_mut(key)?;
-        let outgrown = match &mut conn.phase {
-            Phase::Active(client) => client.session.take_outgrown(),
-            _ => 0,
-        };
         let client = conn.client()?;
         let (tenant, now) = (client.tenant(), conn.out.len() + client.session.queued_bytes());
         let before = mem::replace(&mut conn.accounted, now);
-        Some(Buffered { tenant, before, now, sent: conn.out.taken(), outgrown })
+        Some(Buffered { tenant, before, now, sent: conn.out.taken() })
     }
 
     /// Frees idle buffers. Calls `each` for every client with two numbers of bytes: buffered for the client, and

@@ -196,9 +196,9 @@ impl Clients {
         }
     }
 
-    /// Sends the session's unacknowledged and queued messages over its new connection. Returns how many had expired.
-    pub fn send_waiting(&mut self, now: Moment, key: ConnKey) -> Result<u64, Ending> {
-        self.connected(key).map_or(Ok(0), |(client, out)| client.session.resume(now, out))
+    /// Sends the session's unacknowledged and queued messages over its new connection.
+    pub fn send_waiting(&mut self, now: Moment, key: ConnKey) -> Result<(), Ending> {
+        self.connected(key).map_or(Ok(()), |(client, out)| client.session.resume(now, out))
     }
 
     /// Tells the client why its connection ends (MQTT 5 only). The DISCONNECT names other servers if the client's

@@ -39,8 +39,17 @@ impl Core {
             // To its shard, this is a client that connects with Clean Start and leaves at once.
             let (nonce, worker, (broker, client)) = (self.clients.new_nonce(self.worker), self.worker, client.clone());
             self.evictions.0.insert(nonce, ticket);
-            let (clean_start, session_expiry, will) = (true, 0, None);
-            out.push(Effect::Claim(ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will }));
+            let (clean_start, session_expiry, will, watched) = (true, 0, None, None);
+            out.push(Effect::Claim(ClaimRequest {
+                broker,
+                client,
+                nonce,
+                worker,
+                clean_start,
+                session_expiry,
+                will,
+                watched,
+            }));
             return;
         };
         out.push(Effect::Kicked { ticket, kicked });

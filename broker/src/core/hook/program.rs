@@ -49,7 +49,7 @@ impl Core {
             return Err(Ending::with(ReasonCode::PACKET_TOO_LARGE, "the message is larger than the broker allows"));
         }
         allow::publish(&message, &settings)?;
-        allow::topic_size(message.topic, &settings)?;
+        allow::topic_of_broker(message.topic, &settings)?;
         let packet = encoded(&message, message.topic, &settings).ok_or(INVALID)?;
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);

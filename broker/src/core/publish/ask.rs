@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::Moment;
 
 use super::{ConnKey, Core, DropReason};
+use crate::core::dropped::Missed;
 use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
@@ -38,7 +39,7 @@ impl Core {
         if settings.publishes_per_second > 0
             && let Err(why) = client.may_publish_now(now)
         {
-            return self.refuse_publish(now, key, publish, why);
+            return self.refuse_publish(now, key, publish, topic, why);
         }
         let Some(packet) = encoded(publish, topic, &settings) else {
             self.stats.impossible("a publish that cannot be encoded");
@@ -46,10 +47,10 @@ impl Core {
         };
         if !self.held.has_room(broker, packet.len()) || self.tenants[tenant].memory_limit().is_some() {
             if publish.qos == QoS::AtMostOnce {
-                self.count_dropped(tenant, DropReason::HookBehind, 1);
+                self.drop_message(tenant, DropReason::HookBehind, Missed::From(&id), &Message::new(topic, publish));
                 return Ok(Taken::Yes);
             }
-            return self.refuse_publish(now, key, publish, FULL);
+            return self.refuse_publish(now, key, publish, topic, FULL);
         }
         self.stats.publishes_received += 1;
         self.tenants[tenant].count_publish();

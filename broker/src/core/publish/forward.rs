@@ -8,6 +8,7 @@ use rookery_cluster::handle::{Holder, Retained};
 
 use super::{ConnKey, Core, DropReason, Source};
 use crate::core::Effect;
+use crate::core::dropped::Missed;
 use crate::core::keys::{RouteIndex, TenantIndex};
 use crate::core::retain::Keepers;
 use crate::core::routes::Waiter;
@@ -45,40 +46,45 @@ impl Core {
     ) -> u16 {
         let ordinary = retained.map_or(Cow::Borrowed(routes), |(keepers, _)| keepers.with(routes));
         let routes = members.with_routes(&ordinary);
-        let waiter = match source {
-            Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, !routes.is_empty()) },
+        let waiter = self.waiter_for(now, source, !routes.is_empty());
+        let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
+        let mut waiting = 0;
+        for (at, &route) in routes.iter().enumerate() {
+            if self.routes.is_stuck(route, now) {
+                self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message);
+                continue;
+            }
+            let appended = self.append_for_members(tenant, route, at < ordinary.len(), members, message);
+            self.stats.publishes_forwarded += 1;
+            if let Some(waiter) = waiter.filter(|_| waits) {
+                self.routes.await_appended(route, appended, waiter, members.are_at(route));
+                waiting += 1;
+            }
+        }
+        match retained.zip(waiter) {
+            Some(((keepers, retained), waiter)) => {
+                waiting + self.forward_retained(now, waiter, tenant, keepers, &routes, retained)
+            }
+            None => waiting,
+        }
+    }
+
+    /// Who waits until a message of `source` is accepted. `forwarded`: it goes to other workers or nodes.
+    #[inline]
+    fn waiter_for(&mut self, now: Moment, source: Source, forwarded: bool) -> Option<Waiter> {
+        Some(match source {
+            Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, forwarded) },
             Source::Held { conn, ack } => {
                 let key = self.clients.successor(conn);
-                if !routes.is_empty()
-                    && let Some(client) = self.clients.publisher(key)
-                {
+                if forwarded && let Some(client) = self.clients.publisher(key) {
                     client.forwarded(now);
                 }
                 Waiter::Publisher { conn, ack }
             }
             Source::Program(ticket) => Waiter::Program(ticket),
             Source::Will(number) => Waiter::Will(number),
-        };
-        let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
-        let mut waiting = 0;
-        for (at, &route) in routes.iter().enumerate() {
-            if self.routes.is_stuck(route, now) {
-                self.count_dropped(tenant, DropReason::DestinationStuck, 1);
-                continue;
-            }
-            let appended = self.append_for_members(tenant, route, at < ordinary.len(), members, message);
-            self.stats.publishes_forwarded += 1;
-            if waits {
-                self.routes.await_appended(route, appended, waiter, members.are_at(route));
-                waiting += 1;
-            }
-        }
-        match retained {
-            Some((keepers, retained)) => {
-                waiting + self.forward_retained(now, waiter, tenant, keepers, &routes, retained)
-            }
-            None => waiting,
-        }
+            Source::Node => return None,
+        })
     }
 
     /// The number of the acknowledgement for the client's current publish. `forwarded`: other workers or nodes must
@@ -110,6 +116,10 @@ impl Core {
                 Waiter::Publisher { conn, ack } => (conn, ack),
                 Waiter::Will(number) => {
                     self.wills.accepted(number, confirmed);
+                    continue;
+                }
+                Waiter::Events(number) => {
+                    self.events.accepted(number);
                     continue;
                 }
                 Waiter::Program(ticket) => {
@@ -146,6 +156,11 @@ impl Core {
         let (waiters, dropped, unaccepted) = self.routes.expired(route);
         self.stats.drop(DropReason::DestinationExpired, dropped);
         self.reroute(route, &unaccepted);
+        for waiter in &waiters {
+            if let Waiter::Events(number) = *waiter {
+                self.events.missed(number);
+            }
+        }
         self.accepted(&waiters, false);
         self.unblock(route);
     }

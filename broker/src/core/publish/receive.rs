@@ -32,6 +32,7 @@ impl Core {
     fn deliver_run(&mut self, now: Moment, tenant: TenantIndex, origin: u64, via: Via<'_>, mut rest: &[u8]) -> bool {
         // A batch often has several publishes from one read of a publisher's socket, mostly on one topic.
         let mut recent: Option<(&str, Rc<Matches>)> = None;
+        let broker = self.tenants[tenant].broker();
         while !rest.is_empty() {
             let Some(Framed { name, directions, item }) = encoding::take(&mut rest) else { return false };
             let Some(bytes) = item.topic() else { return false };
@@ -44,7 +45,7 @@ impl Core {
                     (topic, found)
                 }
             };
-            let receivers = &*self.wills.receivers(now, &self.clients, name, &matches.receivers);
+            let receivers = &*self.wills.receivers(now, &self.clients, broker, name, &matches.receivers);
             if let Some(directions) = directions {
                 let Item::Publish(head, body) = item else { return false };
                 if !self.deliver_directed(now, tenant, receivers, origin, via, directions, (head, body)) {
@@ -127,11 +128,9 @@ impl Core {
         for receiver in to {
             let at_once = group.qos.min(receiver.qos) == QoS::AtMostOnce && receiver.ids.is_empty();
             let limited = self.tenants[tenant].memory_limit().is_some();
-            if at_once
-                && !limited
-                && !self.traces.are_on()
-                && self.deliver_at_once(tenant, receiver.conn, topic, &payloads)
-            {
+            // Traces and reports of drops are about single messages.
+            let watched = self.traces.are_on() || self.tenants[tenant].wants_dropped();
+            if at_once && !limited && !watched && self.deliver_at_once(tenant, receiver.conn, topic, &payloads) {
                 continue;
             }
             for (number, payload) in payloads.clone() {

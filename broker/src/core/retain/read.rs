@@ -104,7 +104,7 @@ impl Core {
                 self.stats.publishes_delivered += 1;
                 self.tenants[tenant].count_delivered(1);
             }
-            Some(Delivery::Dropped(why)) => self.count_dropped(tenant, DropReason::Subscriber(why), 1),
+            Some(Delivery::Dropped(why)) => self.drop_delivery(tenant, DropReason::Subscriber(why), key, &message),
             None => {}
         }
     }

@@ -39,6 +39,8 @@ pub enum Waiter {
     Program(u64),
     /// The will that this worker published, by its number in `Wills`.
     Will(u32),
+    /// The client events that this worker published, by the number of their batch in `Events`.
+    Events(u32),
     /// A drain before a session moves, by the ticket of `Input::Drain`.
     Drain(u64),
     /// A claim that is released afterwards, by its number in `HeldClaims`.

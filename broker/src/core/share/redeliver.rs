@@ -6,6 +6,7 @@ use rookery_cluster::topics::ShareStrategy;
 use super::{ConnKey, Core, DropReason, Offer, Selection};
 use crate::core::Dropped;
 use crate::core::clients::Client;
+use crate::core::dropped::Missed;
 use crate::core::keys::TenantIndex;
 use crate::mqtt::session::Undelivered;
 
@@ -59,7 +60,7 @@ impl Core {
     /// Offers the message to the members; `false` if it has to wait.
     fn offer_again(&mut self, now: Moment, tenant: TenantIndex, strategy: ShareStrategy, left: &Undelivered) -> bool {
         let Some(mut message) = left.message(now) else {
-            self.count_dropped(tenant, DropReason::Subscriber(Dropped::Expired), 1);
+            self.drop_message(tenant, DropReason::Subscriber(Dropped::Expired), Missed::BySome, &left.without_expiry());
             return true;
         };
         let selection = Selection::again(strategy, &message);
@@ -69,7 +70,7 @@ impl Core {
             // afterwards.
             Offer::Nobody if self.clients.are_ending() => return false,
             Offer::Taken | Offer::Sent(_) => self.stats.publishes_redelivered += 1,
-            Offer::Nobody => self.count_dropped(tenant, DropReason::NoShareMember, 1),
+            Offer::Nobody => self.drop_message(tenant, DropReason::NoShareMember, Missed::BySome, &message),
         }
         true
     }

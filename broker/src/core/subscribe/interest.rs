@@ -22,7 +22,8 @@ impl Core {
                 }
                 InterestChange::Clear { holder } => {
                     let route = self.routes.to(*holder);
-                    self.tenants.clear_route(route);
+                    let had_events = self.tenants.clear_route(route);
+                    self.events.pause(self.clock, had_events);
                 }
             }
         }

@@ -17,6 +17,11 @@ pub struct Matches {
 }
 
 impl Matches {
+    /// Whether nobody is subscribed.
+    pub fn is_empty(&self) -> bool {
+        self.receivers.is_empty() && self.routes.is_empty() && self.groups.is_empty()
+    }
+
     /// Approximate size, bytes.
     pub(super) fn bytes(&self) -> usize {
         size_of_val(&*self.receivers) + size_of_val(&*self.routes) + size_of_val(&*self.groups)

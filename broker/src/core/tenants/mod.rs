@@ -24,7 +24,7 @@ pub use self::groups::{GroupId, Member};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
-pub use self::tenant::{Interest, Tenant, is_shared};
+pub use self::tenant::{DROPPED, Interest, Tenant, is_shared};
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
 
@@ -123,13 +123,17 @@ impl Tenants {
         self.table.iter()
     }
 
-    /// Removes all interest of the worker or node at the end of `route`.
-    pub fn clear_route(&mut self, route: RouteIndex) {
+    /// Removes all interest of the worker or node at the end of `route`. Returns the brokers whose client events it wanted.
+    pub fn clear_route(&mut self, route: RouteIndex) -> Vec<BrokerId> {
+        let mut wanted_events = Vec::new();
         let all: Vec<TenantIndex> = self.table.iter().map(|(index, _)| index).collect();
         for tenant in all {
-            self.table[tenant].clear_route(route);
+            if self.table[tenant].clear_route(route) {
+                wanted_events.push(self.table[tenant].broker());
+            }
             self.drop_idle(tenant);
         }
+        wanted_events
     }
 
     /// The tenant's figures on this worker.

@@ -1,5 +1,7 @@
 //! One tenant on one worker: the subscriptions of clients, and the interest of other workers and nodes.
 
+mod counters;
+
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,14 +10,16 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Index, Seeded, ShareStrategy, validate_filter};
 
-use super::account::{Account, MemoryLimit, Usage};
+use super::account::Account;
 use super::groups::{Group, Groups};
 use super::redelivery::Redelivery;
-use super::{Counts, Figures, GroupId, Matches, Member, Options, Receiver};
+use super::{Counts, GroupId, Matches, Member, Options, Receiver};
 use crate::core::keys::{ConnKey, RouteIndex};
-use crate::core::stats::DropReason;
 use crate::mqtt::codec::QoS;
+use crate::mqtt::session::allow::{EVENTS, is_below};
 
+/// The first level of the topics that report dropped messages.
+pub const DROPPED: &str = "$dropped";
 /// Topics whose matches are cached. A full cache is emptied, because active topics return at once.
 const REMEMBERED_TOPICS: usize = 16_384;
 /// Approximate size of the cache, bytes. Without this limit, a client could fill the memory with topics of 64 KiB, or
@@ -68,6 +72,8 @@ pub struct Tenant {
     remembered_bytes: usize,
     /// Rises with every change of the index. Matches that are cached elsewhere are valid for one generation.
     generation: u64,
+    /// Whether the index has a filter below [`DROPPED`].
+    wants_dropped: bool,
     connections: u32,
     /// Sessions that are kept here without a connection.
     parked: u32,
@@ -91,6 +97,7 @@ impl Tenant {
             remembered: HashMap::with_hasher(Seeded::new(seed)),
             remembered_bytes: 0,
             generation: 0,
+            wants_dropped: false,
             connections: 0,
             parked: 0,
             subscriptions: 0,
@@ -115,6 +122,11 @@ impl Tenant {
     pub fn has_filter_below(&self, prefix: &str) -> bool {
         let from = (std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded);
         self.held.range::<str, _>(from).next().is_some_and(|(filter, _)| filter.starts_with(prefix))
+    }
+
+    /// Whether anybody in the cluster is subscribed to reports of dropped messages.
+    pub fn wants_dropped(&self) -> bool {
+        self.wants_dropped
     }
 
     /// Changes with every change of the subscriptions.
@@ -175,6 +187,7 @@ impl Tenant {
 
     fn changed(&mut self) {
         self.generation += 1;
+        self.wants_dropped = self.index.has_first_level(DROPPED);
         self.forget_matches();
     }
 
@@ -307,17 +320,20 @@ impl Tenant {
         self.changed();
     }
 
-    /// Removes all interest of the worker or node at the end of `route`.
-    pub(super) fn clear_route(&mut self, route: RouteIndex) {
+    /// Removes all interest of the worker or node at the end of `route`. Returns whether it wanted client events.
+    pub(super) fn clear_route(&mut self, route: RouteIndex) -> bool {
         let gone: Vec<String> = self
             .index
             .filters()
             .into_iter()
             .filter(|filter| self.index.get(filter, &Subscriber::Route(route)).is_some())
             .collect();
+        let mut wanted_events = false;
         for filter in gone.iter().map(String::as_str).chain(self.groups.on_route(route).iter().map(|text| &**text)) {
+            wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }
+        wanted_events
     }
 
     /// The worker or node at the end of `route` has no subscribers of `filter` any more.
@@ -328,99 +344,6 @@ impl Tenant {
         }
         self.index.remove(filter, &Subscriber::Route(route));
         self.changed();
-    }
-}
-
-/// Counters.
-impl Tenant {
-    /// A client is served, or a session is prepared for keeping.
-    pub fn connection_began(&mut self) {
-        self.connections += 1;
-    }
-
-    /// The client or session of [`Self::connection_began`] has ended. `buffered` bytes were buffered for it.
-    pub fn connection_ended(&mut self, buffered: usize) {
-        self.account.gone(buffered);
-        self.connections -= 1;
-    }
-
-    /// A session without a connection begins to be kept.
-    pub fn session_parked(&mut self) {
-        self.parked += 1;
-    }
-
-    /// A session without a connection is removed.
-    pub fn session_unparked(&mut self) {
-        self.parked -= 1;
-    }
-
-    /// Whether shared messages wait for another member.
-    pub fn has_redeliveries(&self) -> bool {
-        !self.redelivery.is_empty()
-    }
-
-    /// The memory limit that the tenant has reached. As long as there is one, nothing more is buffered.
-    pub fn memory_limit(&self) -> Option<MemoryLimit> {
-        self.account.limit
-    }
-
-    /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
-    pub fn strategy(&self) -> ShareStrategy {
-        self.strategy
-    }
-
-    /// See [`Tenant::strategy`].
-    pub fn set_strategy(&mut self, strategy: ShareStrategy) {
-        self.strategy = strategy;
-    }
-
-    /// Counts a PUBLISH that was accepted from a client.
-    pub fn count_publish(&mut self) {
-        self.counts.received += 1;
-    }
-
-    /// Counts bytes that a client sent.
-    pub fn count_bytes_received(&mut self, bytes: usize) {
-        self.counts.bytes_received += bytes as u64;
-    }
-
-    /// Counts bytes that a client's socket has accepted.
-    pub fn count_bytes_sent(&mut self, bytes: u64) {
-        self.counts.bytes_sent += bytes;
-    }
-
-    /// Counts publishes that were written or queued for clients.
-    pub fn count_delivered(&mut self, n: u64) {
-        self.counts.sent += n;
-    }
-
-    /// Counts publishes that were not delivered.
-    pub fn count_dropped(&mut self, reason: DropReason, n: u64) {
-        if n > 0 {
-            *self.counts.dropped.entry(reason).or_default() += n;
-        }
-    }
-
-    /// The tenant's figures on this worker.
-    pub(super) fn figures(&self) -> Figures {
-        let (connected, kept) = (self.connections.into(), self.parked.into());
-        Figures { counts: self.counts.clone(), connected, kept, subscriptions: self.subscriptions }
-    }
-
-    pub(super) fn into_counts(self) -> Counts {
-        self.counts
-    }
-
-    pub(super) fn begin_recount(&mut self) {
-        self.account.begin_recount(self.redelivery.bytes());
-    }
-
-    pub(super) fn report(&mut self) -> Usage {
-        self.account.report(self.broker)
-    }
-
-    pub(super) fn last_report(&self) -> Option<Usage> {
-        self.account.last_report(self.broker)
     }
 }
 

@@ -267,3 +267,17 @@ fn a_message_expires_while_the_hook_decides() {
         assert_eq!(w.payloads(s).len(), payloads);
     }
 }
+
+#[test]
+fn p11_the_report_of_a_message_that_the_hook_dropped_has_only_its_topic() {
+    let mut w = World::new();
+    let s = w.subscribed("s", "$dropped/hook_dropped/t/1", QoS::AtMostOnce);
+    let p = w.publisher(Version::V5, "p");
+    w.post(p, Version::V5, "t/1", QoS::AtMostOnce, 1);
+    let token = w.questions()[0].token;
+    w.step(Input::Hooked(vec![(token, Verdict::Drop)]));
+    w.flush();
+    let [Packet::Publish(report)] = &w.sent(s, Version::V5)[..] else { panic!("one report") };
+    let said = [("rookery-publisher", "p"), ("rookery-omitted-bytes", "2")].map(|(a, b)| (a.to_owned(), b.to_owned()));
+    assert_eq!((&report.payload[..], &report.properties.user_properties[..]), (&[][..], &said[..]));
+}

@@ -5,6 +5,7 @@ use rookery_cluster::ids::WillName;
 
 use super::*;
 
+mod dropped;
 mod entrusted;
 mod lost;
 mod resumed;

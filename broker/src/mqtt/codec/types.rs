@@ -19,6 +19,16 @@ pub enum Version {
     V5,
 }
 
+impl Version {
+    /// Its name for administrators and in events.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::V311 => "3.1.1",
+            Self::V5 => "5.0",
+        }
+    }
+}
+
 /// Quality of service (4.3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum QoS {

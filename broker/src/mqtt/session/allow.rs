@@ -6,6 +6,14 @@ use rookery_cluster::topics::{Acl, ParsedFilter, validate_topic};
 use super::{Ending, Settings, WillPolicy};
 use crate::mqtt::codec::{ConnackProperties, Connect, PublishRef, QoS, ReasonCode, Subscribe, Will};
 
+/// The first level of the topics of client events.
+pub const EVENTS: &str = "$events";
+
+/// Whether `first` is the first level of a topic name or filter.
+pub fn is_below(first: &str, topic: &str) -> bool {
+    topic.strip_prefix(first).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
 impl Settings {
     /// Highest QoS of the broker's clients.
     pub fn qos(&self) -> QoS {
@@ -109,11 +117,14 @@ pub fn publish(publish: &PublishRef<'_>, settings: &Settings) -> Result<(), Endi
     Ok(())
 }
 
-/// Checks the length and depth of a topic name.
+/// Checks a topic name against what the broker allows any publisher.
 ///
 /// # Errors
-/// 0x90: it is too long or too deep.
-pub fn topic_size(name: &str, settings: &Settings) -> Result<(), Ending> {
+/// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events.
+pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
+    if settings.client_events && is_below(EVENTS, name) {
+        return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker publishes below $events"));
+    }
     if fits(name, settings) {
         return Ok(());
     }
@@ -124,9 +135,9 @@ pub fn topic_size(name: &str, settings: &Settings) -> Result<(), Ending> {
 /// Checks the topic of a publish, which must be a valid topic name. Allocates nothing.
 ///
 /// # Errors
-/// 0x90: it is too long or too deep. 0x87: the token does not allow it.
+/// 0x90: it is too long or too deep. 0x87: the broker or the token does not allow it.
 pub fn topic(name: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
-    topic_size(name, settings)?;
+    topic_of_broker(name, settings)?;
     if !acl.may_publish(name) {
         return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow publishing to this topic"));
     }

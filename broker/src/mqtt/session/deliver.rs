@@ -26,6 +26,8 @@ pub enum Dropped {
     Offline,
     /// The message was queued, and the token of the next connection does not allow its topic.
     Forbidden,
+    /// The message was queued, and the session ended. This is reported below `$dropped/`, but not counted.
+    SessionEnded,
 }
 
 /// The result of one delivery.
@@ -132,24 +134,22 @@ impl Session {
     }
 
     /// Sends as much as the window has room for: first what an earlier connection left unacknowledged (MQTT-4.4.0-1),
-    /// then the queue. To be called also when the socket took bytes. Returns how many messages had expired
-    /// (MQTT-3.3.2-5).
+    /// then the queue. To be called also when the socket took bytes. Drops messages that have expired (MQTT-3.3.2-5):
+    /// see [`Session::take_unsent`].
     ///
     /// # Errors
     /// A queued message cannot be encoded any more.
-    pub fn pump(&mut self, now: Moment, out: &mut Outbound) -> Result<u64, Ending> {
+    pub fn pump(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
         self.send_again(now, out)?;
-        let mut expired = 0;
         while self.window.idle_but_for_queue() && self.window.open(out) {
             let Some(kept) = self.window.queue.pop_front() else { break };
             self.window.queued_bytes -= kept.message.size();
             let Ok(left) = kept.expiry_left(now) else {
-                expired += 1;
+                self.drop_kept(Dropped::Expired, kept);
                 continue;
             };
-            let kept = Box::new(kept);
             if self.outgrown(&kept) {
-                self.outgrown += 1;
+                self.drop_kept(Dropped::TooLarge, kept);
                 continue;
             }
             let id = self.window.begin(kept.qos, None);
@@ -157,10 +157,10 @@ impl Session {
             if (self.window.keeps || kept.share.is_some())
                 && let Some(entry) = self.window.inflight.back_mut()
             {
-                entry.kept = Some(kept);
+                entry.kept = Some(Box::new(kept));
             }
         }
-        Ok(expired)
+        Ok(())
     }
 
     fn send_again(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
@@ -174,13 +174,13 @@ impl Session {
             };
             if self.outgrown(&kept) {
                 self.window.skip();
-                self.outgrown += 1;
                 if kept.qos == QoS::ExactlyOnce {
                     // The client may have this message already. If its identifier were used again now, the client would
                     // take the next message for a repetition.
                     self.window.releasing.push_back(id);
                     self.write_pubrel(out, id, ReasonCode::SUCCESS);
                 }
+                self.drop_kept(Dropped::TooLarge, *kept);
                 continue;
             }
             // Once its delivery has begun, a message is not dropped when it expires: the client may have it already.
@@ -223,17 +223,11 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::pump`].
-    pub fn resume(&mut self, now: Moment, out: &mut Outbound) -> Result<u64, Ending> {
+    pub fn resume(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
         for at in 0..self.window.releasing.len() {
             self.write_pubrel(out, self.window.releasing[at], ReasonCode::SUCCESS);
         }
         self.pump(now, out)
-    }
-
-    /// How many queued messages were dropped since the last call because the client now accepts only smaller packets
-    /// (MQTT-3.1.2-25).
-    pub fn take_outgrown(&mut self) -> u64 {
-        std::mem::take(&mut self.outgrown)
     }
 
     /// Bytes in the queue.

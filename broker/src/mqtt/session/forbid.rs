@@ -1,25 +1,31 @@
 //! A session that continues under a token that allows less.
 
-use super::Session;
+use super::{Dropped, Session};
 use crate::mqtt::codec::QoS;
 
 impl Session {
-    /// Removes the queued and unacknowledged messages on topics that `may` refuses, and returns how many there were. To
-    /// be called before anything is sent over the new connection.
-    pub fn forbid(&mut self, may: impl Fn(&str) -> bool) -> u64 {
-        let window = &mut self.window;
-        let before = window.inflight.len() + window.queue.len();
-        for entry in std::mem::take(&mut window.inflight) {
-            if entry.kept.as_ref().is_none_or(|kept| may(&kept.message.topic)) {
-                window.inflight.push_back(entry);
-            } else if entry.qos == QoS::ExactlyOnce {
+    /// Drops the queued and unacknowledged messages on topics that `may` refuses. To be called before anything is sent
+    /// over the new connection.
+    pub fn forbid(&mut self, may: impl Fn(&str) -> bool) {
+        for mut entry in std::mem::take(&mut self.window.inflight) {
+            let Some(kept) = entry.kept.take_if(|kept| !may(&kept.message.topic)) else {
+                self.window.inflight.push_back(entry);
+                continue;
+            };
+            if entry.qos == QoS::ExactlyOnce {
                 // The client may have this message already. If its identifier were used again now, the client would
                 // take the next message for a repetition.
-                window.releasing.push_back(entry.id);
+                self.window.releasing.push_back(entry.id);
+            }
+            self.drop_kept(Dropped::Forbidden, *kept);
+        }
+        for kept in std::mem::take(&mut self.window.queue) {
+            if may(&kept.message.topic) {
+                self.window.queue.push_back(kept);
+            } else {
+                self.window.queued_bytes -= kept.message.size();
+                self.drop_kept(Dropped::Forbidden, kept);
             }
         }
-        window.queue.retain(|kept| may(&kept.message.topic));
-        window.queued_bytes = window.queue.iter().map(|kept| kept.message.size()).sum();
-        (before - window.inflight.len() - window.queue.len()) as u64
     }
 }

@@ -35,7 +35,7 @@ impl Mark {
     }
 }
 
-/// Identifies a will on every node.
+/// Identifies a will or a client event on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WillMark {
     /// A subscriber that has received a will of this name does not get it again (R16).
@@ -64,7 +64,7 @@ pub struct Message<'a> {
     pub share: Option<Arc<str>>,
     /// Identifies it among recent messages.
     pub mark: Mark,
-    /// Set if it is a will.
+    /// Set if it is a will or a client event.
     pub will: Option<WillMark>,
     /// Encoded QoS 0 packets by version, kept as soon as a second client of that version needs one.
     encoded: [Encoded; 2],
@@ -144,6 +144,20 @@ impl<'a> Message<'a> {
             shared: None,
             stored: None,
         }
+    }
+
+    /// A message that the node makes itself.
+    pub fn own(topic: &'a str, qos: QoS, properties: Forwardable<'a>, payload: &'a [u8]) -> Self {
+        let publish = PublishRef {
+            dup: false,
+            qos,
+            retain: false,
+            topic,
+            packet_id: None,
+            properties: Default::default(),
+            payload,
+        };
+        Self { properties, ..Self::new(topic, &publish) }
     }
 
     /// A stored message, to be sent to the same client.

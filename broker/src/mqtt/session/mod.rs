@@ -22,6 +22,7 @@ mod reason;
 mod receipt;
 mod settings;
 mod share;
+mod unsent;
 mod window;
 
 use std::collections::BTreeSet;
@@ -40,6 +41,7 @@ pub use rate::Rates;
 pub use reason::Ending;
 pub use settings::{HookTopics, Settings, UserNameRule, WillPolicy};
 pub use share::Undelivered;
+pub use unsent::Unsent;
 
 use self::alias::{InboundAliases, OutboundAliases};
 use self::keepalive::KeepAlive;
@@ -66,8 +68,8 @@ pub struct Session {
     /// Packet identifiers of QoS 2 publishes that may or may not have been delivered, see [`Session::doubt`].
     doubtful: BTreeSet<PacketId>,
     window: SendWindow,
-    /// Queued messages dropped because they became too large for the client, see [`Session::take_outgrown`].
-    outgrown: u64,
+    /// See [`Session::take_unsent`]. No more than the queue held.
+    unsent: Vec<Unsent>,
     keep_alive: KeepAlive,
     /// Whether `received` may lack identifiers of earlier publishes.
     forgot: bool,
@@ -91,7 +93,7 @@ impl Session {
             received: BTreeSet::new(),
             doubtful: BTreeSet::new(),
             window,
-            outgrown: 0,
+            unsent: Vec::new(),
             keep_alive: KeepAlive::new(connect::keep_alive(connect, settings), now),
             forgot: false,
             finished: None,

@@ -14,11 +14,11 @@ const fn contradiction(what: &'static str) -> Ending {
 }
 
 impl Session {
-    /// PUBACK frees a place in the window. Returns how many queued messages had expired, see [`Session::pump`].
+    /// PUBACK frees a place in the window.
     ///
     /// # Errors
     /// The publish has QoS 2.
-    pub fn on_puback(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<u64, Ending> {
+    pub fn on_puback(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce)) => Err(contradiction("PUBACK for a QoS 2 publish")),
             Some(Stage::Releasing) => Err(contradiction("PUBACK in answer to PUBREL")),
@@ -28,7 +28,7 @@ impl Session {
                 self.pump(now, out)
             }
             // The standard defines no error for a PUBACK with an unknown identifier.
-            None => Ok(0),
+            None => Ok(()),
         }
     }
 
@@ -44,7 +44,7 @@ impl Session {
     ///
     /// # Errors
     /// The publish has QoS 1, or the client refuses a message that it has confirmed.
-    pub fn on_pubrec(&mut self, now: Moment, out: &mut Outbound, ack: &Ack) -> Result<u64, Ending> {
+    pub fn on_pubrec(&mut self, now: Moment, out: &mut Outbound, ack: &Ack) -> Result<(), Ending> {
         let (packet_id, refused) = (ack.packet_id, ack.reason.is_error());
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce)) => {
@@ -59,21 +59,21 @@ impl Session {
                 return Err(contradiction("PUBREC refuses a message that an earlier PUBREC accepted"));
             }
             Some(Stage::Releasing) => {}
-            None if refused => return Ok(0),
+            None if refused => return Ok(()),
             None => {
                 self.write_pubrel(out, packet_id, ReasonCode::PACKET_ID_NOT_FOUND);
-                return Ok(0);
+                return Ok(());
             }
         }
         self.write_pubrel(out, packet_id, ReasonCode::SUCCESS);
-        Ok(0)
+        Ok(())
     }
 
     /// PUBCOMP ends the delivery of a QoS 2 publish.
     ///
     /// # Errors
     /// The publish has QoS 1, or its PUBREC has not come.
-    pub fn on_pubcomp(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<u64, Ending> {
+    pub fn on_pubcomp(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
             Some(Stage::Releasing) => {
                 self.window.released(packet_id);
@@ -81,7 +81,7 @@ impl Session {
                 self.pump(now, out)
             }
             Some(Stage::Sent(_)) => Err(contradiction("PUBCOMP before PUBREC")),
-            None => Ok(0),
+            None => Ok(()),
         }
     }
 

@@ -52,6 +52,8 @@ pub struct Settings {
     pub forward_user_properties: bool,
     /// Whether wills are published.
     pub wills: WillPolicy,
+    /// Whether new connections get client events.
+    pub client_events: bool,
     /// Longest Session Expiry Interval, seconds. CONNACK lowers a longer one.
     pub max_session_expiry: u32,
     /// Longest topic name or filter, bytes.
@@ -158,6 +160,7 @@ impl Default for Settings {
             subscription_ids_available: true,
             forward_user_properties: true,
             wills: WillPolicy::Serve,
+            client_events: false,
             max_session_expiry: u32::MAX,
             max_topic_bytes: usize::from(u16::MAX),
             max_topic_levels: u16::MAX,

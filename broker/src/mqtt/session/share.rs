@@ -1,6 +1,5 @@
 //! Messages of shared subscriptions in a session. When its connection or the session ends, other members get some of
 //! them (MQTT 5 §4.8.2).
-//! session ends (MQTT 5 §4.8.2).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +27,11 @@ impl Undelivered {
     pub fn message(&self, now: Moment) -> Option<Message<'_>> {
         let left = self.kept.expiry_left(now).ok()?;
         Some(Message::again(&self.kept, left))
+    }
+
+    /// The message as it was published, without its expiry.
+    pub fn without_expiry(&self) -> Message<'_> {
+        Message::again(&self.kept, None)
     }
 
     /// Bytes that it counts for in a queue.

@@ -1,11 +1,12 @@
 //! The leader's side of the protocol: what a node does for the shards that it leads. It repeats revocations until they
-//! are carried out (R4), tells the shards which incarnations have ended, advances shard time, has wills published
-//! (R16), and removes what deleted brokers left.
+//! are carried out (R4), tells the shards which incarnations have ended, advances shard time, has wills (R16) and
+//! client events published, and removes what deleted brokers left.
 //!
 //! [`Leader`] takes events, and returns the [`Action`]s for its driver. It may forget everything at any time, because
 //! the state of the shards says what is still to be done.
 
 mod deleted_brokers;
+mod events;
 mod revocations;
 mod shard_time;
 #[cfg(test)]
@@ -16,13 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::deleted_brokers::DeletedBrokers;
+use self::events::Events;
 use self::revocations::Revocations;
 use self::shard_time::ShardTime;
 use self::wills::Wills;
 use super::views::ShardUpdate;
 use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
-use crate::handle::FiringWill;
+use crate::handle::{EventBatch, EventsPublished, FiringWill};
 use crate::ids::{BrokerId, Epoch, GroupId, NodeId, NodeLife, Nonce, WillName};
 use crate::level::Level;
 use crate::limits::CLAIM_RESEND;
@@ -78,6 +80,10 @@ pub enum Action {
         /// The proposal.
         proposal: Proposal,
     },
+    /// Read the state of a shard, linearizably. Then call [`Leader::events_read`] with these brokers.
+    ReadEvents(GroupId, Vec<BrokerId>),
+    /// Post client events to a worker, which publishes them. The worker answers by [`Leader::events_published`].
+    PublishEvents(EventBatch),
     /// Ask the metadata group which of these brokers are deleted. Then call [`Leader::brokers_deleted`].
     FindDeleted(Vec<BrokerId>),
     /// Propose that a shard removes a part of what a deleted broker left. Then call [`Leader::broker_forgotten`].
@@ -101,6 +107,7 @@ pub struct Leader {
     ending: BTreeSet<(GroupId, NodeLife)>,
     time: ShardTime,
     wills: Wills,
+    events: Events,
     deleted: DeletedBrokers,
     next_check: Moment,
     stats: Stats,
@@ -128,7 +135,7 @@ impl Leader {
                 }
                 notices.push(notice(effect));
             }
-            self.check_shard(group, &view, meta, &mut actions);
+            self.check_shard(now, group, &view, meta, &mut actions);
         }
         actions.push(Action::Notify(notices));
         actions
@@ -154,10 +161,11 @@ impl Leader {
         let busy = others_wait || led.values().any(ShardView::waits);
         self.next_check = now.next(if busy { CLAIM_RESEND } else { IDLE_CHECK });
         self.wills.retain_led(|group| led.contains_key(&group));
+        self.events.retain_led(|group| led.contains_key(&group));
         let mut actions = self.wills.confirm_again();
         let notices = self.revocations.due(now, led, &mut self.stats.repeated);
         for (group, view) in led {
-            self.check_shard(*group, view, meta, &mut actions);
+            self.check_shard(now, *group, view, meta, &mut actions);
         }
         if let Some(by) = life {
             let millis = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
@@ -177,11 +185,19 @@ impl Leader {
         actions
     }
 
-    fn check_shard(&mut self, group: GroupId, view: &ShardView, meta: &impl Metadata, actions: &mut Vec<Action>) {
+    fn check_shard(
+        &mut self,
+        now: Moment,
+        group: GroupId,
+        view: &ShardView,
+        meta: &impl Metadata,
+        actions: &mut Vec<Action>,
+    ) {
         let due = self.wills.due(group, view);
         if !due.is_empty() {
             actions.push(Action::ReadWills(group, due));
         }
+        self.events.due(now, group, view, actions);
         self.end_incarnations(group, view, meta, actions);
     }
 
@@ -234,6 +250,17 @@ impl Leader {
     /// The shard has answered a proposal about a will, or `committed` is false.
     pub fn will_proposed(&mut self, token: u64, committed: bool) -> Option<Action> {
         self.wills.proposed(token, committed).map(|group| Action::ReadWills(group, vec![token]))
+    }
+
+    /// Takes the state of a shard, or `None` if this node does not lead it any more. Publishes the events of `brokers`
+    /// that it still has. (A node that has just started applies old events before their confirmations.)
+    pub fn events_read(&mut self, group: GroupId, brokers: Vec<BrokerId>, view: Option<&ShardView>) -> Vec<Action> {
+        self.events.read(group, brokers, view)
+    }
+
+    /// A worker has published client events, or could not. The shard must know, so that no leader repeats them.
+    pub fn events_published(&mut self, now: Moment, answer: EventsPublished) -> Option<Action> {
+        self.events.answered(now, answer)
     }
 
     /// The metadata group says that these brokers are deleted. Empty if it did not answer.

@@ -4,6 +4,8 @@
 
 mod actions;
 mod pending;
+mod renewal;
+mod reports;
 mod resting;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::actions::{Action, GivenUp, Purpose, Request};
 use self::actions::{post_refusal, refusal};
 use self::pending::{PendingClaim, PendingClaims};
+use self::renewal::Renewal;
 pub use self::resting::REST;
 use self::resting::{Grant, RestingClaims};
 use super::stream::{Answer, Urgency};
@@ -23,7 +26,7 @@ use crate::consensus::ProposeError;
 use crate::control::{Notice, NoticeKind};
 use crate::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
 use crate::ids::{Epoch, NodeLife, Nonce, WorkerId};
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
+use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal};
 
 /// The bounds of a [`Registry`].
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +60,8 @@ pub struct Stats {
     pub timed_out: u64,
     /// Releases that were dropped, because too many were in flight or the shard's replica here has stopped.
     pub releases_dropped: u64,
+    /// Reports about watched connections that were dropped for the same reasons.
+    pub reports_dropped: u64,
 }
 
 /// The connections of this node that have a claim.
@@ -69,6 +74,8 @@ pub struct Registry {
     pending: PendingClaims,
     /// Releases in flight. A repeated revocation must not start another.
     releasing: BTreeSet<(Claimant, Epoch)>,
+    /// Reports in flight. The queues of the streams bound them.
+    reporting: usize,
     resting: RestingClaims,
     /// The connections that reuse a claim, by the nonce that the claim was granted to.
     reused_by: BTreeMap<Nonce, Nonce>,
@@ -83,7 +90,7 @@ struct Connection {
     by: Claimant,
     worker: WorkerId,
     claim: Claim,
-    /// Whether it has no will, and its session ends with it. Only then may its claim rest.
+    /// Whether it has neither a will nor events, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
 }
 
@@ -101,21 +108,12 @@ struct GrantedClaim {
     renewal: Renewal,
 }
 
-/// Whether a claim needs a new epoch before it can be revoked. A reused claim does: the shard knows only the claim's
-/// first connection. A connection that waits there may be older than the one that uses the claim now, and may be gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Renewal {
-    Needed,
-    Proposed,
-    NotNeeded,
-}
-
 impl Registry {
     /// An empty registry.
     pub fn new(bounds: Bounds) -> Self {
-        let (life, connections, releasing, reused_by, timer, stats) = Default::default();
+        let (life, connections, releasing, reporting, reused_by, timer, stats) = Default::default();
         let (pending, resting) = (PendingClaims::new(bounds.pending), RestingClaims::new(bounds.resting));
-        Self { bounds, life, connections, pending, releasing, resting, reused_by, timer, stats }
+        Self { bounds, life, connections, pending, releasing, reporting, resting, reused_by, timer, stats }
     }
 
     /// Counts since the start.
@@ -146,13 +144,13 @@ impl Registry {
     /// A connection claims its client ID. `life` is this node's incarnation.
     pub fn claim(&mut self, now: Moment, life: Option<NodeLife>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
-        let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will } = request;
+        let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched } = request;
         let key = ClaimKey { broker, client };
         let Some(life) = life else { return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)] };
         if self.connections.contains_key(&nonce) {
             return Vec::new();
         }
-        let (by, can_rest) = (Claimant { life, nonce }, will.is_none() && session_expiry == 0);
+        let (by, can_rest) = (Claimant { life, nonce }, will.is_none() && watched.is_none() && session_expiry == 0);
         if can_rest && let Some(grant) = self.resting.take(&key, life) {
             return vec![self.reuse(key, by, worker, grant)];
         }
@@ -162,7 +160,7 @@ impl Registry {
         }
         let rested = self.resting.take(&key, life);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let claim = PendingClaim::new(now, clean_start, session_expiry, will);
+        let claim = PendingClaim::new(now, clean_start, session_expiry, will, watched);
         self.pending.add(broker, nonce, claim.timer());
         self.connections.insert(nonce, Connection { key, by, worker, claim: Claim::Pending(claim), can_rest });
         let propose = self.propose_claim(by);
@@ -226,21 +224,20 @@ impl Registry {
             }
             Purpose::Release(by, epoch) => {
                 self.releasing.remove(&(by, epoch));
-                self.count_dropped(&answer);
+                self.stats.releases_dropped += dropped(&answer);
                 Vec::new()
             }
             Purpose::Abandon => {
-                self.count_dropped(&answer);
+                self.stats.releases_dropped += dropped(&answer);
+                Vec::new()
+            }
+            Purpose::Report => {
+                self.reporting -= 1;
+                self.stats.reports_dropped += dropped(&answer);
                 Vec::new()
             }
         };
         self.with_timer(actions)
-    }
-
-    fn count_dropped(&mut self, answer: &Answer) {
-        if let Err(ProposeError::Unavailable | ProposeError::TooLarge | ProposeError::Stopped(_)) = answer {
-            self.stats.releases_dropped += 1;
-        }
     }
 
     /// Takes a notice of a shard's leader.
@@ -324,25 +321,6 @@ impl Registry {
         let mut actions = self.refuse(by, ClaimRefusal::Superseded);
         actions.extend(self.start_release(key, revoked, Leave::NEVER_SERVED, Urgency::Now, Renewal::NotNeeded));
         actions
-    }
-
-    fn renew(&mut self, key: ClaimKey, Grant { by, epoch }: Grant) -> Action {
-        self.stats.renewed += 1;
-        let proposal = Proposal::Renew { key: key.clone(), nonce: by.nonce, epoch };
-        Action::Propose(Request { life: by.life, key, proposal, urgency: Urgency::Now, purpose: Purpose::Renewal(by) })
-    }
-
-    /// Takes the answer to a renewal. If there is none, the next revocation repeats the renewal.
-    fn renewed(&mut self, by: Claimant, answer: Answer) {
-        let Some((_, _, claim)) = self.granted_to(by).filter(|(_, _, claim)| claim.renewal == Renewal::Proposed) else {
-            return;
-        };
-        match answer {
-            Ok(Outcome::Granted { epoch, .. } | Outcome::GrantedSession { epoch, .. }) => {
-                (claim.grant.epoch, claim.renewal) = (epoch, Renewal::NotNeeded);
-            }
-            _ => claim.renewal = Renewal::Needed,
-        }
     }
 
     /// Refuses the claim of `by`, if it is pending.
@@ -442,4 +420,9 @@ impl Registry {
         }
         Some(connection)
     }
+}
+
+/// 1 if the proposal was dropped, otherwise 0.
+fn dropped(answer: &Answer) -> u64 {
+    matches!(answer, Err(ProposeError::Unavailable | ProposeError::TooLarge | ProposeError::Stopped(_))).into()
 }

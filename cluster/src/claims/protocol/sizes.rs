@@ -1,5 +1,6 @@
 //! The size of proposals.
 
+use crate::handle::Report;
 use crate::limits::MAX_COMMAND_BYTES;
 use crate::sessions::Proposal;
 
@@ -15,6 +16,12 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
     match proposal {
         Proposal::Nothing => 0,
         Proposal::Claim { key, will, .. } => key.client.len() + will.as_ref().map_or(0, |will| will.message.len()),
+        Proposal::WatchedClaim { key, will, connection, .. } => {
+            key.client.len() + will.as_ref().map_or(0, |will| will.message.len()) + connection.len()
+        }
+        Proposal::Report { key, report: Report::Connected(details) | Report::Disconnected(details), .. } => {
+            key.client.len() + details.len()
+        }
         Proposal::Release { key, .. }
         | Proposal::Abandon { key, .. }
         | Proposal::WillPublished { key, .. }

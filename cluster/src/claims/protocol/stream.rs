@@ -157,7 +157,7 @@ impl<W> Stream<W> {
         if bytes_of(&proposal) > MAX_COMMAND_BYTES - PROPOSAL_OVERHEAD {
             return Err(ProposeError::TooLarge);
         }
-        if let Proposal::Claim { heard, .. } = &mut proposal {
+        if let Some(heard) = proposal.heard_mut() {
             *heard = self.heard.max(applied);
         }
         let ticket = self.outbox.push(proposal, waiter).map_err(|_| ProposeError::Unavailable)?;
@@ -305,7 +305,9 @@ impl<W> Stream<W> {
 fn bounded(command: Command, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -> Command {
     let Command::Numbered(numbered) = command else { return command };
     let limits = match &numbered.what {
-        Proposal::Claim { key, session_expiry: 1.., .. } | Proposal::Subscribe { key, .. } => limits(key.broker),
+        Proposal::Claim { key, session_expiry: 1.., .. }
+        | Proposal::WatchedClaim { key, session_expiry: 1.., .. }
+        | Proposal::Subscribe { key, .. } => limits(key.broker),
         _ => None,
     };
     match limits {

@@ -86,8 +86,8 @@ impl ShardViews {
 /// has nothing to do then. If nothing was claimed, the entry may be the first one of a new leader, which must look.
 fn is_routine(before: &ShardView, now: &ShardView) -> bool {
     now.epoch > before.epoch
-        && before.firing.is_empty()
-        && now.firing.is_empty()
+        && !before.has_to_publish()
+        && !now.has_to_publish()
         && before.lives.keys().eq(now.lives.keys())
         && before.expired == now.expired
         && (before.waits() || !now.waits())

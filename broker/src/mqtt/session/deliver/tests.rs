@@ -63,7 +63,8 @@ fn time_in_the_queue_counts_for_the_expiry() {
     }
     let first = sent(&mut out)[0].packet_id.expect("qos 1");
     let later = Moment(Duration::from_secs(10));
-    assert_eq!(s.on_puback(later, &mut out, first).expect("goes on"), 1);
+    s.on_puback(later, &mut out, first).expect("goes on");
+    assert_eq!(s.take_unsent().iter().map(|unsent| unsent.why).collect::<Vec<_>>(), [Dropped::Expired]);
     let rest: Vec<Option<u32>> = sent(&mut out).into_iter().map(|p| p.properties.message_expiry).collect();
     assert_eq!(rest, [Some(20)]);
     assert_eq!(s.queued_bytes(), 0);
@@ -127,15 +128,15 @@ fn a_handshake_at_qos_2_occupies_the_window_until_pubcomp() {
     sent_any(&mut out);
     assert!(s.on_pubcomp(now, &mut out, ack(1).packet_id).is_err(), "before pubrec");
     for _ in 0..2 {
-        assert_eq!(s.on_pubrec(now, &mut out, &ack(1)), Ok(0));
+        assert_eq!(s.on_pubrec(now, &mut out, &ack(1)), Ok(()));
         assert_eq!(sent_any(&mut out), [(1, false, "pubrel 0".into())], "also for a second PUBREC");
     }
-    assert_eq!(s.on_pubrec(now, &mut out, &ack(9)), Ok(0));
+    assert_eq!(s.on_pubrec(now, &mut out, &ack(9)), Ok(()));
     assert_eq!(sent_any(&mut out), [(9, false, "pubrel 146".into())]);
-    assert_eq!(s.on_pubcomp(now, &mut out, ack(1).packet_id), Ok(0));
+    assert_eq!(s.on_pubcomp(now, &mut out, ack(1).packet_id), Ok(()));
     assert_eq!(sent_any(&mut out), [(2, false, "4".into())]);
     let refused = Ack { reason: ReasonCode::QUOTA_EXCEEDED, ..ack(2) };
-    assert_eq!(s.on_pubrec(now, &mut out, &refused), Ok(0));
+    assert_eq!(s.on_pubrec(now, &mut out, &refused), Ok(()));
     assert!(out.is_empty(), "a refused message is not released");
     assert_eq!(deliver_twice(&mut s, &mut out, &numbered(6)), Delivery::Written);
 }
@@ -184,7 +185,7 @@ fn what_has_become_too_large_is_counted_and_released() {
     s.window.reconnect(&connect, &Settings::default());
     s.resume(now, &mut out).expect("goes on");
     assert_eq!(sent_any(&mut out), [(1, false, "pubrel 0".into()), (2, true, "2".into())]);
-    assert_eq!((s.take_outgrown(), s.take_outgrown()), (2, 0));
+    assert_eq!((s.take_unsent().len(), s.take_unsent().len()), (2, 0));
 }
 
 #[test]

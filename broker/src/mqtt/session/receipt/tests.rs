@@ -145,12 +145,12 @@ fn check(version: Version, before: Before, (answer, reason, outcome): (Answer, R
         }
         Outcome::Pubrel(reason) => {
             let reason = if version == Version::V5 { reason } else { ReasonCode::SUCCESS };
-            assert_eq!((result, replies), (Ok(0), vec![Err(reason)]), "{case}");
+            assert_eq!((result, replies), (Ok(()), vec![Err(reason)]), "{case}");
             let rest = if before == Before::Free { vec![] } else { vec![Err(ReasonCode::SUCCESS)] };
             assert_eq!(next_connection(&mut session, version), rest, "{case}");
         }
         Outcome::Done | Outcome::Ignored => {
-            assert_eq!((result, replies), (Ok(0), vec![]), "{case}");
+            assert_eq!((result, replies), (Ok(()), vec![]), "{case}");
             assert_eq!(
                 deliver(&mut session, &mut out, QoS::AtLeastOnce),
                 Delivery::Written,

@@ -52,6 +52,8 @@ pub enum Purpose {
     Release(Claimant, Epoch),
     /// To tell the shard that a connection has ended whose claim was pending.
     Abandon,
+    /// To tell the shard that a watched connection has begun or ended.
+    Report,
 }
 
 /// A pending claim that no connection waits for any more.
@@ -92,5 +94,6 @@ pub(super) fn refusal(why: Refusal) -> ClaimRefusal {
         Refusal::TooFast => ClaimRefusal::TooFast,
         Refusal::Expired => ClaimRefusal::Unavailable,
         Refusal::QuotaExceeded => ClaimRefusal::QuotaExceeded,
+        Refusal::EventsBehind => ClaimRefusal::EventsBehind,
     }
 }

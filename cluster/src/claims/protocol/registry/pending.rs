@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use tracing::{debug, error};
 
 use super::actions::{abandon, refusal};
@@ -28,6 +29,8 @@ pub struct PendingClaim {
     clean_start: bool,
     session_expiry: u32,
     will: Option<Will>,
+    /// See [`crate::handle::ClaimRequest::watched`].
+    watched: Option<Bytes>,
     /// When it times out.
     deadline: Moment,
     phase: Phase,
@@ -45,10 +48,28 @@ enum Phase {
 
 impl PendingClaim {
     /// A claim that is about to be proposed.
-    pub fn new(now: Moment, clean_start: bool, session_expiry: u32, will: Option<ClaimWill>) -> Self {
+    pub fn new(
+        now: Moment,
+        clean_start: bool,
+        session_expiry: u32,
+        will: Option<ClaimWill>,
+        watched: Option<Bytes>,
+    ) -> Self {
         let will = will.map(|ClaimWill { message, delay }| Will { message, delay });
         let (deadline, phase) = (now + CLAIM_TIMEOUT, Phase::Proposed(None));
-        Self { clean_start, session_expiry, will, deadline, phase, in_shard: false }
+        Self { clean_start, session_expiry, will, watched, deadline, phase, in_shard: false }
+    }
+
+    fn proposal(&self, key: ClaimKey, nonce: Nonce) -> Proposal {
+        let (clean_start, session_expiry, will) = (self.clean_start, self.session_expiry, self.will.clone());
+        // The stream fills in the epoch.
+        let heard = Epoch(0);
+        match self.watched.clone() {
+            Some(connection) => {
+                Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection }
+            }
+            None => Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will },
+        }
     }
 
     /// When something must be done about it.
@@ -79,11 +100,7 @@ impl Registry {
     pub(super) fn propose_claim(&mut self, by: Claimant) -> Option<Action> {
         self.set_phase(by, Phase::Proposed(None));
         let key = self.connections.get(&by.nonce)?.key.clone();
-        let PendingClaim { clean_start, session_expiry, will, .. } = self.pending_claim(by)?;
-        let (clean_start, session_expiry, will) = (*clean_start, *session_expiry, will.clone());
-        // The stream fills in the epoch.
-        let heard = Epoch(0);
-        let proposal = Proposal::Claim { key: key.clone(), nonce: by.nonce, clean_start, session_expiry, heard, will };
+        let proposal = self.pending_claim(by)?.proposal(key.clone(), by.nonce);
         let purpose = Purpose::Claim(key.clone(), by);
         Some(Action::Propose(Request { life: by.life, key, proposal, urgency: Urgency::Now, purpose }))
     }

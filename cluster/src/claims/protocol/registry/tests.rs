@@ -1,5 +1,6 @@
 use super::*;
 use crate::ids::{BrokerId, Incarnation, NodeId};
+use crate::sessions::Outcome;
 
 pub const LIFE: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
 
@@ -24,7 +25,7 @@ pub fn registry(pending: usize, releasing: usize, resting: usize) -> Registry {
 pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
     let ClaimKey { broker, client } = key;
     let (worker, nonce) = (WorkerId(0), Nonce(nonce));
-    ClaimRequest { broker, client, nonce, worker, clean_start: true, session_expiry, will: None }
+    ClaimRequest { broker, client, nonce, worker, clean_start: true, session_expiry, will: None, watched: None }
 }
 
 /// A connection without a will or a session claims the client ID.

@@ -5,6 +5,7 @@ use super::tests::{
 };
 use super::*;
 use crate::ids::GroupId;
+use crate::sessions::Outcome;
 use crate::sessions::Ticket;
 
 const WAITING: Outcome = Outcome::Waiting { holder: Claimant { life: LIFE, nonce: Nonce(99) } };

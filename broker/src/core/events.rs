@@ -1,0 +1,104 @@
+//! Publishes client events. The node that leads a shard gives a batch of them to one of its workers, and the shard
+//! keeps them until all workers and nodes with subscribers have accepted them.
+
+mod message;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{EventBatch, EventsPublished};
+use rookery_cluster::ids::{BrokerId, GroupId, WillName};
+
+use super::routes::Waiter;
+use super::{Core, Effect, View};
+use crate::mqtt::codec::{Forwardable, QoS};
+use crate::mqtt::session::{Message, WillMark};
+
+/// How long a broker's events wait after a node with subscribers to them has ended. Their sessions get another home
+/// meanwhile, and would otherwise miss the events about that node's clients.
+const SUBSCRIBERS_RETURN: Duration = Duration::from_secs(5);
+
+/// The batches that this worker is publishing.
+#[derive(Debug, Default)]
+pub(super) struct Events {
+    /// Batches that wait to be accepted, each with the number of workers and nodes that have yet to do so.
+    pending: BTreeMap<u32, (EventsPublished, usize)>,
+    last: u32,
+    /// Answers to the shards' driver, to be sent with the current step.
+    settled: Vec<Effect>,
+    /// Brokers whose events wait, and until when.
+    paused: BTreeMap<BrokerId, Moment>,
+}
+
+impl Events {
+    /// Takes the answers that are due.
+    pub fn take_settled(&mut self) -> impl Iterator<Item = Effect> {
+        self.settled.drain(..)
+    }
+
+    /// A worker or node has accepted the batch, or its incarnation is over.
+    pub fn accepted(&mut self, number: u32) {
+        let Some((answer, waiting)) = self.pending.get_mut(&number) else { return };
+        *waiting -= 1;
+        if *waiting == 0 {
+            self.settled.push(Effect::EventsPublished(*answer));
+            self.pending.remove(&number);
+        }
+    }
+
+    /// A node has ended before it accepted the batch. Its sessions get the batch at their next homes.
+    pub fn missed(&mut self, number: u32) {
+        if let Some((answer, _)) = self.pending.get_mut(&number) {
+            answer.through = None;
+        }
+    }
+
+    /// These brokers have lost a node with subscribers to their events.
+    pub fn pause(&mut self, now: Moment, brokers: Vec<BrokerId>) {
+        self.paused.retain(|_, until| now < *until);
+        self.paused.extend(brokers.into_iter().map(|broker| (broker, now + SUBSCRIBERS_RETURN)));
+    }
+
+    /// Whether the events of a batch have to wait. An earlier try that is still under way makes a repetition useless.
+    fn must_wait(&self, now: Moment, shard: GroupId, broker: BrokerId) -> bool {
+        self.paused.get(&broker).is_some_and(|until| now < *until)
+            || self.pending.values().any(|(earlier, _)| (earlier.shard, earlier.broker) == (shard, broker))
+    }
+}
+
+impl Core {
+    pub(super) fn on_events(&mut self, now: Moment, batch: &EventBatch, view: &dyn View, out: &mut Vec<Effect>) {
+        let EventBatch { shard, broker, ref events } = *batch;
+        let mut answer = EventsPublished { shard, broker, through: None };
+        // Without a lease, another node will lead the shard (R1). Before this node knows all subscriptions, some
+        // subscribers would miss the events (R11).
+        if self.lapsed || !self.interest_complete || self.events.must_wait(now, shard, broker) {
+            return out.push(Effect::EventsPublished(answer));
+        }
+        let (tenant, properties) = (self.tenants.of(broker), message::properties());
+        if let Some(settings) = view.settings(broker) {
+            // This worker may have no client of the broker.
+            self.tenants[tenant].set_strategy(settings.shared_strategy);
+        }
+        let mut routes = BTreeSet::new();
+        for (number, event) in events {
+            let topic = message::topic(&event.client);
+            let payload = message::payload(event, &view.node_name(event.node), view.wall());
+            let mut message = Message::own(&topic, QoS::ExactlyOnce, Forwardable::stored(&properties), &payload);
+            message.will = Some(WillMark { name: WillName::of_event(shard, *number), client: None });
+            // Later events must not overtake one that has to wait.
+            let Some(used) = self.publish_own(now, tenant, &mut message) else { break };
+            routes.extend(used);
+            answer.through = Some(*number);
+            self.stats.events_published += 1;
+        }
+        self.tenants.drop_idle(tenant);
+        self.events.last = self.events.last.wrapping_add(1);
+        let number = self.events.last;
+        match routes.into_iter().filter(|&to| self.routes.await_all(to, broker, Waiter::Events(number))).count() {
+            0 => out.push(Effect::EventsPublished(answer)),
+            waiting => _ = self.events.pending.insert(number, (answer, waiting)),
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! A tenant's counters and its account of memory.
+
+use rookery_cluster::topics::ShareStrategy;
+
+use super::Tenant;
+use crate::core::stats::DropReason;
+use crate::core::tenants::account::{MemoryLimit, Usage};
+use crate::core::tenants::{Counts, Figures};
+
+impl Tenant {
+    /// A client is served, or a session is prepared for keeping.
+    pub fn connection_began(&mut self) {
+        self.connections += 1;
+    }
+
+    /// The client or session of [`Self::connection_began`] has ended. `buffered` bytes were buffered for it.
+    pub fn connection_ended(&mut self, buffered: usize) {
+        self.account.gone(buffered);
+        self.connections -= 1;
+    }
+
+    /// A session without a connection begins to be kept.
+    pub fn session_parked(&mut self) {
+        self.parked += 1;
+    }
+
+    /// A session without a connection is removed.
+    pub fn session_unparked(&mut self) {
+        self.parked -= 1;
+    }
+
+    /// Whether shared messages wait for another member.
+    pub fn has_redeliveries(&self) -> bool {
+        !self.redelivery.is_empty()
+    }
+
+    /// The memory limit that the tenant has reached. As long as there is one, nothing more is buffered.
+    pub fn memory_limit(&self) -> Option<MemoryLimit> {
+        self.account.limit
+    }
+
+    /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
+    pub fn strategy(&self) -> ShareStrategy {
+        self.strategy
+    }
+
+    /// See [`Tenant::strategy`].
+    pub fn set_strategy(&mut self, strategy: ShareStrategy) {
+        self.strategy = strategy;
+    }
+
+    /// Counts a PUBLISH that was accepted from a client.
+    pub fn count_publish(&mut self) {
+        self.counts.received += 1;
+    }
+
+    /// Counts bytes that a client sent.
+    pub fn count_bytes_received(&mut self, bytes: usize) {
+        self.counts.bytes_received += bytes as u64;
+    }
+
+    /// Counts bytes that a client's socket has accepted.
+    pub fn count_bytes_sent(&mut self, bytes: u64) {
+        self.counts.bytes_sent += bytes;
+    }
+
+    /// Counts publishes that were written or queued for clients.
+    pub fn count_delivered(&mut self, n: u64) {
+        self.counts.sent += n;
+    }
+
+    /// Counts publishes that were not delivered.
+    pub fn count_dropped(&mut self, reason: DropReason, n: u64) {
+        if n > 0 {
+            *self.counts.dropped.entry(reason).or_default() += n;
+        }
+    }
+
+    /// The tenant's figures on this worker.
+    pub(in crate::core::tenants) fn figures(&self) -> Figures {
+        let (connected, kept) = (self.connections.into(), self.parked.into());
+        Figures { counts: self.counts.clone(), connected, kept, subscriptions: self.subscriptions }
+    }
+
+    pub(in crate::core::tenants) fn into_counts(self) -> Counts {
+        self.counts
+    }
+
+    pub(in crate::core::tenants) fn begin_recount(&mut self) {
+        self.account.begin_recount(self.redelivery.bytes());
+    }
+
+    pub(in crate::core::tenants) fn report(&mut self) -> Usage {
+        self.account.report(self.broker)
+    }
+
+    pub(in crate::core::tenants) fn last_report(&self) -> Option<Usage> {
+        self.account.last_report(self.broker)
+    }
+}

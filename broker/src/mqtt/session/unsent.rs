@@ -1,0 +1,63 @@
+//! Messages that a session has dropped from its queue. The core takes them, to count and report them.
+
+use rookery_cluster::clock::Moment;
+
+use super::message::Kept;
+use super::{Dropped, Message, Session};
+
+/// A message that waited for a client, and is not sent to it any more.
+#[derive(Debug)]
+pub struct Unsent {
+    /// The reason.
+    pub why: Dropped,
+    kept: Kept,
+}
+
+impl Unsent {
+    /// The message as it was published, without its expiry.
+    pub fn message(&self) -> Message<'_> {
+        Message::again(&self.kept, None)
+    }
+}
+
+impl Session {
+    pub(super) fn drop_kept(&mut self, why: Dropped, kept: Kept) {
+        self.unsent.push(Unsent { why, kept });
+    }
+
+    /// The messages that were dropped since the last call.
+    pub fn take_unsent(&mut self) -> Vec<Unsent> {
+        std::mem::take(&mut self.unsent)
+    }
+
+    /// Whether the first message in the queue has expired.
+    pub fn has_expired(&self, now: Moment) -> bool {
+        self.window.queue.front().is_some_and(|kept| kept.expiry_left(now).is_err())
+    }
+
+    /// Drops the expired messages at the head of the queue.
+    pub fn drop_expired(&mut self, now: Moment) {
+        while self.has_expired(now)
+            && let Some(kept) = self.window.queue.pop_front()
+        {
+            self.window.queued_bytes -= kept.message.size();
+            self.drop_kept(Dropped::Expired, kept);
+        }
+    }
+
+    /// The session has ended: takes the messages in its queue. Those of shared subscriptions stay, because other
+    /// members get them.
+    pub fn take_queue(&mut self, now: Moment) -> Vec<Unsent> {
+        let mut taken = Vec::new();
+        for kept in std::mem::take(&mut self.window.queue) {
+            if kept.share.is_some() {
+                self.window.queue.push_back(kept);
+                continue;
+            }
+            self.window.queued_bytes -= kept.message.size();
+            let why = if kept.expiry_left(now).is_err() { Dropped::Expired } else { Dropped::SessionEnded };
+            taken.push(Unsent { why, kept });
+        }
+        taken
+    }
+}

@@ -1,0 +1,66 @@
+//! What a step of a worker's core sees of the node.
+
+use std::sync::Arc;
+
+use rookery_broker::core::{Admitted, Settings, Transport, View};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::ids::{BrokerId, NodeId};
+
+use super::NodeServices;
+use crate::auth::Denied;
+use crate::node::admission::still_admits;
+use crate::node::limits::settings_of;
+
+/// Most nodes in a Server Reference.
+const REFERENCES: usize = 8;
+
+impl View for NodeServices {
+    fn elsewhere(&self, transport: Transport) -> Option<String> {
+        let state = self.metadata.view();
+        let own = self.life().map(|life| life.node);
+        let others = state.live_set().keys().filter(|node| Some(**node) != own).filter_map(|node| state.node(*node));
+        let addresses = others.map(|record| {
+            let at = &record.card.addresses;
+            let address: &str = match transport {
+                Transport::Tcp => &at.mqtt,
+                Transport::Tls => &at.mqtts,
+                Transport::Ws => &at.ws,
+                Transport::Wss => &at.wss,
+                // Its connection ends inside this node.
+                Transport::Http => "",
+            };
+            address
+        });
+        let known: Vec<&str> = addresses.filter(|at| !at.is_empty()).take(REFERENCES).collect();
+        (!known.is_empty()).then(|| known.join(" "))
+    }
+
+    fn serving_until(&self) -> Moment {
+        // The order matters: a lease is granted after its life is known. The workers serve under one life. The lease of
+        // the next life is not theirs, and their claims are void by then (R3).
+        let until = self.lease.serving_until();
+        if self.lease.life().as_ref() == self.life.get() { until } else { Moment::default() }
+    }
+
+    fn wall(&self) -> UnixMillis {
+        self.clock.wall()
+    }
+
+    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
+        let state = self.metadata.view();
+        still_admits(&state, admitted, self.clock.wall()).map_err(|denied| match denied {
+            Denied::NoBroker => ReasonCode::ADMINISTRATIVE_ACTION,
+            _ => ReasonCode::NOT_AUTHORIZED,
+        })
+    }
+
+    fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {
+        let state = self.metadata.view();
+        state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
+    }
+
+    fn node_name(&self, node: NodeId) -> String {
+        self.metadata.view().node(node).map_or_else(|| node.to_string(), |record| record.name.clone())
+    }
+}
