@@ -33,6 +33,7 @@ pub mod founding;
 mod health;
 mod homes;
 mod hooks;
+mod ingests;
 mod limits;
 mod lives;
 mod log_limit;

@@ -9,11 +9,13 @@ use rookery_cluster::handle::{
     ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked, SessionOffer,
     WorkerPort,
 };
-use rookery_cluster::ids::{BrokerId, Epoch, WorkerId};
+use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
 use tokio::sync::{Notify, oneshot};
 
-use super::core::{Admitted, ConnKey, CopyCursor, Entrusted, Fetched, ProgramPublish, Settings, Transport, Verdict};
+use super::core::{
+    Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, ProgramPublish, Settings, Transport, Verdict,
+};
 use super::transport::Incoming;
 use crate::mqtt::codec::ReasonCode;
 
@@ -103,6 +105,10 @@ pub enum Mail {
     Retained { conn: ConnKey, broker: BrokerId, filter: Arc<str>, page: Page },
     /// The answers to [`super::Services::ask_hook`], by token.
     Hooked(Vec<(u64, Verdict)>),
+    /// The answer to [`super::Services::ingest`].
+    Ingested { ingest: IngestId, token: u64, logged: Logged },
+    /// The log of this ingest is not full any more.
+    IngestRoom(IngestId),
     /// A program publishes a message without a connection. `answer` gets a reason code once a PUBACK would be sent. (QoS
     /// 0: once the message is on its way.) If the node stops, `answer` is dropped.
     Publish { publish: ProgramPublish, answer: Published },

@@ -6,11 +6,11 @@ use rookery_cluster::handle::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::Time;
 use rookery_cluster::retained::store::Store;
 
-use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, View};
+use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
 use super::mailbox::{Answer, Mailbox};
 
 /// What a worker needs from the rest of the node. No call waits; answers come to the worker's mailbox.
@@ -72,6 +72,8 @@ pub trait Services: Send + Sync + 'static {
     /// Asks the brokers' on-publish hooks about messages, then posts [`super::Mail::Hooked`] for each: always, and for one
     /// publisher in the order of its messages.
     fn ask_hook(self: Arc<Self>, answer: Arc<Mailbox>, messages: Vec<HookMessage>);
+    /// Appends messages to the log of an ingest, then posts [`super::Mail::Ingested`].
+    fn ingest(&self, answer: Arc<Mailbox>, ingest: IngestId, token: u64, batch: IngestBatch);
     /// Confirms changes of interest.
     fn interest_seen(&self, worker: WorkerId, token: u64);
     /// Sends a batch to a peer.

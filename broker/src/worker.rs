@@ -231,6 +231,7 @@ impl Shared {
             Effect::Entrusted { ticket, kept } => self.answer(ticket, kept),
             Effect::Kicked { ticket, kicked } => self.kicked(ticket, kicked),
             Effect::AskHook(messages) => services.clone().ask_hook(self.mailbox(), messages),
+            Effect::Ingest { ingest, token, batch } => services.ingest(self.mailbox(), ingest, token, batch),
             Effect::Published { ticket, reason } => self.published(ticket, reason),
             Effect::Report { nonce, report } => services.report(nonce, report),
             Effect::EventsPublished(answer) => services.events_published(answer),

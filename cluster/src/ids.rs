@@ -60,6 +60,10 @@ int_id! {
     Incarnation(u64)
 }
 int_id! {
+    /// An ingest; random. One that is deleted and created again has another ID.
+    IngestId(u64)
+}
+int_id! {
     /// A Raft group: 0 is the metadata group, 1 and up are session shards.
     GroupId(u32)
 }

@@ -19,6 +19,14 @@ groups:
           summary: "{{ $labels.instance }} serves no clients"
           description: "`rookery health` on that machine says why."
 
+      - alert: RookeryIngestNotDelivered
+        expr: rate(rookery_ingest_delivery_errors_total[5m]) > 0 or rookery_ingest_full == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot deliver the ingest {{ $labels.ingest }}"
+          description: "`rookery ingest status` says why. When its log is full, its clients have to wait."
+
       - alert: RookeryNoNodeServes
         # A node that does not answer has no metrics: it counts as one that does not serve.
         expr: sum by (job) (rookery_ready or 0 * up{job=~".*rookery.*"}) == 0

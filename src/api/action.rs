@@ -2,6 +2,7 @@
 //! checked when it is carried out.
 
 mod clients;
+mod ingests;
 mod names;
 mod pushes;
 
@@ -16,6 +17,7 @@ use rookery_cluster::metadata::{LoginRules, Name, Preset, Role};
 
 pub(super) use self::clients::client_id;
 pub use self::clients::{ClientsAction, ClientsFilter, Traced, position_text};
+pub use self::ingests::{DestinationFields, Hidden, IngestAction, IngestFields, KeyFields, output_names, outputs};
 pub use self::names::NamesAction;
 pub use self::pushes::{PushAction, TargetFields};
 use super::ApiError;
@@ -170,6 +172,8 @@ pub enum Action {
         broker: BrokerRef,
     },
     Push(PushAction, BrokerRef),
+    ListIngests(BrokerRef),
+    Ingest(IngestAction, BrokerRef, Name),
 }
 
 /// The part of a list of stored credentials that a caller asks for.
@@ -228,7 +232,9 @@ impl Action {
             Self::DeleteStored { .. } => "delete credentials",
             Self::SetLogin { .. } => "set login",
             Self::Push(action, _) => return action.write_kind(),
+            Self::Ingest(action, ..) => return action.write_kind(),
             Self::ListAccounts
+            | Self::ListIngests(_)
             | Self::ListNamespaces { .. }
             | Self::DescribeNamespace { .. }
             | Self::ListBrokers { .. }

@@ -3,7 +3,8 @@
 //! and `auth`. It returns a [`Reply`] or an [`ApiError`], which the protocol converts.
 //!
 //! A new action is a variant of [`Action`], which the service carries out, and has an entrance in each protocol: a call in
-//! `admin.proto` with its method in `grpc`, and a row in the table of `rest/routes.rs`.
+//! `admin.proto` with its method in `grpc`, and a row in the table of `rest/routes.rs`. Ingests have `ingest.proto`, and
+//! paths of their own in `rest/ingest.rs`.
 
 mod action;
 mod awake;
@@ -41,5 +42,5 @@ pub use reply::{
     RevocationView, StatusView, StoredList, StoredView, TokenView,
 };
 pub use serve::{Protocol, serve};
-pub use service::{BrokerEndpoint, ClusterView, Everywhere, Readiness, Service, Tools, administered_until};
+pub use service::{BrokerEndpoint, ClusterView, Everywhere, IngestPort, Readiness, Service, Tools, administered_until};
 pub use time::rfc3339;

@@ -1,6 +1,7 @@
 //! The answers to actions, the same for every protocol.
 
 mod clients;
+mod ingests;
 mod pushes;
 
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, Incarnation,
 use rookery_cluster::metadata::{Deed, Role};
 
 pub use self::clients::{ClientView, ClientsView, ConnectView, StepView, TraceView};
+pub use self::ingests::{IngestKeyView, IngestReply};
 pub use self::pushes::PushView;
 use super::keys::KeyView;
 use super::logins::LoginView;
@@ -79,6 +81,7 @@ pub enum Reply {
     Login(LoginView),
     Push(Box<PushView>),
     Pushes(Vec<PushView>),
+    Ingest(IngestReply),
 }
 
 /// A part of the list of stored credentials.

@@ -2,7 +2,7 @@
 
 use rookery_cluster::metadata::{Role, Scope, TokenGrant};
 
-use super::action::{Action, ClientsAction, NamesAction, PushAction};
+use super::action::{Action, ClientsAction, IngestAction, NamesAction, PushAction};
 use super::error::{ApiError, ApiErrorKind};
 
 /// How much an API token must cover for an action.
@@ -29,6 +29,8 @@ impl Action {
             | Self::PublicKeys { .. }
             | Self::ListStored { .. }
             | Self::DescribeLogin { .. }
+            | Self::ListIngests(_)
+            | Self::Ingest(IngestAction::Describe | IngestAction::ListKeys, ..)
             | Self::Push(PushAction::List | PushAction::Describe(_), _)
             | Self::Clients(
                 ClientsAction::List(_) | ClientsAction::Describe { .. } | ClientsAction::Receivers { .. },
@@ -45,6 +47,7 @@ impl Action {
             | Self::SetLogin { .. }
             | Self::Push(PushAction::Create { .. } | PushAction::Update(..) | PushAction::Delete(_), _)
             | Self::Push(PushAction::Pause(_) | PushAction::Resume(_), _)
+            | Self::Ingest(..)
             | Self::RotateKeys { .. }
             | Self::RemoveKey { .. }
             | Self::Names(NamesAction::FreeBrokerName { .. })

@@ -108,6 +108,9 @@ pub enum Denied {
     /// It is neither a token nor a password of any broker.
     #[error("unknown password")]
     UnknownPassword,
+    /// It is the key of an ingest, and does not allow this.
+    #[error("the key of an ingest allows only to send data to it, and only with the scope ingest")]
+    NoScope,
     /// The broker trusts another issuer, but not the key that signed the token.
     #[error("the token was signed by a key that is not in the broker's key set")]
     UnknownLoginKey,
@@ -171,6 +174,7 @@ impl Denied {
             Denied::Expired | Denied::NotYetValid | Denied::Revoked | Denied::NoBroker | Denied::OtherBroker => {
                 Reason::NotAuthorized
             }
+            Denied::NoScope => Reason::NotAuthorized,
             Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Reason::ClientIdInvalid,
             Denied::NotAsked | Denied::NoAnswer(_) => Reason::Unavailable,
             Denied::Missing

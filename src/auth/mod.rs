@@ -10,6 +10,7 @@ mod certificates;
 mod duration;
 mod expiration;
 mod genuine;
+mod ingest_keys;
 mod issue;
 mod jwt;
 mod keys;
@@ -28,6 +29,10 @@ pub use certificates::{
 };
 pub use duration::BadDuration;
 pub use expiration::{Lifetime, effective_lifetime};
+pub use ingest_keys::{
+    IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,
+    new_ingest_key, reseal_bucket,
+};
 pub use issue::{Clients, Credential, IssueError, Order, issue};
 pub use jwt::{MAX_TOKEN_BYTES, Rights, TopicAcl, Verifier};
 pub use keys::{Jwk, JwkSet, SigningKey, generate_key, jwk_set, outdated, reseal, signing_key, thumbprint};

@@ -32,7 +32,7 @@ const KEPT_MS: u64 = 30 * 24 * 3_600_000;
 /// Passwords that one command deletes. With their IDs, they fit into a command.
 pub const DELETED_AT_ONCE: usize = 500;
 
-static STORED_KID: LazyLock<Kid> = LazyLock::new(|| STORED.into());
+pub(super) static STORED_KID: LazyLock<Kid> = LazyLock::new(|| STORED.into());
 
 /// Where the passwords of one request come from.
 pub struct Seed(hmac::Key);
@@ -54,11 +54,16 @@ impl Seed {
     }
 
     fn password(&self, n: usize) -> String {
+        self.letters(n, LENGTH)
+    }
+
+    /// The secret number `n`.
+    pub(super) fn letters(&self, n: usize, length: usize) -> String {
         let block = |at: u64| hmac::sign(&self.0, &[(n as u64).to_be_bytes(), at.to_be_bytes()].concat());
         let bytes = (0..).flat_map(|at| block(at).as_ref().to_vec());
         // Leaves out the byte for which there is no letter, so that all letters are equally frequent.
         let letters = bytes.filter_map(|byte| LETTERS.get(usize::from(byte & 31)));
-        letters.take(LENGTH).map(|letter| char::from(*letter)).collect()
+        letters.take(length).map(|letter| char::from(*letter)).collect()
     }
 }
 
@@ -119,7 +124,11 @@ pub fn start_of_hash(id: &str) -> Option<u64> {
 }
 
 /// The stored credential of `broker` with this ID.
-fn with_id<'a>(state: &'a State, broker: BrokerId, id: &str) -> Option<(&'a TextHash, &'a StoredCredential)> {
+pub(super) fn with_id<'a>(
+    state: &'a State,
+    broker: BrokerId,
+    id: &str,
+) -> Option<(&'a TextHash, &'a StoredCredential)> {
     let issued = Ulid::from_string(id).ok()?.timestamp_ms();
     state.stored_with(start_of_hash(id)?).find(|(_, it)| it.grant.broker == broker && it.issued.0 == issued)
 }

@@ -11,10 +11,12 @@ mod cluster;
 mod config;
 mod connect;
 mod context;
+mod datagen;
 mod dev;
 mod explain;
 mod failure;
 mod health;
+mod ingest;
 mod mqtt;
 mod names;
 mod namespace;
@@ -67,6 +69,10 @@ enum Command {
     Client(WithApi<client::ClientCommand>),
     /// Manage push subscriptions, which send messages to a URL.
     Push(WithApi<push::PushCommand>),
+    /// Manage ingests, which deliver what devices send to S3 or a folder, as segments and Parquet.
+    Ingest(WithApi<ingest::IngestCommand>),
+    /// Send made-up readings to an ingest.
+    Datagen(datagen::DatagenCommand),
     /// Show where messages go, live, on all nodes.
     Trace(trace::TraceCommand),
     /// Manage API tokens.
@@ -141,6 +147,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
+        Command::Ingest(with) => ingest::run(&with.api, with.command),
+        Command::Datagen(command) => datagen::run(&command),
         Command::Trace(command) => trace::run(command),
         Command::Token(with) => token::run(&Api::find(&with.api)?, with.command),
         Command::Audit(command) => audit::run(&command),

@@ -20,6 +20,7 @@ pub const SECTIONS: &[Section] = &[
         doc: "Requests that the node sends to URLs of tenants, such as hooks, key sets and login URLs. It does not follow redirects \
               and uses no proxy.",
     },
+    Section { name: "ingest", doc: "The logs of ingests, and where they are delivered." },
 ];
 
 /// The settings.
@@ -259,5 +260,27 @@ pub const FIELDS: &[Field] = &[
         default: "",
         doc: "PEM file with the certificates of authorities that these servers may use besides those that the system \
               trusts. The node reads it when it starts.",
+    },
+    Field {
+        key: "ingest.folder",
+        kind: Kind::Path,
+        default: "",
+        doc: "An ingest that is created without a destination delivers to `NAMESPACE/BROKER/NAME` in this folder, on \
+              every node. Every tenant can then fill its disk. Empty: each ingest needs a destination. `rookery dev` \
+              sets it.",
+    },
+    Field {
+        key: "ingest.region",
+        kind: Kind::Domain,
+        default: "local",
+        doc: "The first part of the keys of delivered objects, after the prefix. Give all nodes the same one, and \
+              change it only while no ingest has a backlog.",
+    },
+    Field {
+        key: "ingest.backlog_mib",
+        kind: Kind::Integer { min: 1, max: 1 << 24, unit: "MiB" },
+        default: "1024",
+        doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 and \
+              stops reading from the ingest's connections. It decides how long a destination may be down unnoticed.",
     },
 ];

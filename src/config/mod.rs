@@ -11,6 +11,7 @@ mod defaults;
 mod error;
 mod field;
 mod flags;
+mod ingest;
 mod key_source;
 mod limits;
 mod listeners;
@@ -35,6 +36,7 @@ pub use defaults::{FIELDS, SECTIONS};
 pub use error::ConfigError;
 pub use field::{Field, Kind, MAX_LISTED, Section};
 pub use flags::Flags;
+pub use ingest::IngestConfig;
 pub use key_source::{BadKeySource, KeySource};
 pub use limits::LimitsConfig;
 pub use listeners::{ListenersConfig, TlsFiles};
@@ -66,6 +68,8 @@ pub struct Config {
     pub log: LogConfig,
     /// Requests to URLs that tenants gave.
     pub outbound: OutboundConfig,
+    /// The logs of ingests.
+    pub ingest: IngestConfig,
 }
 
 impl Config {
@@ -109,6 +113,7 @@ impl Config {
             limits: LimitsConfig::from_values(values)?,
             log: LogConfig::from_values(values)?,
             outbound: OutboundConfig::from_values(values)?,
+            ingest: IngestConfig::from_values(values)?,
         };
         config.check_ports(values)?;
         Ok(config)

@@ -292,6 +292,7 @@ fn describe_node(id: u64, pid: u32, config: &Config) -> DevNode {
         wss: text(config.listeners.wss.first().copied()),
         grpc: config.api.grpc.to_string(),
         rest: text(config.api.rest),
+        ingest: text(config.api.rest),
         http: text(config.api.http),
     }
 }

@@ -90,12 +90,14 @@ impl Layout {
     /// Writes a node's settings.
     pub fn write_config(&self, id: u64, ports: &Ports) -> Result<(), DevError> {
         let data = toml::Value::String(self.node(id).display().to_string());
+        let ingest = toml::Value::String(self.root.join("ingest").display().to_string());
         let text = format!(
             "# Written by `rookery dev`; edit as you like, it is written once.\n\
              [node]\nname = \"node-{id}\"\ndata_dir = {data}\n\n\
              [cluster]\nlisten = \"127.0.0.1:{}\"\n\n\
              [listeners]\nmqtt = \"127.0.0.1:{}\"\nmqtts = \"127.0.0.1:{}\"\nws = \"127.0.0.1:{}\"\n\
              wss = \"127.0.0.1:{}\"\n\n[api]\ngrpc = \"127.0.0.1:{}\"\nrest = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\n\n\
+             [ingest]\nfolder = {ingest}\n\n\
              [outbound]\nallow = \"{LOOPBACK}\"\n",
             ports.cluster, ports.mqtt, ports.mqtts, ports.ws, ports.wss, ports.grpc, ports.rest, ports.http
         );

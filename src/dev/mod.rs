@@ -97,6 +97,9 @@ pub struct DevNode {
     pub grpc: String,
     #[serde(default)]
     pub rest: String,
+    /// The address for `POST /ingest`: that of the REST API.
+    #[serde(default)]
+    pub ingest: String,
     pub http: String,
 }
 

@@ -73,6 +73,10 @@ impl Everywhere for Admin {
 }
 
 impl ClusterView for Admin {
+    fn ingests(&self) -> Option<&dyn crate::api::IngestPort> {
+        Some(&*self.backups.services)
+    }
+
     fn me(&self) -> NodeId {
         self.node
     }

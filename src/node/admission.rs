@@ -9,7 +9,7 @@ use rookery_cluster::metadata::{State, is_push_client_id};
 use rookery_cluster::topics::Acl;
 
 use super::limits::settings_of;
-use crate::auth::{Certified, Denied, Verified, still_certified, still_valid, visitor_still_valid};
+use crate::auth::{Certified, Denied, Verified, key_still_valid, still_certified, still_valid, visitor_still_valid};
 
 /// Admits a client with a token, which may also have a certificate.
 pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certified>) -> Result<Admitted, Denied> {
@@ -24,6 +24,7 @@ pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certifi
         acl: verified.acl,
         settings: Arc::new(settings_of(state, broker)),
         certificate: certified.map(certificate),
+        ingest: None,
     })
 }
 
@@ -39,6 +40,7 @@ pub(super) fn admit_certified(state: &State, broker: BrokerId, certified: Certif
         acl: Arc::new(Acl::all()),
         settings: Arc::new(settings_of(state, record)),
         certificate: Some(certificate(certified)),
+        ingest: None,
     })
 }
 
@@ -58,6 +60,9 @@ pub(super) fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) 
     if is_push_client_id(&admitted.client) {
         // It has no credential. It must also connect after its deletion, to end its session.
         return state.broker(broker).map(drop).ok_or(Denied::NoBroker);
+    }
+    if admitted.ingest.is_some() && state.broker(broker).is_some() {
+        key_still_valid(state, broker, &admitted.jti)?;
     }
     let shown = (&*admitted.kid, &*admitted.jti);
     if let Some(valid) = visitor_still_valid(state, broker, shown, admitted.expires, now) {

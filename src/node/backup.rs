@@ -11,7 +11,7 @@ use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::SessionCopies;
 use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
-use rookery_cluster::metadata::{self, Entry, Level, State};
+use rookery_cluster::metadata::{self, Entry, IngestEntry, Level, State};
 use rookery_cluster::retained::Pages;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::rng::{Rng, SharedRng};
@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::services::NodeServices;
 use crate::api::{BackupAsked, BackupPart};
-use crate::auth::{Sealer, reseal, reseal_client_authority};
+use crate::auth::{Sealer, reseal, reseal_bucket, reseal_client_authority};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -146,6 +146,11 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
         let sealed = reseal_client_authority(trust.broker, &authority.sealed_key, from, to, rng);
         authority.sealed_key =
             sealed.map_err(|error| format!("cannot decrypt the authority of broker {}: {error}", trust.broker))?;
+    }
+    if let Entry::Ingest(IngestEntry::Record(ingest)) = &mut entry {
+        let sealed = reseal_bucket(ingest, from, to, rng);
+        let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
+        sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
     }
     Ok(Item::Metadata(entry))
 }

@@ -104,5 +104,6 @@ fn admitted(services: &NodeServices, session: &KeptSession) -> Option<Admitted> 
         acl: Arc::new(Acl::all()),
         settings: Arc::new(settings_of(&view, broker)),
         certificate: None,
+        ingest: None,
     })
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::control::{AppliedPort, ControlService, KeptSessions, SharedMeta, SubscribersPort};
+use rookery_cluster::control::{ControlService, SharedMeta};
 use rookery_cluster::forward::Door;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use super::rediscover;
+use super::services::NodeServices;
+use super::{ingests, rediscover};
 use crate::config::ClusterConfig;
 
 /// The parts that answer calls to the peer port.
@@ -30,9 +31,7 @@ pub struct PeerPort {
     pub lease: Lease,
     pub sessions: Sessions,
     pub meta: SharedMeta,
-    pub applied: Arc<dyn AppliedPort>,
-    pub kept: Arc<dyn KeptSessions>,
-    pub subscribers: Arc<dyn SubscribersPort>,
+    pub services: Arc<NodeServices>,
     pub authority: Arc<dyn JoinAuthority>,
     pub door: Door,
     pub data: tokio::runtime::Handle,
@@ -65,12 +64,14 @@ impl PeerPort {
         let more = self.config.seeds.into_iter().chain(self.last_known).collect();
         let rediscovering = rediscover::others(exchange.clone(), self.lease.clone(), more);
         let sessions = Arc::new(self.sessions);
-        let control = ControlService::new(self.lease, sessions, self.meta, self.applied, self.kept, self.subscribers);
+        let (applied, kept, subscribers) = (self.services.clone(), self.services.clone(), self.services.clone());
+        let control = ControlService::new(self.lease, sessions, self.meta, applied, kept, subscribers);
         let mut peers = Routes::builder();
         self.groups.add_service_to(&mut peers);
         control.add_to(&mut peers);
         self.door.add_to(&mut peers);
         peers.add_service(address_service(exchange));
+        peers.add_service(ingests::service(self.services));
         let mut joins = Routes::builder();
         joins.add_service(join_service(self.authority));
         let server = PeerServer {

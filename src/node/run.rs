@@ -39,7 +39,7 @@ use super::removal::Removal;
 use super::services::{NodeServices, Parts};
 use super::stores::Stores;
 use super::threads::Threads;
-use super::{NodeError, card, distant, follow, found, homes, pushes, recover, sealing_key};
+use super::{NodeError, card, distant, follow, found, homes, ingests, pushes, recover, sealing_key};
 use crate::api::{Service, Tools};
 use crate::config::Config;
 use crate::listeners::reload::ReloadStats;
@@ -218,9 +218,7 @@ impl Node {
             lease: lease.clone(),
             sessions: sessions.clone(),
             meta: meta.clone(),
-            applied: services.clone(),
-            kept: services.clone(),
-            subscribers: services.clone(),
+            services: services.clone(),
             authority: authority.clone(),
             door: door.clone(),
             data: data_threads.handle(),
@@ -391,6 +389,7 @@ impl Node {
         homes::take_up(&self.services, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
         pushes::start(&mut tasks, &self.services, &self.authority, &self.config.outbound)?;
+        ingests::start(&mut tasks, (&self.services, &self.authority, &self.config), life, self.peers.clone()).await?;
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
@@ -433,6 +432,7 @@ impl Node {
             life.swim.abort();
             let _ = life.swim.await;
             life.forward.stop();
+            self.services.ingests.stop().await;
         }
         self.lease.stop();
         self.sessions.stop();

@@ -5,7 +5,7 @@ mod view;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
-use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, Quota, View};
+use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
@@ -18,7 +18,7 @@ use rookery_cluster::handle::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, LogIndex, NodeId, NodeLife, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, LogIndex, NodeId, NodeLife, Nonce, WorkerId};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::limits::SUBACK_BARRIER;
 use rookery_cluster::metadata::{Metadata, Proof, State};
@@ -32,11 +32,12 @@ use super::catch_up::CatchUp;
 use super::checks::Checks;
 use super::figures::NodeFigures;
 use super::hooks::NodeHooks;
+use super::ingests::{NodeIngests, admit_key};
 use super::log_limit::LogLimit;
 use super::logins::Logins;
 use super::moves;
 use super::visitors::Tickets;
-use crate::auth::{Denied, Verified, Verifier, certified};
+use crate::auth::{Denied, Verified, Verifier, certified, is_ingest_key};
 use crate::outbound::Outbound;
 use crate::push::PushStats;
 
@@ -80,6 +81,7 @@ pub struct NodeServices {
     pub outbound: Arc<Outbound>,
     pub hooks: NodeHooks,
     pub(super) pushes: Arc<PushStats>,
+    pub(super) ingests: NodeIngests,
     pub(super) logins: Logins,
 }
 
@@ -136,6 +138,7 @@ impl NodeServices {
             outbound,
             hooks: NodeHooks::default(),
             pushes: Arc::default(),
+            ingests: NodeIngests::default(),
             logins,
         })
     }
@@ -189,6 +192,9 @@ impl NodeServices {
         }
         let token = request.password.as_deref().unwrap_or_default();
         let token = std::str::from_utf8(token).map_err(|_| Denied::Malformed("not text".into()))?;
+        if is_ingest_key(token) {
+            return admit_key(&state, expected, (request, token), now);
+        }
         let verified = verify(&state, expected, token, now);
         let verified = verified.or_else(|denied| self.log_in(&state, expected, request, (token, denied), now))?;
         if !right_id(&verified.client_id) {
@@ -231,6 +237,10 @@ pub fn broker_of_name(state: &State, name: &str, domain: &str) -> NameOf {
 impl Services for NodeServices {
     fn ask_hook(self: Arc<Self>, answer: Arc<Mailbox>, messages: Vec<HookMessage>) {
         self.hooks.ask(answer, messages);
+    }
+
+    fn ingest(&self, answer: Arc<Mailbox>, ingest: IngestId, token: u64, batch: IngestBatch) {
+        self.ingests.append(answer, ingest, token, &batch);
     }
 
     fn view(&self) -> &dyn View {

@@ -39,6 +39,11 @@ impl Threads {
         Self::start("pushes", PUSH_THREADS)
     }
 
+    /// The thread that delivers the logs of ingests.
+    pub fn ingests() -> io::Result<Self> {
+        Self::start("ingests", 1)
+    }
+
     /// The threads that answer HTTP requests.
     pub fn rest() -> io::Result<Self> {
         Self::start("rest", REST_THREADS)

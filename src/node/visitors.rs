@@ -97,6 +97,7 @@ impl Gate for Visitors {
             acl: Arc::new(Acl::all()),
             settings: Arc::new(settings_of(&state, state.broker(broker)?)),
             certificate: None,
+            ingest: None,
         })
     }
 

@@ -108,5 +108,6 @@ pub(super) fn admitted(parts: &Parts, push: &Push) -> Option<Admitted> {
         acl: Arc::new(acl),
         settings: Arc::new(settings),
         certificate: None,
+        ingest: None,
     })
 }

@@ -6,6 +6,6 @@ mod log;
 mod metrics;
 mod repeats;
 
-pub use http::{Health, router};
+pub use self::http::{Health, router};
 pub use log::{flush_log, start_log, tell};
 pub use metrics::Page;

@@ -81,6 +81,7 @@ fn crate_root(name: &str) -> Option<&'static str> {
         "rookery" => "src",
         "rookery_broker" => "broker/src",
         "rookery_cluster" => "cluster/src",
+        "rookery_ingest" => "ingest/src",
         "rookery_raft" => "cluster/raft/src",
         "rookery_proto" => "proto/src",
         "rookery_jepsen" => "jepsen/src",

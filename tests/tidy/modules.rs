@@ -79,6 +79,9 @@ const HEAVY: &str = "cluster/src/heavy";
 const IDS: &str = "cluster/src/ids";
 const CLIENTS: &str = "broker/src/core/clients";
 const KEYS: &str = "broker/src/core/keys";
+const INGEST: &str = "ingest/src";
+const INGEST_LOG: &str = "ingest/src/log";
+const INGEST_STORE: &str = "ingest/src/store";
 const LEASES: &str = "cluster/src/leases";
 const LIMITS: &str = "cluster/src/limits";
 const LOG: &str = "cluster/src/log";
@@ -361,6 +364,22 @@ pub const MODULES: &[Module] = &[
             "src/push/place",
         ],
     ),
+    // Ingests.
+    pure(
+        INGEST,
+        &["base64", "crc32c", "parquet", "percent_encoding", "ring", "saphyr_parser", "serde_json", "time", "zstd"],
+        &[CLOCK, METADATA, PROTO],
+    ),
+    driver(
+        INGEST_STORE,
+        &["async_trait", "futures_util", "http", "http_body_util", "object_store", "tokio"],
+        &[METADATA, INGEST],
+    ),
+    driver(
+        INGEST_LOG,
+        &["futures_util", "parking_lot", "postcard", "tokio"],
+        &[CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
+    ),
     driver(
         "src/logins",
         &["futures_util", "parking_lot", "tokio"],
@@ -370,8 +389,11 @@ pub const MODULES: &[Module] = &[
     // The administration API.
     driver(
         "src/api",
-        &["parking_lot", "ring", "rustls", "time", "tokio"],
+        &["futures_util", "parking_lot", "ring", "rustls", "time", "tokio"],
         &[
+            INGEST,
+            INGEST_LOG,
+            INGEST_STORE,
             CLOCK,
             CONSENSUS,
             DISTANCE,
@@ -400,7 +422,19 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/api/rest",
         &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
-        &[CLOCK, IDS, LIMITS, METADATA, CODEC, "src/api", "src/auth", "broker/src/core", "src/messages"],
+        &[
+            CLOCK,
+            IDS,
+            LIMITS,
+            METADATA,
+            CODEC,
+            INGEST,
+            INGEST_LOG,
+            "src/api",
+            "src/auth",
+            "broker/src/core",
+            "src/messages",
+        ],
     ),
     driver(
         "src/api/serve",
@@ -455,6 +489,10 @@ pub const MODULES: &[Module] = &[
             "src/hooks",
             "src/logins",
             "src/push",
+            INGEST,
+            INGEST_LOG,
+            INGEST_STORE,
+            PROTO,
         ],
     ),
     // Programs that are clients of a node.
@@ -472,6 +510,9 @@ pub const MODULES: &[Module] = &[
             "clap_mangen",
             "csv",
             "encoding_rs",
+            "futures_util",
+            "rand",
+            "reqwest",
             "rustix",
             "serde_json",
             "tokio",
@@ -489,6 +530,8 @@ pub const MODULES: &[Module] = &[
             "src/api",
             "src/auth",
             "src/bench",
+            INGEST,
+            "src/text",
             "src/client",
             "src/config",
             "src/dev",

@@ -26,6 +26,7 @@ const HANDLERS: &[&str] = &[
     "moving",
     "roster",
     "connect",
+    "ingest",
     "publish",
     "will",
     "events",

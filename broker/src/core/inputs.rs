@@ -6,11 +6,12 @@ use rookery_cluster::handle::{
     ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FiringWill, Holder, Home, InterestChange,
     KeptSession, Kicked, Leave, Report, Run, SessionAsked, SessionOffer, SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, Nonce, WorkerId};
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
 
 use super::{
-    Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, ProgramPublish, Settings, Verdict,
+    Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged, ProgramPublish,
+    Settings, Verdict,
 };
 use crate::mqtt::codec::ReasonCode;
 
@@ -86,6 +87,10 @@ pub enum Input<'a> {
     Kick { ticket: u64, client: &'a ClientKey, session: bool },
     /// The on-publish hook's answers to [`Effect::AskHook`], by token.
     Hooked(Vec<(u64, Verdict)>),
+    /// The answer to [`Effect::Ingest`].
+    Ingested { ingest: IngestId, token: u64, logged: Logged },
+    /// The log of this ingest is not full any more.
+    IngestRoom(IngestId),
     /// A program publishes a message without a connection. Answered by [`Effect::Published`].
     Publish { ticket: u64, publish: ProgramPublish },
     /// This node stops serving. Closes every connection with `reason`.
@@ -160,6 +165,8 @@ pub enum Effect {
     /// Ask the brokers' on-publish hooks about messages; answered by [`Input::Hooked`], for each publisher in the order of
     /// its messages.
     AskHook(Vec<HookMessage>),
+    /// Append messages to the log of an ingest; answered by [`Input::Ingested`].
+    Ingest { ingest: IngestId, token: u64, batch: IngestBatch },
     /// The answer to [`Input::Publish`]: the reason code that a PUBACK would have.
     Published { ticket: u64, reason: ReasonCode },
     /// Close the socket once its output is flushed or a time limit is over; then comes [`Input::Closed`].

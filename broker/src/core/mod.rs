@@ -27,6 +27,7 @@ mod end;
 mod events;
 mod history;
 mod hook;
+mod ingest;
 mod inputs;
 mod keys;
 mod moving;
@@ -68,6 +69,8 @@ use self::events::Events;
 use self::history::{Calendar, History};
 use self::hook::HeldMessages;
 pub use self::hook::{HookMessage, ProgramPublish, Verdict};
+use self::ingest::Ingests;
+pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
 pub use self::keys::ConnKey;
 use self::moving::Moves;
@@ -106,6 +109,7 @@ pub struct Core {
     notices: Notices,
     /// Messages that wait for a hook, or are published by programs.
     held: HeldMessages,
+    ingests: Ingests,
     barriers: Barriers,
     retention: Retention,
     held_claims: HeldClaims,
@@ -149,6 +153,7 @@ impl Core {
             events: Events::default(),
             notices: Notices::default(),
             held: HeldMessages::default(),
+            ingests: Ingests::default(),
             barriers: Barriers::default(),
             retention: Retention::default(),
             held_claims: HeldClaims::default(),
@@ -238,6 +243,8 @@ impl Core {
             }
             Input::Events(batch) => self.on_events(now, batch, view, out),
             Input::Hooked(verdicts) => self.on_hooked(now, verdicts, out),
+            Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),
+            Input::IngestRoom(ingest) => self.on_ingest_room(ingest),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
@@ -270,6 +277,7 @@ impl Core {
         if self.held.has_questions() {
             out.push(Effect::AskHook(self.held.take_questions()));
         }
+        self.ingests.flush(out);
         self.flush_routes(now, out);
         self.flush_store(now, out);
         self.resume_all(now, out);
@@ -303,7 +311,11 @@ impl Core {
 
     /// Whether [`Core::flush`] has something to do.
     pub fn has_batches(&self) -> bool {
-        self.routes.is_due() || self.reads_due() || self.held.has_questions() || self.notices.are_due()
+        self.routes.is_due()
+            || self.reads_due()
+            || self.held.has_questions()
+            || self.notices.are_due()
+            || self.ingests.is_due()
     }
 
     /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route

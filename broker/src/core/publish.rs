@@ -72,6 +72,13 @@ impl Core {
             self.stats.impossible("a publish of a client that is not served");
             return Ok(Taken::Yes);
         };
+        let ingest = client.admitted().ingest;
+        if let Some(ingest) = ingest
+            && !self.ingests.has_room(ingest)
+        {
+            self.pause_for_log(key, ingest);
+            return Ok(Taken::NotYet);
+        }
         let publish = decode_publish(client.session().version, Sender::Client, first_byte, body)?;
         allow::publish(&publish, client.settings())?;
         let aliased = match client.session_mut().on_publish(&publish)? {
@@ -152,9 +159,10 @@ impl Core {
             let id = self.clients.served(key).map(|client| client.id().clone()).unwrap_or_default();
             self.note_published(tenant, &id, (topic, message.mark.value()), seen, &matches.routes);
         }
+        let logs = ingest.map_or(0, |ingest| self.log_publish(key, ingest, topic, &publish));
         let Some(packet_id) = publish.packet_id else { return Ok(Taken::Yes) };
         let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && members.is_empty();
-        self.acknowledge(now, key, packet_id, publish.qos, nobody, waiting);
+        self.acknowledge(now, key, packet_id, publish.qos, nobody, waiting + logs);
         if let Some((keepers, retained)) = retained.filter(|_| waiting > 0)
             && let Some(client) = self.clients.active(key)
         {

@@ -24,6 +24,7 @@ mod events;
 mod exempt;
 mod farewell;
 mod hook;
+mod ingest;
 mod qos2;
 mod retained;
 mod roster;
@@ -158,6 +159,7 @@ impl World {
             ),
             settings: Arc::new(Settings::default()),
             certificate: None,
+            ingest: None,
         }
     }
 

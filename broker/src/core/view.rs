@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::ids::{BrokerId, ClientId, LogIndex, NodeId};
+use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId};
 use rookery_cluster::retained::RetainedFull;
 use rookery_cluster::topics::Acl;
 
@@ -105,6 +105,8 @@ pub struct Admitted {
     pub settings: Arc<Settings>,
     /// The client's certificate, if the broker wants one.
     pub certificate: Option<Arc<Certificate>>,
+    /// The ingest whose key the client has shown. Its log gets the client's messages.
+    pub ingest: Option<IngestId>,
 }
 
 /// What must stay true about the certificate of a client.

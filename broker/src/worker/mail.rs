@@ -60,6 +60,8 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Stored { batches, through } => shared.stored(batches, through),
             Mail::Retained { conn, broker, filter, page } => shared.on_retained(conn, broker, &filter, page),
             Mail::Hooked(verdicts) => shared.step(Input::Hooked(verdicts)),
+            Mail::Ingested { ingest, token, logged } => shared.step(Input::Ingested { ingest, token, logged }),
+            Mail::IngestRoom(ingest) => shared.step(Input::IngestRoom(ingest)),
             Mail::Publish { publish, answer } => shared.publish(publish, answer),
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),

@@ -84,6 +84,7 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::Administer(command) => administration::run(state, cx, command),
         Body::Outside(change) => outside::run(state, cx, change),
         Body::Push(change) => pushes::run(state, cx, change),
+        Body::Ingest(change) => super::ingests::run(state, cx, change),
     }
 }
 

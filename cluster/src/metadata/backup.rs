@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use super::access::audit::AuditRecord;
 use super::access::names::{self, FormerNamesOf};
 use super::access::roles::{self, TokenGrant, is_covered};
-use super::access::stored::{self, Grant, NewStored, TextHash};
+use super::access::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::access::trust::BrokerTrust;
 use super::accounts::{Account, MAX_ACCOUNTS};
 use super::apply::{Answer, Cx};
 use super::brokers::Broker;
+use super::ingests::{self, IngestEntry};
 use super::journal::Change;
 use super::namespaces::Namespace;
 use super::outcome::Outcome;
@@ -25,7 +26,7 @@ use super::pushes::{self, Push};
 use super::state::State;
 use super::tokens::{ApiToken, MAX_API_TOKENS};
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, BrokerId, NamespaceId, PushId, TokenId};
+use crate::ids::{AccountId, BrokerId, IngestId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
 use crate::limits::MAX_REVOCATIONS;
 
@@ -69,12 +70,16 @@ pub enum Entry {
     },
     Outside(OutsideOf),
     Push(Push),
+    Ingest(IngestEntry),
 }
 
 impl Entry {
     /// The level that a cluster needs to restore it.
     pub(super) fn level(&self) -> Level {
         match self {
+            Self::Ingest(_) | Self::Stored { grant: Grant { kind: StoredKind::IngestKey { .. }, .. }, .. } => {
+                Level::NINTH
+            }
             Self::Trust(_)
             | Self::FormerNames(_)
             | Self::Stored { .. }
@@ -100,6 +105,7 @@ pub enum Cursor {
     Stored(Option<TextHash>),
     Audit(u64),
     Pushes(Option<(BrokerId, PushId)>),
+    Ingests(Option<IngestId>),
 }
 
 impl Cursor {
@@ -165,8 +171,13 @@ impl State {
             }
             Cursor::Pushes(after) => {
                 let (part, last) = part(&self.pushes.all, after, |it| Entry::Push(it.as_ref().clone()));
-                (part, last.map(|key| Cursor::Pushes(Some(key))))
+                let next = (self.level >= Level::NINTH).then_some(Cursor::Ingests(None));
+                (part, last.map(|key| Cursor::Pushes(Some(key))).or(next))
             }
+            Cursor::Ingests(after) => match self.ingests.entries(after) {
+                Some((part, id)) => (part.into_iter().map(Entry::Ingest).collect(), Some(Cursor::Ingests(Some(id)))),
+                None => (Vec::new(), None),
+            },
         }
     }
 
@@ -252,6 +263,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Audited { number, record } => state.access.administration.audit.restore(*number, record),
             Entry::Outside(entry) => outside::restore(state, entry),
             Entry::Push(push) => pushes::restore(state, push),
+            Entry::Ingest(entry) => ingests::restore(state, entry),
         }
     }
     Ok(Outcome::Done)

@@ -203,6 +203,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.access.stored.forget(id);
     state.outside.forget(id);
     super::pushes::forget(state, id);
+    super::ingests::forget(state, id);
     state.brokers.remove(&id);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)

@@ -10,6 +10,7 @@ use super::access::stored::StoredChange;
 use super::access::trust::TrustCommand;
 use super::backup::Entry;
 use super::brokers::{BrokerPatch, BrokerSettings};
+use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
 use super::names::Name;
@@ -225,6 +226,8 @@ pub enum CommandBody {
     Outside(OutsideChange),
     /// Creates, changes or deletes a push subscription.
     Push(PushChange),
+    /// Creates, changes or deletes an ingest.
+    Ingest(IngestChange),
 }
 
 impl CommandBody {
@@ -243,6 +246,7 @@ impl CommandBody {
             Self::Administer(_) => Level::SIXTH,
             Self::Outside(_) => Level::SEVENTH,
             Self::Push(_) => Level::EIGHTH,
+            Self::Ingest(_) => Level::NINTH,
             _ => Level::FIRST,
         }
     }

@@ -14,6 +14,7 @@ mod brokers;
 mod cluster;
 mod command;
 pub mod handle;
+mod ingests;
 mod journal;
 mod keys;
 mod leaving;
@@ -52,6 +53,11 @@ pub use brokers::{AuthType, Broker, BrokerPatch, BrokerSettings, ClaimMode, MAX_
 pub use cluster::{Cluster, JoinToken, MAX_JOIN_TOKENS};
 pub use command::{Command, CommandBody};
 pub use handle::{Metadata, machine};
+pub use ingests::{
+    Bucket, BucketAccess, Destination, Ingest, IngestChange, IngestEntry, IngestPatch, IngestSettings, IngestView,
+    KeyScope, KeyScopes, MAX_INGESTS, MAX_INGESTS_OF_ACCOUNT, MAX_VIEW_BYTES, MAX_VIEWS, NewIngestKey, Outputs,
+    SEAL_AGE_MS, SEAL_BYTES, ViewVersion,
+};
 pub use journal::{Change, JOURNAL_MEMORY};
 pub use keys::{Key, KeyState, Kid, MAX_KEYS, NewKey};
 pub use limits::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, Preset};

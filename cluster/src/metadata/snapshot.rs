@@ -13,8 +13,10 @@ const STATE: u8 = 2;
 const STATE_AND_ACCESS: u8 = 3;
 /// First byte at [`Level::SEVENTH`]: the state, `Access` and `Outside` follow.
 const WITH_OUTSIDE: u8 = 4;
-/// First byte since [`Level::EIGHTH`]: `Pushes` follows these.
+/// First byte at [`Level::EIGHTH`]: `Pushes` follows these.
 const WITH_PUSHES: u8 = 5;
+/// First byte since [`Level::NINTH`]: `Ingests` follows these.
+const WITH_INGESTS: u8 = 6;
 
 impl State {
     /// Encodes the whole state, so that every node of the cluster can read it. The same commands give the same bytes.
@@ -25,8 +27,10 @@ impl State {
             postcard::to_extend(&(self, &self.access), vec![STATE_AND_ACCESS])
         } else if self.level < Level::EIGHTH {
             postcard::to_extend(&(self, &self.access, &self.outside), vec![WITH_OUTSIDE])
-        } else {
+        } else if self.level < Level::NINTH {
             postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes), vec![WITH_PUSHES])
+        } else {
+            postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes, &self.ingests), vec![WITH_INGESTS])
         };
         encoded.expect("writing to a vector cannot fail").into()
     }
@@ -35,6 +39,10 @@ impl State {
     pub fn from_snapshot(bytes: &[u8]) -> Result<State, UnknownCommand> {
         const WHAT: &str = "metadata snapshot";
         let mut state: State = match version_of(bytes) {
+            Some(WITH_INGESTS) => {
+                let (state, access, outside, pushes, ingests) = decode_versioned(bytes, WITH_INGESTS, WHAT)?;
+                State { access, outside, pushes, ingests, ..state }
+            }
             Some(WITH_PUSHES) => {
                 let (state, access, outside, pushes) = decode_versioned(bytes, WITH_PUSHES, WHAT)?;
                 State { access, outside, pushes, ..state }

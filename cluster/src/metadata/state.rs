@@ -10,6 +10,7 @@ use super::access::Access;
 use super::accounts::Account;
 use super::brokers::Broker;
 use super::cluster::{Cluster, JoinToken};
+use super::ingests::Ingests;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
 use super::maps;
@@ -61,6 +62,9 @@ pub struct State {
     /// Stored after `outside`.
     #[serde(skip)]
     pub(super) pushes: Pushes,
+    /// Stored after `pushes`.
+    #[serde(skip)]
+    pub(super) ingests: Ingests,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]
@@ -97,6 +101,7 @@ impl Default for State {
             access: Access::default(),
             outside: Outside::default(),
             pushes: Pushes::default(),
+            ingests: Ingests::default(),
             index: Index::default(),
             journal: Journal::default(),
             applied: LogIndex(0),

@@ -5,6 +5,7 @@ mod audit;
 mod brokers;
 mod clients;
 mod cluster;
+mod ingests;
 mod keys;
 mod logins;
 mod namespaces;
@@ -22,6 +23,7 @@ use rookery_proto::admin::logins_server::LoginsServer;
 use rookery_proto::admin::namespaces_server::NamespacesServer;
 use rookery_proto::admin::push_subscriptions_server::PushSubscriptionsServer;
 use rookery_proto::admin::tokens_server::TokensServer;
+use rookery_proto::ingest::ingests_server::IngestsServer;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::service::Routes;
 use tonic::{Code, Status};
@@ -50,6 +52,7 @@ pub fn routes(service: Service) -> Routes {
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(LoginsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(PushSubscriptionsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(IngestsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(ClusterServer::new(api).max_decoding_message_size(MAX_REQUEST_BYTES));
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(rookery_proto::DESCRIPTORS)
@@ -63,6 +66,7 @@ pub fn routes(service: Service) -> Routes {
         .with_service_name("rookery.admin.v1.Audit")
         .with_service_name("rookery.admin.v1.Logins")
         .with_service_name("rookery.admin.v1.PushSubscriptions")
+        .with_service_name("rookery.ingest.v1.Ingests")
         .build_v1();
     match reflection {
         Ok(reflection) => routes = routes.add_service(reflection),

@@ -6,6 +6,7 @@ mod codes;
 mod envelope;
 mod fields;
 mod given;
+mod ingest;
 mod json;
 mod messages;
 mod openapi;
@@ -62,6 +63,9 @@ async fn handle(State(service): State<Service>, request: Request) -> Response {
 /// The answer to a request.
 pub(super) async fn respond(service: &Service, request: Request) -> Response {
     let (parts, body) = request.into_parts();
+    if let Some(way) = ingest::find(parts.uri.path()) {
+        return ingest::respond(service, way, &parts, body).await;
+    }
     if let Some(way) = messages::find(parts.uri.path()) {
         return messages::respond(service, &way, &parts, body).await;
     }

@@ -5,18 +5,21 @@ use std::sync::Arc;
 use rookery_cluster::metadata::{ApiToken, Origin, Scope, State, TokenGrant};
 
 use super::{Call, Service};
+use crate::api::action::Action;
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
 use crate::api::time::rfc3339;
-use crate::auth::{TokenDenied, check_api_token, is_owner, named_api_token};
+use crate::auth::{TokenDenied, check_api_token, is_ingest_bearer, is_owner, named_api_token};
 
 /// Who the audit log says it was if somebody can read a node's data folder.
 const OWNER: &str = "owner of a data folder";
 
 /// Who calls.
 pub(super) struct Identity {
-    /// `None`: somebody who can read a node's data folder.
+    /// Without it and without `key`: somebody who can read a node's data folder.
     pub(super) token: Option<Arc<ApiToken>>,
+    /// The ID of an ingest's key.
+    pub(super) key: Option<String>,
     /// What the token covers, and how much of that it may use.
     pub(super) scope: Scope,
     pub(super) grant: TokenGrant,
@@ -27,13 +30,22 @@ impl Identity {
     pub(super) fn origin(&self, call: &Call<'_>) -> Origin {
         let (token, name) = match &self.token {
             Some(token) => (Some(token.id), token.name.clone()),
-            None => (None, OWNER.to_owned()),
+            None => (None, self.key.as_ref().map_or(OWNER.to_owned(), |id| format!("ingest key {id}"))),
         };
         Origin { token, name, address: call.address, door: call.door }
     }
 }
 
 impl Service {
+    /// Who asks for `action`, and a state that confirms it.
+    pub(super) async fn identify(&self, call: &Call<'_>, action: &Action) -> Result<(Identity, Arc<State>), ApiError> {
+        match call.token.filter(|token| is_ingest_bearer(token)) {
+            Some(key) => self.key_holder(key, action).await,
+            // `Status` and `Members` also answer without a majority. They show only what this node knows.
+            None => self.authenticate(call, matches!(action, Action::Status | Action::Members)).await,
+        }
+    }
+
     /// Who calls, and a state that confirms it. This node may not know yet that a token was created or revoked, so it asks
     /// the cluster. With `here`, its own copy of the metadata is enough.
     pub(super) async fn authenticate(&self, call: &Call<'_>, here: bool) -> Result<(Identity, Arc<State>), ApiError> {
@@ -45,12 +57,12 @@ impl Service {
         let now = self.0.clock.wall();
         if is_owner(&self.0.sealer, token, now) {
             let state = if here { self.0.metadata.view() } else { self.read().await? };
-            return Ok((Identity { token: None, scope: Scope::All, grant: TokenGrant::default() }, state));
+            return Ok((Identity { token: None, key: None, scope: Scope::All, grant: TokenGrant::default() }, state));
         }
         let check = |state: Arc<State>| {
             check_api_token(&state, token, now).map(|found| {
                 let (scope, grant) = (found.scope, state.grant(found.id));
-                (Identity { token: Some(found), scope, grant }, state)
+                (Identity { token: Some(found), key: None, scope, grant }, state)
             })
         };
         let checked = match check(self.0.metadata.view()) {

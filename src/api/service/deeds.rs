@@ -156,6 +156,7 @@ impl Caller<'_> {
                 About { details: details.to_owned(), ..self.of_broker(broker) }
             }
             Action::Push(action, broker) => About { details: pushed(action), ..self.of_broker(broker) },
+            Action::Ingest(action, broker, name) => About { details: action.details(name), ..self.of_broker(broker) },
             Action::RemoveNode { node } => About { subject: node.clone(), ..self.somewhere() },
             _ => self.somewhere(),
         }

@@ -98,6 +98,7 @@ impl Service {
             }
             let (command, count) = resealed(&state, &self.0.sealer, to, self.0.rng.as_ref())?;
             if count == 0 {
+                changed += self.reseal_buckets(&state, to).await?;
                 return Ok(Reply::SealingKey { id: to.to_string(), changed });
             }
             let written = self.0.metadata.propose(CommandBody::Trust(command)).await;
@@ -121,7 +122,7 @@ fn resealed(state: &State, sealer: &Sealer, to: SealingKeyId, rng: &dyn Rng) -> 
     Ok((Trust::Reseal { to, authority: authority.unwrap_or_default(), signing, clients }, count))
 }
 
-fn unreadable() -> ApiError {
+pub(super) fn unreadable() -> ApiError {
     ApiError::new(
         ApiErrorKind::Precondition,
         "this node cannot decrypt all stored secrets: its cluster.sealing_key lacks the key that encrypts them now",

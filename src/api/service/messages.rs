@@ -13,7 +13,7 @@ use crate::api::action::{BrokerRef, Target};
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
 use crate::api::rights::permit_messages;
-use crate::auth::{Denied, looks_like_api_token};
+use crate::auth::{Denied, is_ingest_key, looks_like_api_token};
 use crate::messages::Messages;
 
 /// What a request shows, and where.
@@ -57,6 +57,10 @@ impl Service {
     pub async fn admit(&self, call: Call<'_>, shown: Shown<'_>) -> Result<Admitted, Barred> {
         if looks_like_api_token(shown.secret) {
             return Ok(self.admit_program(call, shown).await?);
+        }
+        if is_ingest_key(shown.secret) {
+            // Its messages would not get into the ingest's log.
+            return Err(Barred::Client(Denied::NoScope));
         }
         let host = shown.host.rsplit_once(':').map_or(shown.host, |(host, _)| host);
         let server_name = match shown.broker {

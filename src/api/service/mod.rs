@@ -11,18 +11,22 @@ mod cluster;
 mod deeds;
 mod health;
 mod hooks;
+mod ingests;
 mod keys;
 mod logins;
 mod messages;
 mod names;
 mod namespaces;
 mod passwords;
+mod ports;
 mod pushes;
 mod request;
 mod revocations;
 mod tokens;
 
+pub use ingests::IngestPort;
 pub(super) use messages::{Barred, Shown};
+pub use ports::{ClusterView, Everywhere, Readiness};
 pub(super) use request::derived;
 pub use tokens::administered_until;
 
@@ -32,21 +36,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::clock::{SharedClock, UnixMillis};
-use rookery_cluster::consensus::{BoxFuture, GroupStatus, ProposeError};
-use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::ids::{AccountId, BrokerId, GroupId, LogIndex, NodeId, RequestId};
-use rookery_cluster::membership::Member;
+use rookery_cluster::consensus::ProposeError;
+use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, RequestId};
 use rookery_cluster::metadata::{
     Administer, Broker, CommandBody, Created, Door, Level, Metadata, Namespace, Role, Scope, State, TokenGrant,
 };
 use rookery_cluster::rng::SharedRng;
 
-use super::action::{Action, BackupAsked, BrokerRef, Target};
+use super::action::{Action, BrokerRef, Target};
 use super::error::{ApiError, ApiErrorKind};
 use super::guesses::Guesses;
 use super::refused::{Refused, Why};
-use super::reply::{BackupPart, Reply};
+use super::reply::Reply;
 use super::uses::Uses;
 use crate::auth::Sealer;
 use crate::messages::Messages;
@@ -55,42 +56,6 @@ use audit::{Refusals, Trail};
 
 /// If a read takes longer than this, the service checks whether there is a majority at all.
 const PATIENCE: Duration = Duration::from_millis(300);
-
-/// Waits until a committed change is in force on every live node (P2).
-pub trait Everywhere: Send + Sync + 'static {
-    /// Resolves when every live node has applied the metadata up to `index` or has lost its lease. An error names the
-    /// nodes that did neither in time. The change is committed in any case.
-    fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>>;
-}
-
-/// The cluster as this node sees it.
-pub trait ClusterView: Send + Sync + 'static {
-    /// This node.
-    fn me(&self) -> NodeId;
-    /// Whether this node can serve clients; if not, why.
-    fn ready(&self) -> Readiness;
-    /// Whether the Raft groups of this node have all their replicas and a leader; if not, what is missing.
-    fn settled(&self) -> Readiness;
-    /// The Raft groups, by id.
-    fn groups(&self) -> Vec<(GroupId, GroupStatus)>;
-    /// The members as the failure detector sees them.
-    fn members(&self) -> Vec<Member>;
-    /// The round trips between nodes as far as this node knows them, each with the node that measured it.
-    fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
-    /// Problems that clients may notice soon, with what to do.
-    fn warnings(&self) -> Vec<String>;
-    /// What `nodes` say about clients, and which of the nodes did not answer in time.
-    fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async { (ClientsFound::default(), nodes) })
-    }
-    /// A part of a backup, or why it cannot be made now.
-    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
-        Box::pin(async { Err("this node makes no backups".to_owned()) })
-    }
-}
-
-/// `Ok`, or the reason why not, in a few words.
-pub type Readiness = Result<(), String>;
 
 /// What a broker's endpoint consists of, besides the names of the broker and its namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,9 +161,7 @@ impl Service {
     /// # Errors
     /// See [`ApiErrorKind`], which says whether anything was changed.
     pub async fn run(&self, call: Call<'_>, action: Action) -> Result<Reply, ApiError> {
-        // `Status` and `Members` also answer without a majority. They show only what this node knows.
-        let looks_only = matches!(action, Action::Status | Action::Members);
-        let (identity, state) = self.authenticate(&call, looks_only).await?;
+        let (identity, state) = self.identify(&call, &action).await?;
         let grant = identity.grant;
         let scope = match call.account {
             None => identity.scope,
@@ -255,6 +218,8 @@ impl Service {
             Action::SetLogin { broker, rules } => self.set_login(caller, &broker, rules).await,
             Action::DescribeLogin { broker } => self.describe_login(caller, &broker),
             Action::Push(action, broker) => self.pushes(caller, &broker, action).await,
+            Action::ListIngests(broker) => Self::list_ingests(caller, &broker),
+            Action::Ingest(action, broker, name) => self.ingest(caller, &broker, name, action).await,
             _ => self.brokers(caller, action).await,
         }
     }

@@ -22,14 +22,7 @@ impl Service {
     ) -> Result<Reply, ApiError> {
         let id = caller.broker(caller.state, broker)?.1.id;
         let (count, rng) = (order.clients.count(), self.0.rng.as_ref());
-        let seed = match caller.asked.zip(caller.request) {
-            Some((asked, bound)) => Seed::of_request(&self.sealer(caller.state), [asked, bound]),
-            None => Seed::random(rng),
-        };
-        if caller.request.is_some_and(|request| caller.state.outcome_of(request).is_some()) {
-            // The log must say who gets the passwords of an earlier try.
-            self.note(caller, "again".to_owned()).await?;
-        }
+        let seed = self.seed(caller).await?;
         let now = self.0.clock.wall();
         let command = |state: &State| Ok(CommandBody::Stored(new_passwords(state, id, order, &seed, now, rng)?));
         let (index, _) = self.write(caller, command).await?;
@@ -41,6 +34,18 @@ impl Service {
                 "this request ID belongs to an earlier request whose passwords were others, or have been deleted: use a \
                  new request ID",
             )
+        })
+    }
+
+    /// Where the stored credentials of this request come from.
+    pub(super) async fn seed(&self, caller: Caller<'_>) -> Result<Seed, ApiError> {
+        if caller.request.is_some_and(|request| caller.state.outcome_of(request).is_some()) {
+            // The log must say who gets the credentials of an earlier try.
+            self.note(caller, "again".to_owned()).await?;
+        }
+        Ok(match caller.asked.zip(caller.request) {
+            Some((asked, bound)) => Seed::of_request(&self.sealer(caller.state), [asked, bound]),
+            None => Seed::random(self.0.rng.as_ref()),
         })
     }
 
@@ -91,8 +96,11 @@ fn list(state: &State, broker: BrokerId, page: &StoredPage) -> StoredList {
     let view = |(hash, it)| {
         let jti = stored_id(hash, it);
         let revoked = is_stored_revoked(state, &jti, it);
-        let StoredKind::Password = it.grant.kind;
-        StoredView { client_id: it.client.to_string(), jti, kind: "PASSWORD", expires: it.grant.expires, revoked }
+        let kind = match it.grant.kind {
+            StoredKind::Password => "PASSWORD",
+            StoredKind::IngestKey { .. } => "INGEST_KEY",
+        };
+        StoredView { client_id: it.client.to_string(), jti, kind, expires: it.grant.expires, revoked }
     };
     let total = state.stored_count(broker);
     let credentials: Vec<StoredView> = all.take(page.most.min(total)).map(view).collect();

@@ -6,7 +6,9 @@ use rookery_cluster::ids::NamespaceId;
 use rookery_cluster::metadata::{Administer, Name, Preset, Role, TokenGrant};
 
 use super::*;
-use crate::api::action::{ClientsAction, ClientsFilter, NamesAction, PushAction, StoredPage, TargetFields};
+use crate::api::action::{
+    ClientsAction, ClientsFilter, IngestAction, NamesAction, PushAction, StoredPage, TargetFields,
+};
 use crate::api::service::Call;
 use crate::api::{AuthChange, HookChange, Rotation, Wanted};
 use crate::auth::{Clients, Order, TopicAcl};
@@ -29,6 +31,9 @@ const VIEWER: &[&str] = &[
     "ListStored",
     "Push List",
     "Push Describe",
+    "ListIngests",
+    "Ingest Describe",
+    "Ingest ListKeys",
 ];
 /// What a User may do besides.
 const USER: &[&str] = &[
@@ -51,6 +56,9 @@ const USER: &[&str] = &[
     "Push Pause",
     "Push Resume",
     "Push Delete",
+    "Ingest Create",
+    "Ingest Delete",
+    "Ingest RemoveView",
 ];
 
 /// One of each kind. Nothing of what they name exists.
@@ -135,6 +143,12 @@ fn one_of_each() -> Vec<Action> {
         Action::Push(PushAction::Pause(name()), broker()),
         Action::Push(PushAction::Resume(name()), broker()),
         Action::Push(PushAction::Delete(name()), broker()),
+        Action::ListIngests(broker()),
+        Action::Ingest(IngestAction::Describe, broker(), name()),
+        Action::Ingest(IngestAction::ListKeys, broker(), name()),
+        Action::Ingest(IngestAction::Create(Box::default()), broker(), name()),
+        Action::Ingest(IngestAction::Delete, broker(), name()),
+        Action::Ingest(IngestAction::RemoveView("x".into()), broker(), name()),
     ]
 }
 
@@ -143,12 +157,12 @@ fn kind(action: &Action) -> String {
     format!("{action:?}").chars().take_while(|letter| letter.is_alphanumeric()).collect()
 }
 
-/// The same. Actions on clients, names and push subscriptions have a second name.
+/// The same. Actions on clients, names, push subscriptions and ingests have a second name.
 fn kind_in_full(action: &Action) -> String {
     let text = format!("{action:?}");
     let mut words = text.split(|letter: char| !letter.is_alphanumeric());
     match (words.next(), words.next()) {
-        (Some(first @ ("Clients" | "Names" | "Push")), Some(second)) => format!("{first} {second}"),
+        (Some(first @ ("Clients" | "Names" | "Push" | "Ingest")), Some(second)) => format!("{first} {second}"),
         _ => kind(action),
     }
 }

@@ -114,6 +114,7 @@ impl Fake {
             acl: Arc::new(rookery_cluster::topics::Acl::all()),
             settings: self.settings.clone(),
             certificate: None,
+            ingest: None,
         }
     }
 
@@ -167,6 +168,8 @@ impl View for Fake {
 }
 
 impl Services for Fake {
+    fn ingest(&self, _: Arc<Mailbox>, _: rookery_cluster::ids::IngestId, _: u64, _: rookery_broker::core::IngestBatch) {
+    }
     fn view(&self) -> &dyn View {
         self
     }

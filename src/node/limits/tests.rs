@@ -150,6 +150,7 @@ impl World {
             acl: Arc::new(self.acl.clone()),
             settings: Arc::new(settings(&self.limits)),
             certificate: None,
+            ingest: None,
         };
         self.step(Input::Authenticated { conn, result: Ok(admitted) })
     }

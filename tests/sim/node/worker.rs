@@ -381,6 +381,7 @@ impl World {
                 acl: Arc::new(Acl::new(&["#".into()], &["#".into(), "$events/#".into()], "").expect("valid")),
                 settings: Arc::new(Settings { client_events: w.events.is_some(), ..Settings::default() }),
                 certificate: None,
+                ingest: None,
             };
             let result = if good { Ok(admitted()) } else { Err(ReasonCode::NOT_AUTHORIZED) };
             w.post(life, worker, Mail::Authenticated { conn, result });

@@ -70,6 +70,8 @@ pub struct Client {
     /// When a session without a connection is deleted.
     parked_until: Option<Moment>,
     pub(super) meter: Meter,
+    /// Whether its next publish waits for room in the log of its ingest.
+    pub(super) awaits_log: bool,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,7 @@ impl Client {
             wills_before: None,
             parked_until: None,
             meter: Meter::default(),
+            awaits_log: false,
         }
     }
 
@@ -259,7 +262,8 @@ impl Client {
 
     /// Whether nothing is read from the client for now.
     pub(super) fn waits(&self) -> bool {
-        self.persisting.is_some() || self.counting.is_some() || self.session.paused() || self.meter.waits()
+        let asks = self.persisting.is_some() || self.counting.is_some();
+        asks || self.awaits_log || self.session.paused() || self.meter.waits()
     }
 
     pub(super) fn pending_answers(&self) -> usize {

@@ -6,6 +6,7 @@ mod client;
 mod connecting;
 mod connection;
 mod deadlines;
+mod ingest;
 mod meter;
 mod output;
 mod parked;

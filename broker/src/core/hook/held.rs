@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClientKey, FiringWill};
-use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId, IngestId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::retained::Time;
 use rookery_cluster::topics::ShareStrategy;
@@ -47,6 +47,8 @@ pub struct Held {
     pub since: Moment,
     /// See [`Core::time_on_arrival`](crate::core::Core).
     pub time: Option<Time>,
+    /// The ingest whose log gets it.
+    pub ingest: Option<IngestId>,
 }
 
 /// Why a message that may be published has to wait.

@@ -64,6 +64,7 @@ impl Core {
             strategy: settings.shared_strategy,
             since: now,
             time: self.time_on_arrival(message.retain),
+            ingest: None,
         };
         Ok((held, asks))
     }

@@ -103,11 +103,17 @@ impl Core {
         let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && members.is_empty();
         let reason = if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS };
         let confirmations = retained.filter(|_| waiting > 0).map(|(keepers, retained)| (keepers.needed(), retained));
+        let logs = match (held.ingest, held.author) {
+            (Some(ingest), Author::Client { conn, ack }) => {
+                self.ingests.append(ingest, publish.topic, publish.payload, ack.map(|ack| (conn, ack)))
+            }
+            _ => 0,
+        };
         match held.author {
             Author::Client { conn, ack: Some(ack) } => {
                 let key = self.clients.successor(conn);
                 if let Some(client) = self.clients.publisher(key) {
-                    client.session_mut().settle(ack, reason, waiting, now);
+                    client.session_mut().settle(ack, reason, waiting + logs, now);
                     if let Some((needed, retained)) = confirmations {
                         client.need_confirmations(ack, needed, retained);
                     }

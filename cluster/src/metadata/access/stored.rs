@@ -13,12 +13,13 @@ use serde::{Deserialize, Serialize};
 
 use super::super::apply::{Answer, Cx};
 use super::super::brokers;
+use super::super::ingests::KeyScopes;
 use super::super::journal::Change;
 use super::super::limits::MAX_CLIENT_ID_BYTES;
 use super::super::outcome::{Outcome, Refused};
 use super::super::state::State;
 use crate::clock::UnixMillis;
-use crate::ids::{BrokerId, ClientId};
+use crate::ids::{BrokerId, ClientId, IngestId};
 
 /// Most stored credentials of one broker. Each takes about 200 bytes of memory on every node.
 pub const MAX_STORED_OF_BROKER: usize = 250_000;
@@ -37,6 +38,13 @@ pub type TextHash = [u8; 32];
 pub enum StoredKind {
     /// A device sends it as its MQTT password.
     Password,
+    /// Any number of devices and programs send it, as their MQTT password or over HTTP. Since `Level::NINTH`.
+    IngestKey {
+        /// The ingest that it belongs to.
+        ingest: IngestId,
+        /// What it allows.
+        scopes: KeyScopes,
+    },
 }
 
 /// What the credentials that were issued together have in common.
@@ -251,7 +259,7 @@ pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &StoredChange)
     }
 }
 
-fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
+pub(in crate::metadata) fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
     brokers::existing(state, grant.broker)?;
     if grant.publish.iter().chain(&grant.subscribe).map(String::len).sum::<usize>() > MAX_GRANT_BYTES {
         return Err(Refused::invalid(format!("the topic filters have more than {MAX_GRANT_BYTES} bytes: name fewer")));
@@ -277,7 +285,7 @@ fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer 
     Ok(Outcome::Done)
 }
 
-fn delete(
+pub(in crate::metadata) fn delete(
     state: &mut State,
     cx: Cx,
     broker: BrokerId,

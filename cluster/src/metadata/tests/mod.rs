@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod handle;
+mod ingests;
 mod names;
 mod nodes;
 mod outside;

@@ -195,7 +195,7 @@ fn a_snapshot_of_another_kind_is_not_restored() {
     let mut machine = MetadataMachine::new(Box::new(|_, _| {}));
     assert!(machine.restore(&[]).is_err());
     assert!(machine.restore(&snapshot[..snapshot.len() - 1]).is_err());
-    assert!(machine.restore(&[&[6], &snapshot[1..]].concat()).is_err());
+    assert!(machine.restore(&[&[7], &snapshot[1..]].concat()).is_err());
     assert_eq!(machine.restore(&snapshot), Ok(()));
     assert_eq!(machine.snapshot(), snapshot);
 }

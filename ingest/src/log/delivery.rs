@@ -1,0 +1,229 @@
+//! The task that delivers the sealed segments of one log. A few segments are uploaded at a time. Their markers follow
+//! in order, so a consumer that has seen a marker has seen all earlier ones of the epoch.
+
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{self, join_all};
+use futures_util::{StreamExt as _, stream};
+use rookery_cluster::metadata::{Destination, Ingest};
+
+use super::Log;
+use super::files::Stage;
+use super::state::Sealed;
+use crate::record::Segment;
+use crate::render::{Marker, Object, Place};
+use crate::store::Store;
+use crate::view::View;
+
+/// Segments of one log that are uploaded at a time.
+const SEGMENTS: usize = 4;
+/// Their bytes, unless it is a single one.
+const SEGMENTS_BYTES: u64 = 16 << 20;
+/// Objects of one segment that are uploaded at a time.
+const OBJECTS: usize = 4;
+/// The pause after the first failure. It doubles up to [`LONGEST_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+
+/// A destination, with the record that it was made of.
+type Opened = (Arc<Ingest>, Arc<dyn Store>);
+
+/// A segment whose objects are stored.
+struct Uploaded {
+    /// `None`: it needs none.
+    marker: Option<Marker>,
+    is_damaged: bool,
+}
+
+/// Delivers until the log is closed and empty.
+pub async fn run(log: Arc<Log>) {
+    let (mut opened, mut pause) = (None, FIRST_PAUSE);
+    loop {
+        let (batch, is_done) = log.update(|state| (next_batch(state.sealed.iter()), state.is_done()));
+        if is_done {
+            break;
+        } else if batch.is_empty() {
+            log.to_deliver.notified().await;
+        } else if let Err(error) = deliver(&log, &mut opened, &batch).await {
+            tracing::warn!(ingest = %log.record().name, %error, "a segment of an ingest is not delivered; it stays on the disk, and this node tries again");
+            log.update(|state| {
+                state.counted.delivery_errors += 1;
+                state.delivery_error = Some(error);
+            });
+            // The node's credentials may have changed.
+            opened = None;
+            let spread = pause.mul_f64(0.5 + (log.shared.parts.rng.u64() % 512) as f64 / 1024.0);
+            let _ = tokio::time::timeout(spread, log.changed.notified()).await;
+            pause = LONGEST_PAUSE.min(pause * 2);
+        } else {
+            pause = FIRST_PAUSE;
+        }
+    }
+    let ended = log.clone();
+    let _ = tokio::task::spawn_blocking(move || remove_plans(&ended, true)).await;
+    log.state.lock().delivery_has_ended = true;
+}
+
+fn next_batch<'a>(sealed: impl Iterator<Item = &'a Sealed>) -> Vec<Sealed> {
+    let mut bytes = 0;
+    let fits = |(at, sealed): &(usize, &Sealed)| {
+        bytes += sealed.bytes;
+        *at == 0 || bytes <= SEGMENTS_BYTES
+    };
+    sealed.take(SEGMENTS).enumerate().take_while(fits).map(|(_, sealed)| sealed.clone()).collect()
+}
+
+/// Delivers the first segments of the log to the ingest's current destination.
+async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) -> Result<(), String> {
+    let record = log.record();
+    let store = match opened.take().filter(|(of, _)| Arc::ptr_eq(of, &record)) {
+        Some((_, store)) => store,
+        None => {
+            let record = record.clone();
+            blocking(log, move |log| log.shared.parts.node.store(&record)).await?
+        }
+    };
+    *opened = Some((record.clone(), store.clone()));
+    let places: Vec<Place> = batch.iter().map(|sealed| place(log, &record, sealed)).collect();
+    let uploads = batch.iter().zip(&places).map(|(sealed, place)| upload(log, &*store, sealed, place));
+    for ((sealed, place), uploaded) in batch.iter().zip(&places).zip(join_all(uploads).await) {
+        let uploaded = uploaded?;
+        if let Some(marker) = &uploaded.marker {
+            store.put(marker.object(place)).await?;
+        }
+        finish(log, sealed.clone(), uploaded).await?;
+    }
+    Ok(())
+}
+
+fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> Place {
+    let mut base = format!("{}/node-{}/{}", log.shared.parts.region, id.node, id.epoch);
+    if let Destination::Bucket(bucket) = &record.settings.destination
+        && !bucket.prefix.is_empty()
+    {
+        base = format!("{}/{base}", bucket.prefix);
+    }
+    Place { base, segment: format!("seg-{:08}", id.number) }
+}
+
+/// Stores all objects of a segment but its marker. The segment is read again for each view, so that a slow destination
+/// keeps no more in memory than the objects that are on their way.
+async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &Place) -> Result<Uploaded, String> {
+    // This file may be an older and shorter state of the segment that the marker describes.
+    if sealed.is_inherited && store.has(place.marker()).await? {
+        return Ok(Uploaded { marker: None, is_damaged: false });
+    }
+    let (outputs, at) = (sealed.plan.settings.outputs, place.clone());
+    let whole = convert(log, sealed, move |segment, is_damaged| {
+        let (mut marker, mut objects) = (Marker::new(&at, segment), Vec::new());
+        if segment.bytes().is_empty() {
+            return Ok((Uploaded { marker: None, is_damaged }, objects));
+        }
+        objects.extend(outputs.segments.then(|| marker.add_segment(&at, segment)).transpose()?);
+        objects.extend(outputs.parquet.then(|| marker.add_raw(&at, segment)).transpose()?);
+        Ok((Uploaded { marker: Some(marker), is_damaged }, objects))
+    });
+    let (mut uploaded, objects) = whole.await?;
+    put_all(store, objects).await?;
+    for view in sealed.plan.views.iter().filter(|_| outputs.views) {
+        let Some(mut marker) = uploaded.marker.take() else { break };
+        let (view, at) = (view.clone(), place.clone());
+        let converted = convert(log, sealed, move |segment, _| {
+            let parsed = View::parse(&view.text).map_err(|error| format!("view {}: {error}", view.version.name))?;
+            marker.add_view(&at, segment, &parsed).map(|objects| (marker, objects))
+        });
+        let (marker, objects) = converted.await?;
+        put_all(store, objects).await?;
+        uploaded.marker = Some(marker);
+    }
+    Ok(uploaded)
+}
+
+/// Reads a segment and runs `work`, which also learns whether a part of the file is damaged.
+async fn convert<T: Send + 'static>(
+    log: &Arc<Log>,
+    &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
+    work: impl FnOnce(&Segment, bool) -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    // The semaphore is never closed.
+    let _turn = log.shared.conversions.acquire().await;
+    let converted = blocking(log, move |log| {
+        let files = &log.shared.files;
+        let mut bytes = match files.read(id, stage) {
+            // Somebody has removed it. The later segments must not wait for it.
+            Err(error) if error.kind() == ErrorKind::NotFound => Default::default(),
+            read => read.map_err(|error| format!("cannot read {}: {error}", files.path(id, stage).display()))?,
+        };
+        if !is_inherited {
+            bytes.truncate(length as usize);
+        }
+        let expected = length.max(bytes.len() as u64);
+        let segment = Segment::read(bytes);
+        work(&segment, (segment.bytes().len() as u64) < expected)
+    });
+    converted.await
+}
+
+/// Begins no upload after one has failed. Those in progress end first, so that none overtakes the next try.
+async fn put_all(store: &dyn Store, objects: Vec<Object>) -> Result<(), String> {
+    let failure = std::sync::OnceLock::new();
+    let objects = stream::iter(objects).take_while(|_| future::ready(failure.get().is_none()));
+    let put = async |object| _ = store.put(object).await.map_err(|error| failure.set(error));
+    objects.for_each_concurrent(OBJECTS, &put).await;
+    failure.into_inner().map_or(Ok(()), Err)
+}
+
+/// The first segment of the log has its marker.
+async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }: Uploaded) -> Result<(), String> {
+    let (Sealed { id, stage, bytes, is_copied, .. }, parts) = (sealed, &log.shared.parts);
+    let removed = blocking(log, move |log| {
+        let files = &log.shared.files;
+        if is_damaged {
+            let file = files.path(id, Stage::Damaged);
+            tracing::error!(file = %file.display(), "a segment of an ingest is damaged or missing; only the frames before the damage were delivered, and the file is kept");
+        }
+        let removed = if is_damaged { files.rename(id, stage, Stage::Damaged) } else { files.remove(id, stage) };
+        if let Err(error) = removed {
+            tracing::warn!(segment = %id, %error, "a delivered segment cannot be removed from the disk");
+        }
+        remove_plans(log, false);
+        Ok(())
+    });
+    removed.await?;
+    log.update(|state| {
+        state.sealed.pop_front();
+        state.delivery_error = None;
+        let counted = &mut state.counted;
+        counted.backlog_bytes -= bytes;
+        counted.log_errors += u64::from(is_damaged);
+        if let Some(marker) = marker {
+            let (rows, dead_letters) = marker.rows_and_dead_letters();
+            counted.delivered_segments += 1;
+            counted.delivered_bytes += marker.bytes();
+            counted.view_rows += rows;
+            counted.dead_letters += dead_letters;
+        }
+    });
+    // After a restart, this node does not know which one has the copy.
+    for other in is_copied.then(|| parts.node.others()).into_iter().flatten() {
+        parts.runtime.spawn(parts.node.release(other, id.name()));
+    }
+    Ok(())
+}
+
+fn remove_plans(log: &Log, all: bool) {
+    for revision in log.update(|state| state.take_old_plans(all)) {
+        // If it stays, it is found again after the next start.
+        let _ = log.shared.files.remove_plan(log.id, revision);
+    }
+}
+
+async fn blocking<T: Send + 'static>(
+    log: &Arc<Log>,
+    work: impl FnOnce(&Log) -> Result<T, String> + Send + 'static,
+) -> Result<T, String> {
+    let log = log.clone();
+    tokio::task::spawn_blocking(move || work(&log)).await.map_err(|error| error.to_string())?
+}

@@ -1,0 +1,186 @@
+//! The files of the logs. All are in one folder.
+//!
+//! | name | content |
+//! | --- | --- |
+//! | `INGEST-NODE-EPOCH-NUMBER.open` | frames. If NODE is another node, it is a copy |
+//! | `INGEST-NODE-EPOCH-NUMBER.sealed-REVISION` | frames, to be converted with the views of that revision |
+//! | `INGEST-NODE-EPOCH-NUMBER.damaged` | a sealed segment with a wrong checksum, kept for the operator |
+//! | `INGEST.plan-REVISION` | the byte 1, and the ingest's record in postcard. REVISION is its `modified_on` |
+//!
+//! With its plans, a log can be delivered after the ingest was changed or deleted.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::disk::{DiskFile, SharedDisk, read_all};
+use rookery_cluster::ids::{IngestId, NodeId};
+use rookery_cluster::metadata::Ingest;
+use rookery_proto::ingest::SegmentName;
+
+use crate::frame;
+
+/// First byte of a plan.
+const PLAN_VERSION: u8 = 1;
+
+/// Identifies a segment in the whole cluster. The order is that of their delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentId {
+    pub ingest: IngestId,
+    /// The node that accepted its frames.
+    pub node: NodeId,
+    pub epoch: u64,
+    pub number: u64,
+}
+
+impl SegmentId {
+    pub fn named(node: NodeId, SegmentName { ingest, epoch, number }: SegmentName) -> Self {
+        Self { ingest: IngestId(ingest), node, epoch, number }
+    }
+
+    pub fn name(self) -> SegmentName {
+        SegmentName { ingest: self.ingest.0, epoch: self.epoch, number: self.number }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let numbers: Vec<u64> = text.split('-').map(|part| part.parse().ok()).collect::<Option<_>>()?;
+        let [ingest, node, epoch, number] = numbers[..] else { return None };
+        Some(Self { ingest: IngestId(ingest), node: NodeId(node), epoch, number })
+    }
+}
+
+impl fmt::Display for SegmentId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}-{}", self.ingest, self.node, self.epoch, self.number)
+    }
+}
+
+/// The ending of a segment's file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    Open,
+    Sealed(UnixMillis),
+    Damaged,
+}
+
+/// The files of one ingest.
+#[derive(Default)]
+pub struct Found {
+    pub segments: BTreeMap<SegmentId, Stage>,
+    pub plans: Vec<UnixMillis>,
+}
+
+pub struct Files {
+    disk: SharedDisk,
+    folder: PathBuf,
+}
+
+impl Files {
+    pub fn new(disk: SharedDisk, folder: PathBuf) -> Self {
+        Self { disk, folder }
+    }
+
+    pub fn path(&self, id: SegmentId, stage: Stage) -> PathBuf {
+        self.folder.join(match stage {
+            Stage::Open => format!("{id}.open"),
+            Stage::Sealed(revision) => format!("{id}.sealed-{}", revision.0),
+            Stage::Damaged => format!("{id}.damaged"),
+        })
+    }
+
+    fn plan_path(&self, id: IngestId, revision: UnixMillis) -> PathBuf {
+        self.folder.join(format!("{id}.plan-{}", revision.0))
+    }
+
+    pub fn list(&self) -> io::Result<BTreeMap<IngestId, Found>> {
+        let names = match self.disk.list(&self.folder) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            names => names?,
+        };
+        let mut all = BTreeMap::<IngestId, Found>::new();
+        for (stem, ending) in names.iter().filter_map(|name| name.split_once('.')) {
+            let revision = |prefix| ending.strip_prefix(prefix)?.parse().ok().map(UnixMillis);
+            let stage = if ending == "open" { Some(Stage::Open) } else { revision("sealed-").map(Stage::Sealed) };
+            if let Some((id, stage)) = SegmentId::parse(stem).zip(stage) {
+                all.entry(id.ingest).or_default().segments.insert(id, stage);
+            } else if let Some((id, revision)) = stem.parse().ok().zip(revision("plan-")) {
+                all.entry(IngestId(id)).or_default().plans.push(revision);
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn save_plan(&self, ingest: &Ingest) -> io::Result<()> {
+        self.disk.create_dir_all(&self.folder)?;
+        self.folder.parent().map_or(Ok(()), |data| self.disk.sync_dir(data))?;
+        let partial = self.folder.join(format!("{}.partial", ingest.id));
+        let file = self.disk.create(&partial)?;
+        file.write_at(0, &postcard::to_extend(ingest, vec![PLAN_VERSION]).map_err(io::Error::other)?)?;
+        file.sync_data()?;
+        self.disk.rename(&partial, &self.plan_path(ingest.id, ingest.modified_on))?;
+        self.disk.sync_dir(&self.folder)
+    }
+
+    pub fn read_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<Ingest> {
+        match read_all(&*self.disk.open(&self.plan_path(id, revision))?)?.split_first() {
+            Some((&PLAN_VERSION, record)) => postcard::from_bytes(record).map_err(io::Error::other),
+            _ => Err(io::Error::other("it has an unknown version")),
+        }
+    }
+
+    pub fn remove_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<()> {
+        self.disk.remove(&self.plan_path(id, revision))
+    }
+
+    /// Creates an open segment durably. A plan must have been saved before.
+    pub fn create(&self, id: SegmentId) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.disk.create(&self.path(id, Stage::Open))?;
+        self.disk.sync_dir(&self.folder).inspect_err(|_| _ = self.remove(id, Stage::Open)).map(|()| file)
+    }
+
+    pub fn open(&self, id: SegmentId, stage: Stage) -> io::Result<Arc<dyn DiskFile>> {
+        self.disk.open(&self.path(id, stage))
+    }
+
+    pub fn read(&self, id: SegmentId, stage: Stage) -> io::Result<Bytes> {
+        read_all(&*self.open(id, stage)?).map(Bytes::from)
+    }
+
+    /// Cuts off what a crash has left after the last whole frame of an open segment. Returns its new length.
+    pub fn mend(&self, id: SegmentId) -> io::Result<u64> {
+        let file = self.open(id, Stage::Open)?;
+        let bytes = read_all(&*file)?;
+        let intact = frame::intact(&bytes);
+        if intact < bytes.len() {
+            let (segment, bytes) = (id, bytes.len() - intact);
+            tracing::info!(%segment, bytes, "a crash has interrupted a write to the log of an ingest; its rest is cut off");
+            file.set_len(intact as u64)?;
+        }
+        file.sync_data().map(|()| intact as u64)
+    }
+
+    /// Seals an open segment, and returns its stage. A segment that cannot be renamed is delivered all the same:
+    /// otherwise a full disk would stay full.
+    pub fn seal(&self, id: SegmentId, plan: &Ingest) -> Stage {
+        let sealed = Stage::Sealed(plan.modified_on);
+        if self.rename(id, Stage::Open, sealed).is_err() {
+            return Stage::Open;
+        }
+        // If the name is lost, the segment is sealed again after the next start.
+        let _ = self.disk.sync_dir(&self.folder);
+        sealed
+    }
+
+    pub fn rename(&self, id: SegmentId, from: Stage, to: Stage) -> io::Result<()> {
+        self.disk.rename(&self.path(id, from), &self.path(id, to))
+    }
+
+    /// Not durable: a segment that is there again after a crash has its marker already.
+    pub fn remove(&self, id: SegmentId, stage: Stage) -> io::Result<()> {
+        self.disk.remove(&self.path(id, stage))
+    }
+}

@@ -1,0 +1,184 @@
+//! The logs of a node: one for each ingest for which it has accepted something.
+//!
+//! Each log has a thread that writes (`writer`) and a task that delivers (`delivery`). They meet in `state`. `files`
+//! has the names on the disk, and `copies` what the node keeps for other nodes.
+//!
+//! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
+
+mod copies;
+mod delivery;
+mod files;
+mod one;
+mod state;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rookery_cluster::clock::SharedClock;
+use rookery_cluster::disk::SharedDisk;
+use rookery_cluster::ids::{IngestId, NodeId, NodeLife};
+use rookery_cluster::metadata::Ingest;
+use rookery_cluster::rng::SharedRng;
+use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
+
+use self::files::Files;
+pub use self::one::{Log, Refused, Request};
+use crate::store::Store;
+
+/// Segments that a node converts at a time, of all ingests together.
+const CONVERSIONS: usize = 2;
+/// How often a stopping node looks whether all is delivered.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The rest of the node, as its logs see it.
+pub trait Node: Send + Sync + 'static {
+    /// The current record of an ingest. `None`: it was deleted.
+    fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>>;
+    /// The destination of an ingest, or why it cannot be used. May read files.
+    fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
+    /// Bytes that may still be written to the disk of the logs.
+    fn free_bytes(&self) -> u64;
+    /// The other nodes that are live, in the order in which this node prefers them for copies.
+    fn others(&self) -> Vec<NodeId>;
+    /// Whether a node was removed from the cluster for good.
+    fn was_removed(&self, node: NodeId) -> bool;
+    /// Has another node call [`Logs::copy`]. Ends within a time limit.
+    fn copy(&self, to: NodeId, request: CopyRequest) -> BoxFuture<'static, Result<(), String>>;
+    /// Has another node call [`Logs::release`], if it can be reached. Ends within a time limit.
+    fn release(&self, to: NodeId, through: SegmentName) -> BoxFuture<'static, ()>;
+}
+
+/// What the logs are started with.
+pub struct Parts {
+    /// The rest of the node.
+    pub node: Arc<dyn Node>,
+    /// This run of the node.
+    pub life: NodeLife,
+    /// The first part of all keys after the prefix.
+    pub region: String,
+    /// The folder of the logs. It is created with the first frame.
+    pub folder: PathBuf,
+    /// Bytes that one log may have before it is full.
+    pub backlog_bytes: u64,
+    /// The disk.
+    pub disk: SharedDisk,
+    /// The clock.
+    pub clock: SharedClock,
+    /// The source of random bytes.
+    pub rng: SharedRng,
+    /// Runs the deliveries. They end with it.
+    pub runtime: Handle,
+}
+
+/// What all logs of a node use.
+struct Shared {
+    parts: Parts,
+    files: Files,
+    conversions: Semaphore,
+}
+
+/// The logs of a node.
+pub struct Logs {
+    shared: Arc<Shared>,
+    /// `None` once the node stops.
+    all: Mutex<Option<BTreeMap<IngestId, Arc<Log>>>>,
+}
+
+impl Logs {
+    /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
+    pub fn start(parts: Parts) -> Self {
+        let files = Files::new(parts.disk.clone(), parts.folder.clone());
+        let shared = Arc::new(Shared { parts, files, conversions: Semaphore::new(CONVERSIONS) });
+        let mut all = BTreeMap::new();
+        let resume = |(id, found)| match Log::resume(&shared, id, found) {
+            Ok(log) => _ = all.insert(id, log),
+            Err(error) => {
+                tracing::error!(ingest = %id, %error, "the log of an ingest is not delivered until this node starts again; its files stay")
+            }
+        };
+        match shared.files.list() {
+            Ok(found) => found.into_iter().for_each(resume),
+            Err(error) => {
+                tracing::error!(%error, "the logs of ingests cannot be listed, and are not delivered until this node starts again")
+            }
+        }
+        Self { shared, all: Mutex::new(Some(all)) }
+    }
+
+    /// The log of an ingest. `None` if there is no such ingest, or the node stops.
+    pub fn of(&self, id: IngestId) -> Option<Arc<Log>> {
+        let mut all = self.all.lock();
+        let all = all.as_mut()?;
+        if let Some(log) = all.get(&id) {
+            return Some(log.clone());
+        }
+        let started = Log::start(&self.shared, self.shared.parts.node.ingest(id)?, state::State::default());
+        let log =
+            started.inspect_err(|error| tracing::error!(%error, "no thread starts for the log of an ingest")).ok()?;
+        all.insert(id, log.clone());
+        Some(log)
+    }
+
+    fn known(&self) -> Vec<Arc<Log>> {
+        self.all.lock().iter().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// The metadata has changed.
+    pub fn refresh(&self) {
+        self.known().iter().for_each(Log::refresh);
+        if let Some(all) = &mut *self.all.lock() {
+            all.retain(|_, log| !log.has_ended());
+        }
+    }
+
+    /// What each log has done, and what it has yet to do.
+    pub fn progress(&self) -> Vec<(IngestId, Progress)> {
+        self.known().iter().map(|log| (log.id, log.progress())).collect()
+    }
+
+    /// Appends frames to this node's copy of a segment of `from`. Returns when they are on the disk.
+    ///
+    /// # Errors
+    /// Why they may not be there.
+    pub async fn copy(&self, from: NodeId, request: CopyRequest) -> io::Result<()> {
+        let name = request.segment.unwrap_or_default();
+        let log = self.of(IngestId(name.ingest)).ok_or_else(|| io::Error::other("it does not know the ingest"))?;
+        let append = move || copies::append(&log, from, name, request.offset, &request.frames);
+        self.shared.parts.runtime.spawn_blocking(append).await?
+    }
+
+    /// `from` has delivered its segments up to this one.
+    pub fn release(&self, from: NodeId, through: SegmentName) {
+        if let Some(log) = self.known().into_iter().find(|log| log.id.0 == through.ingest) {
+            self.shared.parts.runtime.spawn_blocking(move || copies::release(&log, from, through));
+        }
+    }
+
+    /// Takes no more frames, seals all segments, and waits until they are delivered, or their delivery fails. The caller
+    /// should set a time limit: what is left is delivered after the next start.
+    pub async fn stop(&self) {
+        let all = self.close();
+        while !all.iter().all(|log| log.is_at_rest()) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn close(&self) -> Vec<Arc<Log>> {
+        let all = self.all.lock().take().unwrap_or_default();
+        all.into_values().inspect(|log| log.close()).collect()
+    }
+}
+
+impl Drop for Logs {
+    fn drop(&mut self) {
+        self.close();
+    }
+}

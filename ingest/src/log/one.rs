@@ -1,0 +1,304 @@
+//! The log of one ingest, as its callers see it.
+
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::{Condvar, Mutex};
+use rookery_cluster::ids::IngestId;
+use rookery_cluster::metadata::Ingest;
+use rookery_proto::ingest::Progress;
+use tokio::sync::{Notify, oneshot};
+
+use super::files::{Found, SegmentId, Stage};
+use super::state::{Entry, Sealed, State};
+use super::{Shared, copies, delivery, writer};
+use crate::frame::Frames;
+
+/// Bytes of one ingest's requests that a node holds in memory. Further requests are refused.
+const MAX_REQUEST_BYTES: usize = 64 << 20;
+/// No segment begins unless this much of the disk stays free after it, bytes. The Raft logs need the same disk.
+const RESERVED_BYTES: u64 = 128 << 20;
+
+/// The log of one ingest on this node.
+pub struct Log {
+    pub(super) id: IngestId,
+    pub(super) shared: Arc<Shared>,
+    pub(super) state: Mutex<State>,
+    /// The newest record that this node has seen.
+    record: Mutex<Arc<Ingest>>,
+    /// Wakes the writer.
+    pub(super) to_write: Condvar,
+    /// Wakes the delivery while it has nothing to do.
+    pub(super) to_deliver: Notify,
+    /// Ends its pause after a failure.
+    pub(super) changed: Notify,
+    /// Held while a plan is saved.
+    planning: Mutex<()>,
+    /// Held while a copy is changed.
+    pub(super) copying: Mutex<()>,
+}
+
+/// Why a request was not accepted. Its sender should repeat it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refused {
+    /// Too much waits for its delivery, or the disk has just failed.
+    #[error("the log of the ingest is full on this node")]
+    Full,
+    /// Too many requests wait for the disk.
+    #[error("too many requests of the ingest are in progress on this node")]
+    Busy,
+    /// The write failed.
+    #[error("this node could not store the request")]
+    Failed,
+}
+
+/// The body of a request while it arrives. It counts towards the memory of its ingest.
+pub struct Request {
+    body: Vec<u8>,
+    memory: Memory,
+}
+
+struct Memory {
+    log: Arc<Log>,
+    bytes: usize,
+}
+
+impl Log {
+    pub(super) fn start(shared: &Arc<Shared>, record: Arc<Ingest>, state: State) -> io::Result<Arc<Self>> {
+        let log = Arc::new(Self {
+            id: record.id,
+            shared: shared.clone(),
+            state: Mutex::new(state),
+            record: Mutex::new(record),
+            to_write: Condvar::new(),
+            to_deliver: Notify::new(),
+            changed: Notify::new(),
+            planning: Mutex::new(()),
+            copying: Mutex::new(()),
+        });
+        let written = log.clone();
+        std::thread::Builder::new().name("ingest-log".into()).spawn(move || writer::run(&written))?;
+        shared.parts.runtime.spawn(delivery::run(log.clone()));
+        Ok(log)
+    }
+
+    /// Starts a log with the files of earlier runs.
+    pub(super) fn resume(shared: &Arc<Shared>, id: IngestId, found: Found) -> io::Result<Arc<Self>> {
+        let (Shared { parts, files, .. }, mut state) = (&**shared, State::default());
+        for revision in found.plans {
+            match files.read_plan(id, revision) {
+                Ok(plan) => _ = state.plans.insert(revision, Arc::new(plan)),
+                Err(error) => {
+                    tracing::warn!(ingest = %id, %error, "the saved settings of an ingest cannot be read; the current ones are used")
+                }
+            }
+        }
+        let record = parts.node.ingest(id).or_else(|| state.plans.values().next_back().cloned());
+        let record =
+            record.ok_or_else(|| io::Error::other("the ingest was deleted, and its settings are not saved"))?;
+        let mut unsealed = Vec::new();
+        for (id, stage) in found.segments {
+            let bytes = files.open(id, stage)?.len()?;
+            match stage {
+                Stage::Sealed(revision) => {
+                    let plan = state.plans.get(&revision).unwrap_or(&record).clone();
+                    state.inherit(inherited(shared, id, stage, bytes, plan));
+                }
+                _ if id.node == parts.life.node => unsealed.push(id),
+                _ => _ = state.copies.insert(id, bytes),
+            }
+        }
+        let log = Self::start(shared, record, state)?;
+        unsealed.into_iter().for_each(|id| log.adopt(id));
+        log.refresh();
+        Ok(log)
+    }
+
+    /// Seals an open segment that this run has not written, and has it delivered.
+    pub(super) fn adopt(&self, id: SegmentId) {
+        let files = &self.shared.files;
+        let bytes = files.mend(id).unwrap_or_else(|error| {
+            tracing::warn!(segment = %id, %error, "the end of a segment cannot be checked now; its delivery checks it");
+            0
+        });
+        let plan = self.plan_to_seal();
+        let sealed = inherited(&self.shared, id, files.seal(id, &plan), bytes, plan);
+        self.state.lock().inherit(sealed);
+        self.to_deliver.notify_one();
+    }
+
+    /// Appends frames, even if the log is full: the caller must then stop until [`Log::when_room`]. If the disk fails,
+    /// they wait for it. `done` is called with `true` once they are on the disk, and with `false` if the log was closed
+    /// before.
+    pub fn append(&self, frames: Frames, done: Box<dyn FnOnce(bool) + Send>) {
+        self.enter(frames, true, done);
+    }
+
+    fn enter(&self, frames: Frames, is_patient: bool, done: Box<dyn FnOnce(bool) + Send>) {
+        let mut state = self.state.lock();
+        if state.is_closed {
+            drop(state);
+            return done(false);
+        }
+        // The clock is read under the lock, so that the times in a segment are in order.
+        let frames = frames.at(self.shared.parts.clock.wall()).into();
+        state.waiting.push_back(Entry { frames, is_patient, done });
+        self.to_write.notify_one();
+    }
+
+    /// Begins a request.
+    ///
+    /// # Errors
+    /// The log is full.
+    pub fn request(self: &Arc<Self>) -> Result<Request, Refused> {
+        if self.is_full() {
+            return Err(self.refuse(Refused::Full));
+        }
+        Ok(Request { body: Vec::new(), memory: Memory { log: self.clone(), bytes: 0 } })
+    }
+
+    fn refuse(&self, why: Refused) -> Refused {
+        self.state.lock().counted.refused_requests += 1;
+        why
+    }
+
+    /// Whether callers should send nothing for now.
+    pub fn is_full(&self) -> bool {
+        self.state.lock().is_full(self.shared.parts.backlog_bytes)
+    }
+
+    /// Calls `then` once the log is not full, or closed.
+    pub fn when_room(&self, then: Box<dyn FnOnce() + Send>) {
+        self.update(|state| state.await_room.push(then));
+    }
+
+    /// Changes the state, and tells those who wait for room if there is some now.
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        let has_room = state.is_closed || !state.is_full(self.shared.parts.backlog_bytes);
+        let waiting = if has_room { std::mem::take(&mut state.await_room) } else { Vec::new() };
+        drop(state);
+        waiting.into_iter().for_each(|then| then());
+        result
+    }
+
+    /// The current record of the ingest, or its last one if it was deleted.
+    pub(super) fn record(&self) -> Arc<Ingest> {
+        let mut known = self.record.lock();
+        if let Some(current) = self.shared.parts.node.ingest(self.id).filter(|it| it.modified_on > known.modified_on) {
+            *known = current;
+            self.changed.notify_one();
+        }
+        known.clone()
+    }
+
+    /// The current record, once it is on the disk.
+    fn plan(&self) -> io::Result<Arc<Ingest>> {
+        let (_alone, record) = (self.planning.lock(), self.record());
+        if !self.state.lock().plans.contains_key(&record.modified_on) {
+            self.shared.files.save_plan(&record)?;
+            self.state.lock().plans.insert(record.modified_on, record.clone());
+        }
+        Ok(record)
+    }
+
+    /// As [`Log::plan`]. If the disk fails, the segment must be sealed all the same.
+    pub(super) fn plan_to_seal(&self) -> Arc<Ingest> {
+        self.plan().unwrap_or_else(|_| self.record())
+    }
+
+    /// Checks that the disk has room for a new segment, and saves what its delivery needs.
+    pub(super) fn prepare_segment(&self) -> io::Result<()> {
+        if self.shared.parts.node.free_bytes() < RESERVED_BYTES + self.record().settings.seal_bytes {
+            let why = format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20);
+            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
+        }
+        self.plan().map(drop)
+    }
+
+    /// The metadata has changed.
+    pub(super) fn refresh(self: &Arc<Self>) {
+        let parts = &self.shared.parts;
+        self.record();
+        if parts.node.ingest(self.id).is_none() {
+            self.close();
+        }
+        let state = self.state.lock();
+        // The seal age may be shorter now.
+        self.to_write.notify_one();
+        if state.copies.keys().any(|id| parts.node.was_removed(id.node)) {
+            let log = self.clone();
+            parts.runtime.spawn_blocking(move || copies::take_over(&log));
+        }
+    }
+
+    pub(super) fn close(&self) {
+        self.update(|state| state.is_closed = true);
+        self.to_write.notify_one();
+    }
+
+    /// Whether it is closed, and has delivered all that it can deliver now.
+    pub(super) fn is_at_rest(&self) -> bool {
+        let state = self.state.lock();
+        state.writer_has_ended && (state.sealed.is_empty() || state.delivery_error.is_some())
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.state.lock().delivery_has_ended
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        let parts = &self.shared.parts;
+        self.state.lock().progress(parts.clock.now(), parts.backlog_bytes)
+    }
+}
+
+fn inherited(shared: &Shared, id: SegmentId, stage: Stage, bytes: u64, plan: Arc<Ingest>) -> Sealed {
+    let is_copied = plan.settings.replicated && id.node == shared.parts.life.node;
+    Sealed { id, stage, bytes, plan, since: shared.parts.clock.now(), is_inherited: true, is_copied }
+}
+
+impl Request {
+    /// Adds a part of the body.
+    ///
+    /// # Errors
+    /// The ingest's requests have too much memory.
+    pub fn extend(&mut self, part: &[u8]) -> Result<(), Refused> {
+        let Memory { log, bytes } = &mut self.memory;
+        let mut state = log.state.lock();
+        if state.request_bytes + part.len() > MAX_REQUEST_BYTES {
+            drop(state);
+            return Err(log.refuse(Refused::Busy));
+        }
+        state.request_bytes += part.len();
+        *bytes += part.len();
+        drop(state);
+        self.body.extend_from_slice(part);
+        Ok(())
+    }
+
+    /// Appends the body as one frame, and waits until it is on the disk.
+    ///
+    /// # Errors
+    /// It is not in the log.
+    pub async fn commit(self) -> Result<(), Refused> {
+        let (Self { body, memory }, mut frames) = (self, Frames::default());
+        frames.push_http(&body);
+        drop(body);
+        let (log, (tell, told)) = (memory.log.clone(), oneshot::channel());
+        // The memory counts until the writer is done, even if the sender does not wait that long.
+        let done = move |is_written| {
+            drop(memory);
+            let _ = tell.send(is_written);
+        };
+        log.enter(frames, false, Box::new(done));
+        if told.await == Ok(true) { Ok(()) } else { Err(log.refuse(Refused::Failed)) }
+    }
+}
+
+impl Drop for Memory {
+    fn drop(&mut self) {
+        self.log.state.lock().request_bytes -= self.bytes;
+    }
+}

@@ -1,0 +1,104 @@
+//! What the writer, the delivery and the callers of one log share. It does no I/O.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::metadata::Ingest;
+use rookery_proto::ingest::Progress;
+
+use super::files::{SegmentId, Stage};
+
+/// A log with this many sealed segments is full, however small they are.
+const MAX_SEALED: usize = 100_000;
+
+/// Frames that wait for the writer.
+pub struct Entry {
+    /// Those that are not written yet.
+    pub frames: Bytes,
+    /// Whether they wait while the disk fails. The sender of a request is told at once instead.
+    pub is_patient: bool,
+    /// Called with whether all of them are on the disk.
+    pub done: Box<dyn FnOnce(bool) + Send>,
+}
+
+/// A segment that waits for its delivery.
+#[derive(Clone)]
+pub struct Sealed {
+    pub id: SegmentId,
+    pub stage: Stage,
+    pub bytes: u64,
+    /// The ingest when the segment was sealed.
+    pub plan: Arc<Ingest>,
+    /// When its first frame was written, or when it was found.
+    pub since: Moment,
+    /// Whether another run or another node has written it. Then it may have been delivered already.
+    pub is_inherited: bool,
+    /// Whether another node may have a copy.
+    pub is_copied: bool,
+}
+
+#[derive(Default)]
+pub struct State {
+    pub waiting: VecDeque<Entry>,
+    /// Bytes of the requests that are being read or written.
+    pub request_bytes: usize,
+    /// When the first frame of the open segment was written.
+    pub open_since: Option<Moment>,
+    pub sealed: VecDeque<Sealed>,
+    /// The segments of other nodes, with their lengths.
+    pub copies: BTreeMap<SegmentId, u64>,
+    /// The records of the ingest that are on the disk, by revision.
+    pub plans: BTreeMap<UnixMillis, Arc<Ingest>>,
+    /// The counters, and `backlog_bytes`.
+    pub counted: Progress,
+    /// The writer pauses after a failure.
+    pub is_failing: bool,
+    pub write_error: Option<String>,
+    pub delivery_error: Option<String>,
+    /// Called once the log is not full.
+    pub await_room: Vec<Box<dyn FnOnce() + Send>>,
+    /// It takes no more frames.
+    pub is_closed: bool,
+    pub writer_has_ended: bool,
+    pub delivery_has_ended: bool,
+}
+
+impl State {
+    pub fn is_full(&self, backlog_bytes: u64) -> bool {
+        self.is_failing || self.counted.backlog_bytes >= backlog_bytes || self.sealed.len() >= MAX_SEALED
+    }
+
+    /// Adds a segment that this run has not written.
+    pub fn inherit(&mut self, sealed: Sealed) {
+        self.counted.backlog_bytes += sealed.bytes;
+        self.sealed.push_back(sealed);
+    }
+
+    /// Whether nothing is left to deliver, and nothing can come.
+    pub fn is_done(&self) -> bool {
+        self.writer_has_ended && self.sealed.is_empty() && self.copies.is_empty()
+    }
+
+    /// Takes the plans that no segment needs. The newest one stays, unless `all` may go.
+    pub fn take_old_plans(&mut self, all: bool) -> Vec<UnixMillis> {
+        let Some(newest) = self.plans.keys().next_back().copied().filter(|_| all || self.plans.len() > 1) else {
+            return Vec::new();
+        };
+        let needed = self.sealed.iter().map(|sealed| sealed.plan.modified_on).fold(newest, UnixMillis::min);
+        let kept = if all { BTreeMap::new() } else { self.plans.split_off(&needed) };
+        std::mem::replace(&mut self.plans, kept).into_keys().collect()
+    }
+
+    pub fn progress(&self, now: Moment, backlog_bytes: u64) -> Progress {
+        let oldest = self.sealed.front().map(|sealed| sealed.since).into_iter().chain(self.open_since).min();
+        Progress {
+            lag_ms: oldest.map_or(0, |since| now.since(since).as_millis() as u64),
+            full: self.is_full(backlog_bytes),
+            copied_bytes: self.copies.values().sum(),
+            error: self.write_error.as_ref().or(self.delivery_error.as_ref()).cloned().unwrap_or_default(),
+            ..self.counted.clone()
+        }
+    }
+}

@@ -1,0 +1,294 @@
+//! The objects that are made of a segment, and the commit marker that lists them. The same segment and the same views
+//! always give the same keys. PURE.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use ring::digest;
+use serde::Serialize;
+
+use crate::record::{Record, Segment};
+use crate::table::{self, Table, ZSTD_LEVEL};
+use crate::view::{Rejected, Value, View};
+
+/// Most files that one view makes of one segment. Rows for further partitions are dead letters.
+pub const MAX_PARTITIONS: usize = 10_000;
+/// Most bytes of values that one view makes of one segment. Further rows are dead letters.
+pub const MAX_ROWS_BYTES: usize = 128 << 20;
+/// Most bytes of one view's dead letters for one segment. Further ones are only counted.
+pub const MAX_DEAD_BYTES: usize = 32 << 20;
+/// Longest name of a folder on common file systems, bytes.
+const MAX_FOLDER_BYTES: usize = 255;
+/// Most bytes of the folders of a partition together. A key in S3 has at most 1,024 bytes.
+const MAX_PARTITION_BYTES: usize = 512;
+/// The folder of the rows whose value is null, as Hive names it.
+const NULL_PARTITION: &str = "__HIVE_DEFAULT_PARTITION__";
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+const PARQUET: &str = "application/vnd.apache.parquet";
+
+/// What the keys of a segment's objects are made of.
+#[derive(Clone, Debug)]
+pub struct Place {
+    /// `PREFIX/REGION/NODE/EPOCH`.
+    pub base: String,
+    /// Such as `seg-00000009`.
+    pub segment: String,
+}
+
+impl Place {
+    /// The key of the commit marker.
+    pub fn marker(&self) -> String {
+        self.key("commits", "json")
+    }
+
+    fn key(&self, folder: &str, ending: &str) -> String {
+        format!("{}/{folder}/{}.{ending}", self.base, self.segment)
+    }
+}
+
+/// Something to be stored.
+#[derive(Clone, Debug)]
+pub struct Object {
+    /// Its whole key.
+    pub key: String,
+    /// Its media type.
+    pub content_type: &'static str,
+    /// Names and values of its metadata.
+    pub metadata: Vec<(&'static str, String)>,
+    /// Its content.
+    pub bytes: Bytes,
+}
+
+/// The commit marker of a segment. Its JSON only gets new fields.
+#[derive(Debug, Serialize)]
+pub struct Marker {
+    version: u32,
+    segment: String,
+    frames: u64,
+    records: u64,
+    /// Frames of a format that this version does not know.
+    #[serde(skip_serializing_if = "is_zero")]
+    skipped_frames: u64,
+    first_timestamp_ms: u64,
+    last_timestamp_ms: u64,
+    artifacts: Vec<Artifact>,
+}
+
+/// An object, as the marker lists it.
+#[derive(Debug, Serialize)]
+struct Artifact {
+    kind: Kind,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    view: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    view_version: Option<u32>,
+    key: String,
+    bytes: u64,
+    rows: u64,
+    /// Dead letters that the file has no room for.
+    #[serde(skip_serializing_if = "is_zero")]
+    omitted_rows: u64,
+    sha256: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    Segment,
+    Parquet,
+    View,
+    Dlq,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
+}
+
+impl Marker {
+    /// A marker that lists nothing yet.
+    pub fn new(place: &Place, segment: &Segment) -> Self {
+        let times = || segment.frames().map(|frame| frame.time.0);
+        Self {
+            version: 1,
+            segment: place.segment.clone(),
+            frames: segment.frames().count() as u64,
+            records: segment.records().count() as u64,
+            skipped_frames: segment.frames().filter(|frame| frame.content().is_none()).count() as u64,
+            first_timestamp_ms: times().min().unwrap_or_default(),
+            last_timestamp_ms: times().max().unwrap_or_default(),
+            artifacts: Vec::new(),
+        }
+    }
+
+    /// Makes and lists the compressed segment.
+    ///
+    /// # Errors
+    /// zstd has no memory.
+    pub fn add_segment(&mut self, place: &Place, segment: &Segment) -> Result<Object, String> {
+        let bytes = zstd::bulk::compress(segment.bytes(), ZSTD_LEVEL).map_err(|error| error.to_string())?;
+        let mut object = self.add(Kind::Segment, None, place.key("segments", "wal.zst"), bytes, self.records);
+        object.metadata.push(("source", format!("{}.wal", place.segment)));
+        Ok(object)
+    }
+
+    /// Makes and lists the Parquet file with all records.
+    ///
+    /// # Errors
+    /// Those of the Parquet writer.
+    pub fn add_raw(&mut self, place: &Place, segment: &Segment) -> Result<Object, String> {
+        let bytes = table::raw(segment).map_err(|error| error.to_string())?;
+        Ok(self.add(Kind::Parquet, None, place.key("parquet", "parquet"), bytes, self.records))
+    }
+
+    /// Makes and lists the files of a view, and its dead letters.
+    ///
+    /// # Errors
+    /// Those of the Parquet writer.
+    pub fn add_view(&mut self, place: &Place, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
+        let (mut rows, mut dead) = (Rows::default(), DeadLetters::default());
+        for record in segment.records() {
+            if let Err(rejected) = view.row(&record).and_then(|row| row.map_or(Ok(()), |row| rows.push(view, &row))) {
+                dead.push(&record, &rejected);
+            }
+        }
+        let (folder, mut objects) = (format!("{}/v{}", view.name, view.version), Vec::new());
+        for (partition, table) in rows.tables {
+            let (key, rows) = (place.key(&format!("views/{folder}{partition}"), "parquet"), table.rows);
+            let bytes = table.into_parquet(&view.columns).map_err(|error| error.to_string())?;
+            objects.push(self.add(Kind::View, Some(view), key, bytes, rows));
+        }
+        if dead.rows > 0 {
+            let key = place.key(&format!("dlq/{folder}"), "ndjson");
+            objects.push(self.add(Kind::Dlq, Some(view), key, dead.lines, dead.rows));
+            if let Some(listed) = self.artifacts.last_mut() {
+                listed.omitted_rows = dead.omitted;
+            }
+        }
+        Ok(objects)
+    }
+
+    fn add(&mut self, kind: Kind, view: Option<&View>, key: String, mut bytes: Vec<u8>, rows: u64) -> Object {
+        bytes.shrink_to_fit();
+        let mut sha256 = String::new();
+        digest::digest(&digest::SHA256, &bytes).as_ref().iter().for_each(|byte| _ = write!(sha256, "{byte:02x}"));
+        let content_type = match kind {
+            Kind::Segment => "application/zstd",
+            Kind::Parquet | Kind::View => PARQUET,
+            Kind::Dlq => "application/x-ndjson",
+        };
+        let (metadata, size) = (vec![("sha256", sha256.clone())], bytes.len() as u64);
+        let (view, view_version) = view.map(|view| (view.name.clone(), view.version)).unzip();
+        let listed =
+            Artifact { kind, view, view_version, key: key.clone(), bytes: size, rows, omitted_rows: 0, sha256 };
+        self.artifacts.push(listed);
+        Object { key, content_type, metadata, bytes: bytes.into() }
+    }
+
+    /// The marker itself.
+    pub fn object(&self, place: &Place) -> Object {
+        let bytes = serde_json::to_vec(self).unwrap_or_default().into();
+        Object { key: place.marker(), content_type: "application/json", metadata: Vec::new(), bytes }
+    }
+
+    /// Bytes of the objects that it lists.
+    pub fn bytes(&self) -> u64 {
+        self.artifacts.iter().map(|artifact| artifact.bytes).sum()
+    }
+
+    /// The rows of all views, and their dead letters.
+    pub fn rows_and_dead_letters(&self) -> (u64, u64) {
+        let of = |kind| self.artifacts.iter().filter(|it| it.kind == kind).map(|it| it.rows + it.omitted_rows).sum();
+        (of(Kind::View), of(Kind::Dlq))
+    }
+}
+
+/// The rows of a view, by the folders of their partition.
+#[derive(Default)]
+struct Rows {
+    tables: BTreeMap<String, Table>,
+    bytes: usize,
+}
+
+impl Rows {
+    fn push<'a>(&mut self, view: &'a View, row: &[Value<'_>]) -> Result<(), Rejected<'a>> {
+        let (partition, values) = (partition(view, row)?, &row[..view.columns.len()]);
+        let refuse = |what: String| Err(Rejected { column: None, error: format!("{what}: lower the seal size") });
+        let bytes = self.bytes + Table::bytes_of(values);
+        if bytes > MAX_ROWS_BYTES {
+            return refuse(format!("the view makes more than {} MiB of one segment", MAX_ROWS_BYTES >> 20));
+        }
+        if self.tables.len() >= MAX_PARTITIONS && !self.tables.contains_key(&partition) {
+            return refuse(format!("the segment has more than {MAX_PARTITIONS} partitions"));
+        }
+        self.bytes = bytes;
+        self.tables.entry(partition).or_insert_with(|| Table::new(values.len())).push(values);
+        Ok(())
+    }
+}
+
+/// The folders of a row of `view`, each with a slash before it.
+///
+/// # Errors
+/// They are too long for a key.
+pub fn partition<'a>(view: &'a View, row: &[Value<'_>]) -> Result<String, Rejected<'a>> {
+    let mut folders = String::new();
+    for (column, value) in view.partitions.iter().zip(&row[view.columns.len()..]) {
+        let (start, text) = (folders.len() + 1, value.to_string());
+        let _ = match value {
+            Value::Null => write!(folders, "/{}={NULL_PARTITION}", column.name),
+            // Readers take these texts for null, unless they are escaped.
+            _ if text == NULL_PARTITION || text.eq_ignore_ascii_case("null") => {
+                write!(folders, "/{}=%{:02X}{}", column.name, text.as_bytes()[0], &text[1..])
+            }
+            _ => write!(folders, "/{}={}", column.name, utf8_percent_encode(&text, ESCAPED)),
+        };
+        if folders.len() - start > MAX_FOLDER_BYTES || folders.len() > MAX_PARTITION_BYTES {
+            let error = "the value is too long for the name of a folder".to_owned();
+            return Err(Rejected { column: Some(&column.name), error });
+        }
+    }
+    Ok(folders)
+}
+
+/// A record that a view could not convert: a line of its file of dead letters.
+#[derive(Debug, Serialize)]
+pub struct DeadLetter<'a> {
+    timestamp_ms: u64,
+    topic: Option<&'a str>,
+    column: Option<&'a str>,
+    error: &'a str,
+    /// Base64.
+    payload: String,
+}
+
+impl<'a> DeadLetter<'a> {
+    /// The dead letter for `record`.
+    pub fn new(record: &Record<'a>, Rejected { column, error }: &'a Rejected<'a>) -> Self {
+        let payload = STANDARD.encode(record.payload);
+        Self { timestamp_ms: record.time.0, topic: record.topic, column: *column, error, payload }
+    }
+}
+
+#[derive(Default)]
+struct DeadLetters {
+    lines: Vec<u8>,
+    rows: u64,
+    omitted: u64,
+}
+
+impl DeadLetters {
+    fn push(&mut self, record: &Record<'_>, rejected: &Rejected<'_>) {
+        if self.lines.len() >= MAX_DEAD_BYTES {
+            self.omitted += 1;
+            return;
+        }
+        // Writing texts and numbers to a vector cannot fail.
+        let _ = serde_json::to_writer(&mut self.lines, &DeadLetter::new(record, rejected));
+        self.lines.push(b'\n');
+        self.rows += 1;
+    }
+}

@@ -1,0 +1,76 @@
+//! Lets the S3 client send its requests through the node, which decides where they may go.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::header::{CONTENT_LENGTH, HOST};
+use http_body_util::BodyExt as _;
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
+
+/// Sends HTTP requests, each within a time limit.
+pub trait Web: Send + Sync + 'static {
+    /// The whole answer, whatever its status, or why there is none.
+    fn send(&self, request: WebRequest) -> BoxFuture<'_, Result<WebAnswer, String>>;
+}
+
+/// A request.
+#[expect(missing_docs, reason = "named as in HTTP")]
+pub struct WebRequest {
+    pub method: http::Method,
+    pub url: String,
+    /// Without `host` and `content-length`.
+    pub headers: Vec<(String, String)>,
+    pub body: Bytes,
+}
+
+/// An answer.
+#[expect(missing_docs, reason = "named as in HTTP")]
+pub struct WebAnswer {
+    pub status: u16,
+    pub headers: Vec<(String, String)>,
+    pub body: Bytes,
+}
+
+#[derive(Clone)]
+pub(super) struct Through(pub Arc<dyn Web>);
+
+impl fmt::Debug for Through {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Through")
+    }
+}
+
+impl HttpConnector for Through {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+#[async_trait::async_trait]
+impl HttpService for Through {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (parts, body) = request.into_parts();
+        let headers = parts.headers.iter().filter(|(name, _)| ![HOST, CONTENT_LENGTH].contains(name));
+        let headers = headers.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into()));
+        let (url, headers, body) = (parts.uri.to_string(), headers.collect(), body.collect().await?.to_bytes());
+        let answer = self.0.send(WebRequest { method: parts.method, url, headers, body }).await;
+        let answer = answer.map_err(|why| HttpError::new_boxed(HttpErrorKind::Interrupted, why.into()))?;
+        let start = http::Response::builder().status(answer.status);
+        let response = answer.headers.into_iter().fold(start, |response, (name, value)| response.header(name, value));
+        response.body(answer.body.into()).map_err(|error| HttpError::new(HttpErrorKind::Decode, error))
+    }
+}
+
+/// Whether the S3 client can use this URL as an endpoint.
+pub fn is_endpoint(url: &str) -> bool {
+    let has_host = |uri: &http::Uri| {
+        let Some(authority) = uri.authority() else { return false };
+        !authority.host().is_empty() && (authority.port().is_some() || authority.as_str() == authority.host())
+    };
+    url.parse().is_ok_and(|uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https")) && has_host(&uri))
+}

@@ -1,0 +1,187 @@
+//! YAML as a tree in which each node knows its line and its key.
+
+use std::fmt::Write as _;
+
+use rookery_cluster::metadata::MAX_VIEW_BYTES;
+use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+
+use super::Value;
+
+/// How deeply lists and mappings may be nested.
+const MAX_DEPTH: usize = 48;
+
+/// A mistake in the definition of a view.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: {}{problem}", if key.is_empty() { String::new() } else { format!("{key}: ") })]
+pub struct ViewError {
+    /// From 1.
+    pub line: usize,
+    /// Such as `definition.columns[0].type`. Empty: the whole file.
+    pub key: String,
+    /// What is wrong.
+    pub problem: String,
+}
+
+#[derive(Debug)]
+pub struct Node {
+    line: usize,
+    key: String,
+    pub content: Content,
+}
+
+#[derive(Debug)]
+pub enum Content {
+    /// Without quotes, it may be a number, a boolean or null.
+    Scalar {
+        text: String,
+        is_quoted: bool,
+    },
+    List(Vec<Node>),
+    Map(Vec<(String, Node)>),
+}
+
+type Events<'a> = Parser<'a, StrInput<'a>>;
+
+/// The one document in `text`.
+pub fn read(text: &str) -> Result<Node, ViewError> {
+    let whole = |line, problem: String| ViewError { line, key: String::new(), problem };
+    if text.len() > MAX_VIEW_BYTES {
+        return Err(whole(1, format!("the definition of a view has at most {MAX_VIEW_BYTES} bytes")));
+    }
+    let mut events = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let mut root = None;
+    loop {
+        match next(&mut events, "")? {
+            (Event::StreamEnd, _) => return root.ok_or_else(|| whole(1, "the file has no view".into())),
+            (Event::StreamStart | Event::DocumentStart(_) | Event::DocumentEnd, _) => {}
+            (_, line) if root.is_some() => return Err(whole(line, "a file has only one view".into())),
+            (event, line) => root = Some(node(&mut events, event, line, String::new(), 0)?),
+        }
+    }
+}
+
+fn next<'a>(events: &mut Events<'a>, key: &str) -> Result<(Event<'a>, usize), ViewError> {
+    match events.next_event() {
+        Some(Ok((event, span))) => Ok((event, span.start.line())),
+        Some(Err(error)) => {
+            let problem = format!("this is not YAML: {}", error.info());
+            Err(ViewError { line: error.marker().line(), key: key.into(), problem })
+        }
+        None => Ok((Event::StreamEnd, 1)),
+    }
+}
+
+fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, depth: usize) -> Result<Node, ViewError> {
+    let refuse = |line, key: &str, problem: &str| Err(ViewError { line, key: key.into(), problem: problem.into() });
+    let content = match first {
+        _ if depth > MAX_DEPTH => return refuse(line, &key, "this is nested too deeply"),
+        Event::Scalar(text, style, _, None) => {
+            Content::Scalar { text: text.into_owned(), is_quoted: style != ScalarStyle::Plain }
+        }
+        Event::SequenceStart(..) => {
+            let mut items = Vec::new();
+            loop {
+                match next(events, &key)? {
+                    (Event::SequenceEnd, _) => break Content::List(items),
+                    (event, line) => {
+                        items.push(node(events, event, line, format!("{key}[{}]", items.len()), depth + 1)?)
+                    }
+                }
+            }
+        }
+        Event::MappingStart(..) => {
+            let mut members: Vec<(String, Node)> = Vec::new();
+            loop {
+                let (name, line) = match next(events, &key)? {
+                    (Event::MappingEnd, _) => break Content::Map(members),
+                    (Event::Scalar(name, ..), line) => (name.into_owned(), line),
+                    (_, line) => return refuse(line, &key, "a key must be a word"),
+                };
+                let inner = if key.is_empty() { name.clone() } else { format!("{key}.{name}") };
+                if members.iter().any(|(known, _)| *known == name) {
+                    return refuse(line, &inner, "this key is there twice");
+                }
+                let (event, _) = next(events, &inner)?;
+                members.push((name, node(events, event, line, inner, depth + 1)?));
+            }
+        }
+        _ => return refuse(line, &key, "a view has no aliases and no tags: write the value here"),
+    };
+    Ok(Node { line, key, content })
+}
+
+impl Node {
+    pub fn error(&self, problem: impl Into<String>) -> ViewError {
+        ViewError { line: self.line, key: self.key.clone(), problem: problem.into() }
+    }
+
+    /// Checks that it is a mapping with no other keys than `known`.
+    pub fn only(&self, known: &[&str]) -> Result<&Self, ViewError> {
+        let Content::Map(members) = &self.content else {
+            return Err(self.error(format!("expected keys here: {}", known.join(", "))));
+        };
+        match members.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+            Some((_, unknown)) => Err(unknown.error(format!("unknown key; possible here: {}", known.join(", ")))),
+            None => Ok(self),
+        }
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Self> {
+        let Content::Map(members) = &self.content else { return None };
+        members.iter().find(|(known, _)| known == name).map(|(_, node)| node)
+    }
+
+    pub fn need(&self, name: &str) -> Result<&Self, ViewError> {
+        self.get(name).ok_or_else(|| self.error(format!("the key `{name}` is missing")))
+    }
+
+    pub fn text(&self) -> Result<&str, ViewError> {
+        match &self.content {
+            Content::Scalar { text, .. } => Ok(text),
+            _ => Err(self.error("expected a single value")),
+        }
+    }
+
+    pub fn items(&self) -> Result<&[Self], ViewError> {
+        match &self.content {
+            Content::List(items) => Ok(items),
+            _ => Err(self.error("expected a list")),
+        }
+    }
+
+    /// The choice that its text names, in any letter case.
+    pub fn one_of<T: Copy>(&self, choices: &[(&str, T)]) -> Result<T, ViewError> {
+        let text = self.text()?;
+        choices.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, choice)| *choice).ok_or_else(|| {
+            let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
+            self.error(format!("{text:?} is not one of: {}", names.join(", ")))
+        })
+    }
+
+    /// Writes it in a form that does not depend on layout, comments or the order of keys. Stored digests depend on this
+    /// form.
+    pub fn write_plainly(&self, out: &mut String) {
+        match &self.content {
+            Content::Scalar { text, is_quoted } => {
+                // Quotes matter only where they make a text of what would be a number, a boolean or null.
+                let mark = if *is_quoted && Value::unquoted(text).is_some() { "'" } else { "" };
+                let _ = write!(out, "{mark}{}:{text}", text.len());
+            }
+            Content::List(items) => {
+                out.push('[');
+                items.iter().for_each(|item| item.write_plainly(out));
+                out.push(']');
+            }
+            Content::Map(members) => {
+                let mut sorted: Vec<_> = members.iter().collect();
+                sorted.sort_by_key(|(name, _)| name);
+                out.push('{');
+                for (name, value) in sorted {
+                    let _ = write!(out, "{name}=");
+                    value.write_plainly(out);
+                }
+                out.push('}');
+            }
+        }
+    }
+}

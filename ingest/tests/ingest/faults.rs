@@ -1,0 +1,166 @@
+//! What was acknowledged is delivered exactly once, whatever fails.
+
+use std::path::Path;
+use std::sync::mpsc;
+
+use rookery_cluster::disk::{Disk as _, MemDisk};
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::metadata::{IngestView, ViewVersion};
+use rookery_ingest::frame::Frames;
+use rookery_ingest::log::Refused;
+
+use crate::views::definition;
+use crate::world::{FOLDER, Run, World, until};
+
+fn files(disk: &MemDisk) -> Vec<String> {
+    disk.list(Path::new(FOLDER)).unwrap_or_default()
+}
+
+/// The files as a reader sees them now, on another disk.
+fn copy_of(disk: &MemDisk) -> MemDisk {
+    let copy = MemDisk::new(0);
+    copy.create_dir_all(Path::new(FOLDER)).expect("is made");
+    for path in files(disk).iter().map(|name| Path::new(FOLDER).join(name)) {
+        copy.create(&path).and_then(|file| file.append(&disk.content(&path).expect("is there"))).expect("is copied");
+    }
+    copy
+}
+
+/// Appends as a worker does. The receiver gets the outcome.
+fn publish(run: &Run, texts: &[String]) -> mpsc::Receiver<bool> {
+    let (mut frames, (tell, told)) = (Frames::default(), mpsc::sync_channel(1));
+    texts.iter().for_each(|text| frames.push_mqtt("t", format!("{text:100}").as_bytes()));
+    run.log().append(frames, Box::new(move |is_synced| _ = tell.send(is_synced)));
+    told
+}
+
+fn numbers(count: u32) -> Vec<String> {
+    (0..count).map(|n| n.to_string()).collect()
+}
+
+#[test]
+fn the_power_may_fail_at_any_change_of_the_disk() {
+    // Each case waits for the writer's pause, so they run side by side.
+    std::thread::scope(|cases| {
+        for changes in 0..64 {
+            cases.spawn(move || {
+                let (world, disk) = (World::new(|it| it.seal_bytes = 300), MemDisk::new(changes));
+                let run = world.start(1, &disk);
+                disk.power_fails_in(changes);
+                let acknowledged: Vec<_> = numbers(12).into_iter().take_while(|n| run.post(n).is_ok()).collect();
+                run.stop();
+                disk.crash();
+                world.start(1, &disk).stop();
+                let delivered = world.delivered();
+                assert_eq!(delivered, numbers(delivered.len() as u32), "after {changes} changes");
+                assert!(delivered.starts_with(&acknowledged), "after {changes} changes: {delivered:?}");
+            });
+        }
+    });
+}
+
+#[test]
+fn a_full_disk_and_a_failed_sync_refuse_requests_and_delay_messages() {
+    let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
+    let run = world.start(1, &disk);
+    assert_eq!(run.post("before"), Ok(()));
+    disk.fail_sync_in(0);
+    assert_eq!(run.post("refused"), Err(Refused::Failed));
+    disk.set_capacity(Some(0));
+    let told = publish(&run, &["waits".into()]);
+    run.until(|it| it.log_errors >= 2 && it.error.contains("cannot write"));
+    assert!(told.try_recv().is_err());
+    disk.set_capacity(None);
+    assert_eq!(told.recv(), Ok(true));
+    run.stop();
+    assert_eq!(world.delivered(), ["before", "waits"]);
+}
+
+#[test]
+fn a_destination_that_is_down_fills_the_log_and_then_gets_all_in_order() {
+    let (world, disk) = (World::new(|it| it.seal_bytes = 1024), MemDisk::new(1));
+    world.change(|facts| facts.puts_left = Some(0));
+    let run = world.start(1, &disk);
+    assert_eq!(publish(&run, &numbers(45)).recv(), Ok(true));
+    assert_eq!(run.post("refused"), Err(Refused::Full));
+    let (tell, has_room) = mpsc::sync_channel(1);
+    run.log().when_room(Box::new(move || _ = tell.send(())));
+    run.until(|it| it.full && it.delivery_errors > 0 && it.error == "the destination is down");
+    assert!(has_room.try_recv().is_err());
+    world.change(|facts| facts.puts_left = None);
+    assert_eq!(has_room.recv(), Ok(()));
+    run.until(|it| it.backlog_bytes == 0 && it.delivered_segments == 5 && it.error.is_empty());
+    assert_eq!(world.delivered(), numbers(45));
+}
+
+#[test]
+fn a_segment_keeps_its_views_and_outlives_its_ingest() {
+    let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
+    let run = world.start(1, &disk);
+    assert_eq!(run.post("1"), Ok(()));
+    let version = ViewVersion { name: "v".into(), number: 1, digest: [0; 32] };
+    world.edit(|it| it.views.push(IngestView { version, text: definition("{json_path: $}", "integer", "") }));
+    world.change(|facts| facts.puts_left = Some(2));
+    run.stop();
+    assert_eq!(world.keys().len(), 2, "the segment and the view, but no marker");
+    world.edit(|it| it.views.clear());
+    world.change(|facts| (facts.puts_left, facts.ingest) = (None, None));
+    let _run = world.start(1, &disk);
+    until(|| files(&disk).is_empty());
+    assert_eq!(world.delivered(), ["1"]);
+}
+
+#[test]
+fn an_old_copy_of_the_disk_replaces_nothing() {
+    let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
+    let run = world.start(1, &disk);
+    assert_eq!(run.post("1"), Ok(()));
+    let old = copy_of(&disk);
+    assert_eq!(run.post("2"), Ok(()));
+    run.stop();
+    let run = world.start(1, &old);
+    assert_eq!(run.post("3"), Ok(()));
+    run.stop();
+    assert_eq!(world.delivered(), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_damaged_segment_is_kept_and_holds_up_no_other() {
+    let (world, disk) = (World::new(|it| it.seal_bytes = 300), MemDisk::new(1));
+    world.change(|facts| facts.puts_left = Some(0));
+    let run = world.start(1, &disk);
+    assert_eq!(publish(&run, &numbers(4)).recv(), Ok(true));
+    run.stop();
+    assert!(disk.flip(&Path::new(FOLDER).join(&files(&disk)[0]), 200, 1));
+    world.change(|facts| facts.puts_left = None);
+    world.start(1, &disk).stop();
+    assert_eq!(world.delivered(), ["0", "3"]);
+    assert!(files(&disk)[0].ends_with("-0.damaged"), "{:?}", files(&disk));
+}
+
+#[test]
+fn copies_go_after_the_delivery_or_take_the_place_of_a_lost_node() {
+    let (world, disks) = (World::new(|it| it.replicated = true), [1, 2, 3].map(MemDisk::new));
+    let first = world.start(1, &disks[0]);
+    assert_eq!(first.post("alone"), Err(Refused::Failed));
+    first.until(|it| !it.full);
+    let (second, third) = (world.start(2, &disks[1]), world.start(3, &disks[2]));
+    assert_eq!(first.post("1"), Ok(()));
+    second.until(|it| it.copied_bytes == 117);
+    world.change(|facts| _ = facts.mute.insert(NodeId(2)));
+    assert_eq!(first.post("2"), Ok(()));
+    second.until(|it| it.copied_bytes == 0);
+    third.until(|it| it.copied_bytes == 117);
+
+    // The first node is lost, and the one with its copy loses power.
+    world.change(|facts| facts.puts_left = Some(0));
+    first.stop();
+    third.stop();
+    disks[2].crash();
+    world.change(|facts| facts.puts_left = None);
+    let third = world.start(3, &disks[2]);
+    assert_eq!(world.delivered(), ["1"]);
+    world.change(|facts| _ = facts.removed.insert(NodeId(1)));
+    third.until(|it| it.delivered_segments == 1);
+    assert_eq!(world.delivered(), ["1", "2"]);
+}

@@ -1,0 +1,69 @@
+//! Frames and records.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use rookery_cluster::clock::UnixMillis;
+use rookery_ingest::frame::{self, Frames};
+use rookery_ingest::record::Segment;
+
+pub const TIME: UnixMillis = UnixMillis(1_700_000_000_000);
+
+pub fn seeded() -> ProptestConfig {
+    ProptestConfig { rng_seed: RngSeed::Fixed(16), failure_persistence: None, ..ProptestConfig::default() }
+}
+
+pub fn segment(bodies: &[impl AsRef<[u8]>]) -> Segment {
+    let mut frames = Frames::default();
+    bodies.iter().for_each(|body| frames.push_http(body.as_ref()));
+    Segment::read(frames.at(TIME).into())
+}
+
+#[test]
+fn frames_have_the_documented_bytes() {
+    let mut frames = Frames::default();
+    frames.push_http(br#"{"a":1}"#);
+    frames.push_mqtt("s/t", br#"{"a":1}"#);
+    let mut bytes = frames.at(TIME);
+    let expected = "00000018 cff7d56a 00 0000018bcfe56800 7b2261223a317d \
+                    0000001d 329319f0 03 0000018bcfe56800 0003 732f74 7b2261223a317d";
+    assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat(), expected.replace(' ', ""));
+
+    bytes[8] = 2;
+    let unknown = Segment::read(bytes.into());
+    assert_eq!(unknown.frames().count(), 2);
+    assert_eq!(unknown.records().map(|record| record.topic).collect::<Vec<_>>(), [Some("s/t")]);
+}
+
+#[test]
+fn a_payload_is_one_value_or_lines_of_values_or_opaque() {
+    for (body, expected, is_json) in [
+        ("{\n\"a\": 1\n}\n", &["{\n\"a\": 1\n}\n"][..], true),
+        ("\u{feff}1\r\n \r\n[2]\r\n", &["1", "[2]"], true),
+        ("1\nno\n", &["1\nno\n"], false),
+        ("\n", &["\n"], false),
+        ("", &[""], false),
+    ] {
+        let segment = segment(&[body]);
+        assert!(segment.records().map(|it| it.payload).eq(expected.iter().map(|it| it.as_bytes())), "{body:?}");
+        assert!(segment.records().all(|record| record.is_json == is_json), "{body:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn the_frames_before_a_torn_end_count(bodies: Vec<Vec<u8>>, cut: prop::sample::Index, junk: Vec<u8>) {
+        let whole = segment(&bodies).bytes().clone();
+        let cut = cut.index(whole.len() + 1);
+        let ends = bodies.iter().scan(0, |end, body| {
+            *end += frame::HEADER_BYTES + body.len();
+            Some(*end)
+        });
+        let kept = ends.take_while(|end| *end <= cut).count();
+        prop_assert_eq!(Segment::read(whole.slice(..cut)).frames().count(), kept);
+        let torn = Segment::read([&whole[..cut], &junk].concat().into());
+        prop_assert!(torn.frames().count() >= kept);
+        prop_assert!(torn.frames().zip(&bodies).all(|(frame, body)| frame.payload == body));
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests of formats and views, and of logs on a disk with faults.
+
+mod faults;
+mod formats;
+mod views;
+mod world;

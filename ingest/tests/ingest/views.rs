@@ -1,0 +1,136 @@
+//! Definitions of views, and what the test that compares views with DuckDB does not cover.
+
+use proptest::prelude::*;
+use rookery_ingest::render::{MAX_PARTITIONS, Marker, Place};
+use rookery_ingest::sample::try_view;
+use rookery_ingest::view::View;
+use serde_json::{Value, json};
+
+use crate::formats::{seeded, segment};
+
+const EVERYTHING: &str = include_str!("../../../tests/clients/ingest/everything.yaml");
+const RECORDS: &str = include_str!("../../../tests/clients/ingest/everything.ndjson");
+
+pub fn definition(expr: &str, kind: &str, more: &str) -> String {
+    format!("name: v\ndefinition:\n  columns:\n    - name: c\n      expr: {expr}\n      type: {kind}\n{more}")
+}
+
+/// The value of a column for one record, or the error of its dead letter.
+fn value(expr: &str, kind: &str, record: &str) -> Result<Value, Value> {
+    let mut trial = try_view(&View::parse(&definition(expr, kind, "")).expect("is valid"), &segment(&[record]));
+    trial.rows.pop().map(|row| row["c"].clone()).ok_or_else(|| trial.dead_letters[0]["error"].clone())
+}
+
+#[test]
+fn a_mistake_is_named_with_its_line_and_its_key() {
+    let column = "definition.columns[0]";
+    for (text, expected) in [
+        (definition("{meta: topic}", "text", ""), format!("line 6: {column}.type: \"text\" is not one of: varchar")),
+        (definition("{meta: topic, lit: 1}", "date", ""), format!("line 5: {column}.expr: an expression has exactly")),
+        (definition("{json_path: $..a}", "date", ""), format!("line 5: {column}.expr.json_path: at \"..a\"")),
+        (definition("{fn: like, args: []}", "date", ""), format!("line 5: {column}.expr.args: the number of")),
+        (definition("{lit: 1}", "date", "  outpt: {}"), "line 7: definition.outpt: unknown key".into()),
+        (definition("{lit: 1}", "date", "name: w"), "line 7: name: this key is there twice".into()),
+        (definition("&a {lit: 1}", "*a", ""), format!("line 6: {column}.type: a view has no aliases")),
+        (definition("{lit: 1}", "date", "").replace("name: v", "name: ../v"), "line 1: name: a view's name".into()),
+        (definition("{lit: 1}", "'date", ""), format!("line 6: {column}.type: this is not YAML")),
+        ("[".repeat(100) + &"]".repeat(100), "line 1: [0][0]".into()),
+        (String::new(), "line 1: the file has no view".into()),
+    ] {
+        let error = View::parse(&text).expect_err(&text).to_string();
+        assert!(error.starts_with(&expected), "{error}");
+    }
+}
+
+#[test]
+fn only_the_meaning_of_a_definition_changes_its_digest() {
+    let digest = |text: &str| View::parse(text).expect("is valid").digest;
+    let first = digest(&definition("{lit: 1}", "varchar", ""));
+    let same =
+        "\u{feff}# The same.\r\nname: v\r\ndefinition: {columns: [{type: 'varchar', name: c, expr: {lit: 1}}]}\r\n";
+    assert_eq!(digest(same), first);
+    assert_ne!(digest(&definition("{lit: '1'}", "varchar", "")), first);
+}
+
+#[test]
+fn values_are_converted_without_loss_or_not_at_all() {
+    for (record, kind, expected) in [
+        ("1.7", "integer", Err("1.7 is no integer")),
+        ("2147483648", "integer", Err("2147483648 is no integer")),
+        ("1e300", "timestamp", Err("1e300 is no timestamp")),
+        ("no", "varchar", Err("the payload is not JSON")),
+        ("18446744073709551617", "varchar", Ok("18446744073709551617")),
+        ("1700000000123", "timestamp", Ok("2023-11-14 22:13:20.123")),
+        ("-1", "date", Ok("1969-12-31")),
+        ("\"2026-12-18T01:00:00+02:00\"", "timestamp", Ok("2026-12-17 23:00:00")),
+    ] {
+        assert_eq!(value("{json_path: $}", kind, record), expected.map(Value::from).map_err(Value::from));
+    }
+}
+
+#[test]
+fn a_record_that_the_condition_leaves_out_is_no_dead_letter() {
+    let condition = "{fn: and, args: [{json_path: $.on}, {fn: like, args: [{meta: topic}, {lit: '%'}]}]}";
+    let view = View::parse(&definition("{json_path: $}", "double", &format!("  transform: {{where: {condition}}}")));
+    let trial = try_view(&view.expect("is valid"), &segment(&["not JSON, and without a topic"]));
+    assert_eq!((trial.filtered, trial.dead_letters.len()), (1, 0));
+}
+
+#[test]
+fn partitions_are_bounded_and_stay_in_their_folder() {
+    let by = "  output: {partition_by: [{name: p, expr: {json_path: $}, type: varchar}]}";
+    let view = View::parse(&definition("{lit: true}", "boolean", by)).expect("is valid");
+    let mut records = vec![json!("x".repeat(300)).to_string(), "\"../..\"".into(), "null".into()];
+    records.extend((0..MAX_PARTITIONS).map(|n| n.to_string()));
+    let (place, segment) = (Place { base: "b".into(), segment: "s".into() }, segment(&records));
+    let mut marker = Marker::new(&place, &segment);
+    let objects = marker.add_view(&place, &segment, &view).expect("is converted");
+    assert_eq!(marker.rows_and_dead_letters(), (MAX_PARTITIONS as u64, 3));
+    for key in
+        ["views/v/v1/p=..%2F../s.parquet", "views/v/v1/p=__HIVE_DEFAULT_PARTITION__/s.parquet", "dlq/v/v1/s.ndjson"]
+    {
+        assert!(objects.iter().any(|object| object.key == format!("b/{key}")), "{key}");
+    }
+}
+
+/// The definition of `like`, without regard to speed.
+fn is_like(text: &[char], pattern: &[char]) -> bool {
+    match pattern {
+        [] => text.is_empty(),
+        ['%', rest @ ..] => (0..=text.len()).any(|at| is_like(&text[at..], rest)),
+        [wanted, rest @ ..] => text.first().is_some_and(|c| [*c, '_'].contains(wanted)) && is_like(&text[1..], rest),
+    }
+}
+
+/// `text` with some of its characters replaced.
+fn mutated(text: &'static str) -> impl Strategy<Value = String> {
+    let edit = (0..text.chars().count(), prop::sample::select("{}[]\"'\\:,-.$%&*!e09 \né".chars().collect::<Vec<_>>()));
+    prop::collection::vec(edit, 0..4).prop_map(move |edits| {
+        let mut chars: Vec<char> = text.chars().collect();
+        edits.into_iter().for_each(|(at, c)| chars[at] = c);
+        chars.into_iter().collect()
+    })
+}
+
+proptest! {
+    #![proptest_config(seeded())]
+
+    #[test]
+    fn like_matches_as_it_is_defined(text in "[aé]{0,6}", pattern in "[aé%_]{0,5}") {
+        let expected = is_like(&text.chars().collect::<Vec<_>>(), &pattern.chars().collect::<Vec<_>>());
+        let expr = format!("{{fn: like, args: [{{json_path: $}}, {{lit: '{pattern}'}}]}}");
+        prop_assert_eq!(value(&expr, "boolean", &json!(text).to_string()), Ok(json!(expected)));
+    }
+
+    #[test]
+    fn each_record_is_accounted_for_whatever_the_definition(text in mutated(EVERYTHING), records in mutated(RECORDS)) {
+        match View::parse(&text) {
+            Ok(view) => {
+                let segment = segment(&records.lines().collect::<Vec<_>>());
+                let trial = try_view(&view, &segment);
+                prop_assert_eq!(trial.rows.len() + trial.dead_letters.len() + trial.filtered as usize, segment.records().count());
+            }
+            Err(error) => prop_assert!((1..=text.lines().count() + 1).contains(&error.line), "{error}"),
+        }
+    }
+}

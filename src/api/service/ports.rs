@@ -1,0 +1,51 @@
+//! What the service needs from the rest of the node.
+
+use rookery_cluster::consensus::{BoxFuture, GroupStatus};
+use rookery_cluster::distance::RoundTrip;
+use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_cluster::membership::Member;
+
+use super::IngestPort;
+use crate::api::action::BackupAsked;
+use crate::api::reply::BackupPart;
+
+/// Waits until a committed change is in force on every live node (P2).
+pub trait Everywhere: Send + Sync + 'static {
+    /// Resolves when every live node has applied the metadata up to `index` or has lost its lease. An error names the
+    /// nodes that did neither in time. The change is committed in any case.
+    fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>>;
+}
+
+/// The cluster as this node sees it.
+pub trait ClusterView: Send + Sync + 'static {
+    /// This node.
+    fn me(&self) -> NodeId;
+    /// Whether this node can serve clients; if not, why.
+    fn ready(&self) -> Readiness;
+    /// Whether the Raft groups of this node have all their replicas and a leader; if not, what is missing.
+    fn settled(&self) -> Readiness;
+    /// The Raft groups, by id.
+    fn groups(&self) -> Vec<(GroupId, GroupStatus)>;
+    /// The members as the failure detector sees them.
+    fn members(&self) -> Vec<Member>;
+    /// The round trips between nodes as far as this node knows them, each with the node that measured it.
+    fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
+    /// Problems that clients may notice soon, with what to do.
+    fn warnings(&self) -> Vec<String>;
+    /// What `nodes` say about clients, and which of the nodes did not answer in time.
+    fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
+        Box::pin(async { (ClientsFound::default(), nodes) })
+    }
+    /// The ingests on this node.
+    fn ingests(&self) -> Option<&dyn IngestPort> {
+        None
+    }
+    /// A part of a backup, or why it cannot be made now.
+    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
+        Box::pin(async { Err("this node makes no backups".to_owned()) })
+    }
+}
+
+/// `Ok`, or the reason why not, in a few words.
+pub type Readiness = Result<(), String>;

@@ -1,0 +1,110 @@
+//! The flags for the settings of an ingest.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use rookery_proto::ingest::{ChangeIngestRequest, Destination};
+
+use super::Which;
+use crate::auth::Lifetime;
+use crate::cli::Failure;
+use crate::cli::connect::{read_file, variable};
+
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Settings {
+    /// s3://BUCKET/PREFIX, or a folder on the nodes. Default: a folder below the node's setting ingest.folder.
+    #[arg(long, value_name = "URL|FOLDER")]
+    destination: Option<String>,
+    /// Seal a segment this long after its first frame, from 100ms to 1h. A new ingest has 60s.
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    seal_age: Option<Duration>,
+    /// Seal a segment when it has this size, from 1KB to 64MB. A new ingest has 512KB.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    seal_size: Option<u64>,
+    /// Acknowledge a frame only when a second node has it on its disk too.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    replicated: Option<bool>,
+    /// What is made of each segment, separated by commas. A new ingest has all three.
+    #[arg(long, value_delimiter = ',', value_parser = ["segments", "parquet", "views"])]
+    outputs: Vec<String>,
+    /// The URL of a store other than Amazon's.
+    #[arg(long, value_name = "URL", requires = "destination", help_heading = "S3")]
+    s3_endpoint: Option<String>,
+    /// The region of the bucket.
+    #[arg(long, value_name = "REGION", requires = "destination", help_heading = "S3")]
+    s3_region: Option<String>,
+    /// The access key. Without it, each node uses its own environment, profile or role.
+    #[arg(long, value_name = "ID", requires = "destination", help_heading = "S3")]
+    s3_access_key_id: Option<String>,
+    /// A file with the secret of the access key. Without it, the variable AWS_SECRET_ACCESS_KEY has the secret.
+    #[arg(long, value_name = "FILE", requires = "s3_access_key_id", help_heading = "S3")]
+    s3_secret_file: Option<PathBuf>,
+    /// The profile in each node's ~/.aws/credentials.
+    #[arg(
+        long,
+        value_name = "NAME",
+        requires = "destination",
+        conflicts_with = "s3_access_key_id",
+        help_heading = "S3"
+    )]
+    s3_profile: Option<String>,
+}
+
+impl Settings {
+    pub(super) fn request(&self, which: &Which) -> Result<ChangeIngestRequest, Failure> {
+        Ok(ChangeIngestRequest {
+            ingest: Some(which.request("")),
+            destination: self.destination.as_deref().map(|url| self.destination(url)).transpose()?,
+            seal_age_ms: self.seal_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
+            seal_bytes: self.seal_size,
+            replicated: self.replicated,
+            outputs: self.outputs.clone(),
+        })
+    }
+
+    fn destination(&self, url: &str) -> Result<Destination, Failure> {
+        let url = match url.strip_prefix("file://").unwrap_or(url) {
+            url if url.contains("://") => url.to_owned(),
+            folder => {
+                let path =
+                    std::path::absolute(folder).map_err(|error| Failure::usage(format!("--destination: {error}")))?;
+                path.display().to_string()
+            }
+        };
+        let secret_access_key = match (&self.s3_access_key_id, &self.s3_secret_file) {
+            (None, _) => String::new(),
+            (Some(_), Some(file)) => read_file(file)?,
+            (Some(_), None) => variable("AWS_SECRET_ACCESS_KEY").ok_or_else(|| {
+                Failure::usage("the access key has no secret").hint("set --s3-secret-file or AWS_SECRET_ACCESS_KEY")
+            })?,
+        };
+        let [endpoint, region, access_key_id, profile] =
+            [&self.s3_endpoint, &self.s3_region, &self.s3_access_key_id, &self.s3_profile]
+                .map(|flag| flag.clone().unwrap_or_default());
+        Ok(Destination { url, endpoint, region, access_key_id, secret_access_key, profile })
+    }
+}
+
+/// Reads `500ms`, `60s`, `1m30s`, or seconds such as `0.5`.
+pub(in crate::cli) fn duration(text: &str) -> Result<Duration, String> {
+    let millis = || text.strip_suffix("ms")?.trim().parse().ok().map(Duration::from_millis);
+    let seconds = || Duration::try_from_secs_f64(text.strip_suffix('s').unwrap_or(text).parse().ok()?).ok();
+    let longer =
+        || if let Ok(Lifetime::Seconds(seconds)) = text.parse() { Some(Duration::from_secs(seconds)) } else { None };
+    millis().or_else(seconds).or_else(longer).ok_or_else(|| "write a time such as 500ms, 60s or 5m".to_owned())
+}
+
+/// Reads `512KB`, `8MiB`, or bytes. A KB has 1,024 bytes.
+fn size(text: &str) -> Result<u64, String> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "k" | "kb" | "kib" => Some(1 << 10),
+        "m" | "mb" | "mib" => Some(1 << 20),
+        "g" | "gb" | "gib" => Some(1 << 30),
+        _ => None,
+    };
+    let bytes = number.parse::<u64>().ok().zip(unit).map(|(number, unit)| number.saturating_mul(unit));
+    bytes.ok_or_else(|| "write a size such as 512KB or 8MB".to_owned())
+}
