@@ -93,20 +93,21 @@ async fn dismiss(shared: &Shared, incoming: &mut Incoming) -> io::Result<()> {
 fn turn(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, cx: &mut Context<'_>) -> Poll<End> {
     shared.register(key, cx.waker());
     for _ in 0..READS_PER_TURN {
-        if let Poll::Ready(Err(_)) = write(shared, key, incoming, cx) {
-            return Poll::Ready(End::Gone);
-        }
+        // A device may send CONNECT and PUBLISH, and close its socket without waiting. Then the CONNACK cannot be
+        // written, but what has arrived still counts.
+        let is_broken = matches!(write(shared, key, incoming, cx), Poll::Ready(Err(_)));
+        let idle = || if is_broken { Poll::Ready(End::Gone) } else { Poll::Pending };
         // The write may have made space for more retained messages, which a flush requests.
         shared.schedule_flush();
         if shared.core.borrow().closing(key) {
             return Poll::Ready(End::Closing);
         }
         if !shared.core.borrow().wants_read(key) {
-            return Poll::Pending;
+            return idle();
         }
         let mut buffer = shared.buffer.borrow_mut();
         match incoming.poll_read(cx, &mut buffer) {
-            Poll::Pending => return Poll::Pending,
+            Poll::Pending => return idle(),
             Poll::Ready(Ok(Read::Filled(n))) => shared.step(Input::Read { conn: key, bytes: &buffer[..n] }),
             Poll::Ready(Ok(Read::Message(bytes))) => shared.step(Input::Read { conn: key, bytes: &bytes }),
             Poll::Ready(Ok(Read::Offence(offence))) => {

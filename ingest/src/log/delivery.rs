@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::{self, join_all};
 use futures_util::{StreamExt as _, stream};
 use rookery_cluster::metadata::{Destination, Ingest};
+use tokio::sync::Semaphore;
 
 use super::Log;
 use super::files::Stage;
@@ -26,6 +27,21 @@ const OBJECTS: usize = 4;
 /// The pause after the first failure. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Bytes of one account's segments that are being converted or uploaded.
+const ACCOUNT_BYTES: u32 = 96 << 20;
+
+/// What the ingests of one account share, so that costly views and slow destinations take neither the turns nor the
+/// memory of other accounts.
+pub struct Share {
+    conversion: Semaphore,
+    bytes: Semaphore,
+}
+
+impl Default for Share {
+    fn default() -> Self {
+        Self { conversion: Semaphore::new(1), bytes: Semaphore::new(ACCOUNT_BYTES as usize) }
+    }
+}
 
 /// A destination, with the record that it was made of.
 type Opened = (Arc<Ingest>, Arc<dyn Store>);
@@ -115,6 +131,8 @@ async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &Plac
     if sealed.is_inherited && store.has(place.marker()).await? {
         return Ok(Uploaded { marker: None, is_damaged: false });
     }
+    // No semaphore is ever closed.
+    let _memory = log.share.bytes.acquire_many(sealed.bytes.min(ACCOUNT_BYTES.into()) as u32).await;
     let (outputs, at) = (sealed.plan.settings.outputs, place.clone());
     let whole = convert(log, sealed, move |segment, is_damaged| {
         let (mut marker, mut objects) = (Marker::new(&at, segment), Vec::new());
@@ -147,8 +165,7 @@ async fn convert<T: Send + 'static>(
     &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
     work: impl FnOnce(&Segment, bool) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    // The semaphore is never closed.
-    let _turn = log.shared.conversions.acquire().await;
+    let _turns = (log.share.conversion.acquire().await, log.shared.conversions.acquire().await);
     let converted = blocking(log, move |log| {
         let files = &log.shared.files;
         let mut bytes = match files.read(id, stage) {

@@ -22,19 +22,20 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{IngestId, NodeId, NodeLife};
+use rookery_cluster::ids::{AccountId, IngestId, NodeId, NodeLife};
 use rookery_cluster::metadata::Ingest;
 use rookery_cluster::rng::SharedRng;
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use self::delivery::Share;
 use self::files::Files;
 pub use self::one::{Log, Refused, Request};
 use crate::store::Store;
 
-/// Segments that a node converts at a time, of all ingests together.
-const CONVERSIONS: usize = 2;
+/// Segments that a node converts at a time, of all accounts together. One account has one turn at most.
+const CONVERSIONS: usize = 3;
 /// How often a stopping node looks whether all is delivered.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -42,6 +43,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub trait Node: Send + Sync + 'static {
     /// The current record of an ingest. `None`: it was deleted.
     fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>>;
+    /// The account that an ingest belongs to. `None`: its broker was deleted.
+    fn account(&self, ingest: &Ingest) -> Option<AccountId>;
     /// The destination of an ingest, or why it cannot be used. May read files.
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
     /// Bytes that may still be written to the disk of the logs.
@@ -83,6 +86,7 @@ struct Shared {
     parts: Parts,
     files: Files,
     conversions: Semaphore,
+    accounts: Mutex<BTreeMap<Option<AccountId>, Arc<Share>>>,
 }
 
 /// The logs of a node.
@@ -96,7 +100,8 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let shared = Arc::new(Shared { parts, files, conversions: Semaphore::new(CONVERSIONS) });
+        let shared =
+            Arc::new(Shared { parts, files, conversions: Semaphore::new(CONVERSIONS), accounts: Mutex::default() });
         let mut all = BTreeMap::new();
         let resume = |(id, found)| match Log::resume(&shared, id, found) {
             Ok(log) => _ = all.insert(id, log),

@@ -23,6 +23,7 @@ const RESERVED_BYTES: u64 = 128 << 20;
 pub struct Log {
     pub(super) id: IngestId,
     pub(super) shared: Arc<Shared>,
+    pub(super) share: Arc<delivery::Share>,
     pub(super) state: Mutex<State>,
     /// The newest record that this node has seen.
     record: Mutex<Arc<Ingest>>,
@@ -65,9 +66,11 @@ struct Memory {
 
 impl Log {
     pub(super) fn start(shared: &Arc<Shared>, record: Arc<Ingest>, state: State) -> io::Result<Arc<Self>> {
+        let account = shared.parts.node.account(&record);
         let log = Arc::new(Self {
             id: record.id,
             shared: shared.clone(),
+            share: shared.accounts.lock().entry(account).or_default().clone(),
             state: Mutex::new(state),
             record: Mutex::new(record),
             to_write: Condvar::new(),

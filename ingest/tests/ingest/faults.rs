@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use rookery_cluster::disk::{Disk as _, MemDisk};
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{IngestView, ViewVersion};
-use rookery_ingest::frame::Frames;
+use rookery_ingest::frame::{Frames, MAX_BODY_BYTES};
 use rookery_ingest::log::Refused;
 
 use crate::views::definition;
@@ -74,6 +74,22 @@ fn a_full_disk_and_a_failed_sync_refuse_requests_and_delay_messages() {
     assert_eq!(told.recv(), Ok(true));
     run.stop();
     assert_eq!(world.delivered(), ["before", "waits"]);
+}
+
+#[test]
+fn while_the_disk_hangs_nothing_is_acknowledged_and_memory_is_bounded() {
+    let world = World::new(|_| {});
+    let (run, hangs) = (world.start(1, &MemDisk::new(1)), world.disk_works.lock());
+    let (told, body) = (publish(&run, &["waits".into()]), vec![b' '; MAX_BODY_BYTES]);
+    let request = || run.log().request().and_then(|mut request| request.extend(&body).map(|()| request));
+    let held: Vec<_> = std::iter::repeat_with(request).take(100).map_while(Result::ok).collect();
+    assert_eq!((held.len(), run.post("refused")), (16, Err(Refused::Busy)));
+    run.until(|it| it.refused_requests == 2 && it.accepted_frames == 0);
+    assert!(told.try_recv().is_err());
+    drop((held, hangs));
+    assert_eq!((told.recv(), run.post("after")), (Ok(true), Ok(())));
+    run.stop();
+    assert_eq!(world.delivered(), ["waits", "after"]);
 }
 
 #[test]

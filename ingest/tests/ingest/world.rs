@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
 use rookery_cluster::disk::MemDisk;
-use rookery_cluster::ids::{BrokerId, Incarnation, IngestId, NodeId, NodeLife};
+use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, IngestId, NodeId, NodeLife};
 use rookery_cluster::metadata::{Destination, Ingest, IngestSettings, Name};
 use rookery_cluster::rng::SystemRng;
 use rookery_ingest::log::{Log, Logs, Node, Parts, Refused};
@@ -38,6 +38,8 @@ pub struct Facts {
 #[derive(Clone)]
 pub struct World {
     pub facts: Arc<Mutex<Facts>>,
+    /// While a test holds it, no segment can begin, as with a disk that hangs.
+    pub disk_works: Arc<Mutex<()>>,
     destination: Arc<tempfile::TempDir>,
 }
 
@@ -65,7 +67,11 @@ impl World {
             modified_on: at,
         };
         let facts = Facts { ingest: Some(Arc::new(ingest)), ..Facts::default() };
-        Self { facts: Arc::new(Mutex::new(facts)), destination: Arc::new(tempfile::tempdir().expect("a folder")) }
+        Self {
+            facts: Arc::new(Mutex::new(facts)),
+            disk_works: Arc::default(),
+            destination: Arc::new(tempfile::tempdir().expect("a folder")),
+        }
     }
 
     /// Changes the metadata, and tells the nodes.
@@ -180,11 +186,16 @@ impl Node for Seen {
         self.world.facts.lock().ingest.clone()
     }
 
+    fn account(&self, _: &Ingest) -> Option<AccountId> {
+        None
+    }
+
     fn store(&self, _: &Ingest) -> Result<Arc<dyn Store>, String> {
         Ok(Arc::new(self.world.clone()))
     }
 
     fn free_bytes(&self) -> u64 {
+        drop(self.world.disk_works.lock());
         u64::MAX
     }
 

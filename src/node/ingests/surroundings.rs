@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rookery_cluster::disk::free_bytes;
-use rookery_cluster::ids::{IngestId, NodeId};
+use rookery_cluster::ids::{AccountId, IngestId, NodeId};
 use rookery_cluster::metadata::{BucketAccess, Destination, Ingest, Metadata};
 use rookery_cluster::net::SharedPeers;
 use rookery_ingest::log::Node;
@@ -62,6 +62,11 @@ fn web(lazy: &LazyWeb, config: &OutboundConfig) -> Result<Arc<dyn Web>, String> 
 impl Node for Surroundings {
     fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>> {
         self.metadata.view().ingest(id).cloned()
+    }
+
+    fn account(&self, ingest: &Ingest) -> Option<AccountId> {
+        let state = self.metadata.view();
+        Some(state.namespace(state.broker(ingest.broker)?.namespace)?.account)
     }
 
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String> {
