@@ -83,7 +83,7 @@ enum Transport {
 enum Sender {
     /// With the number of publishes that may wait for their acknowledgements.
     Mqtt(Box<(Client, Options)>, usize),
-    Http(reqwest::RequestBuilder),
+    Http(Box<reqwest::RequestBuilder>),
 }
 
 pub(super) fn run(command: &DatagenCommand) -> Result<(), Failure> {
@@ -119,7 +119,7 @@ impl DatagenCommand {
                 let client = client.build().map_err(Failure::refused)?;
                 let request =
                     || client.post(url).header("x-api-key", key).header("content-type", "application/x-ndjson");
-                Ok((0..self.clients).map(|_| Sender::Http(request())).collect())
+                Ok((0..self.clients).map(|_| Sender::Http(Box::new(request()))).collect())
             }
             _ => Err(Failure::usage("set --transport mqtt with --mqtt-url, or --transport http with --url")),
         }

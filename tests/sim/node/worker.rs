@@ -333,6 +333,7 @@ impl World {
                 self.read_retained(life, worker, conn, filter, after, most);
             }
             Effect::CountSubscribers { .. } => unreachable!("the brokers here do not limit subscribers"),
+            Effect::Ingest { .. } => unreachable!("the brokers here have no ingests"),
             Effect::Kicked { .. } => unreachable!("nobody administers the nodes here"),
             Effect::AskHook(_) | Effect::Published { .. } => {
                 unreachable!("the brokers here have no hooks, nor programs")
