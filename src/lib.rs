@@ -8,6 +8,7 @@ pub mod client;
 pub mod config;
 pub mod dev;
 pub mod hooks;
+pub mod hubs;
 pub mod listeners;
 pub mod logins;
 pub mod messages;

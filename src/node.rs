@@ -33,6 +33,7 @@ pub mod founding;
 mod health;
 mod homes;
 mod hooks;
+mod hubs;
 mod ingests;
 mod limits;
 mod lives;

@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::handle::{
     ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked, SessionOffer,
     WorkerPort,
 };
-use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
 use tokio::sync::{Notify, oneshot};
 
@@ -17,7 +18,7 @@ use super::core::{
     Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, ProgramPublish, Settings, Transport, Verdict,
 };
 use super::transport::Incoming;
-use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::codec::{QoS, ReasonCode};
 
 /// A batch from another worker of this node.
 #[derive(Debug)]
@@ -112,6 +113,8 @@ pub enum Mail {
     /// A program publishes a message without a connection. `answer` gets a reason code once a PUBACK would be sent. (QoS
     /// 0: once the message is on its way.) If the node stops, `answer` is dropped.
     Publish { publish: ProgramPublish, answer: Published },
+    /// See [`super::core::Input::Address`]. The sender waits for a [`Mail::Sync`] before it sends more.
+    Address { broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes },
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed.
     Recheck { broker: Option<BrokerId> },
     /// A broker's limits changed.

@@ -2,6 +2,7 @@
 //! checked when it is carried out.
 
 mod clients;
+mod hubs;
 mod ingests;
 mod names;
 mod pushes;
@@ -17,6 +18,7 @@ use rookery_cluster::metadata::{LoginRules, Name, Preset, Role};
 
 pub(super) use self::clients::client_id;
 pub use self::clients::{ClientsAction, ClientsFilter, Traced, position_text};
+pub use self::hubs::{HandlerFields, HubAction, HubRef};
 pub use self::ingests::{DestinationFields, Hidden, IngestAction, IngestFields, KeyFields, output_names, outputs};
 pub use self::names::NamesAction;
 pub use self::pushes::{PushAction, TargetFields};
@@ -174,6 +176,7 @@ pub enum Action {
     Push(PushAction, BrokerRef),
     ListIngests(BrokerRef),
     Ingest(IngestAction, BrokerRef, Name),
+    Hub(HubAction, HubRef),
 }
 
 /// The part of a list of stored credentials that a caller asks for.
@@ -233,6 +236,7 @@ impl Action {
             Self::SetLogin { .. } => "set login",
             Self::Push(action, _) => return action.write_kind(),
             Self::Ingest(action, ..) => return action.write_kind(),
+            Self::Hub(action, _) => return action.write_kind(),
             Self::ListAccounts
             | Self::ListIngests(_)
             | Self::ListNamespaces { .. }

@@ -1,6 +1,7 @@
 //! The answers to actions, the same for every protocol.
 
 mod clients;
+mod hubs;
 mod ingests;
 mod pushes;
 
@@ -14,6 +15,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, Incarnation,
 use rookery_cluster::metadata::{Deed, Role};
 
 pub use self::clients::{ClientView, ClientsView, ConnectView, StepView, TraceView};
+pub use self::hubs::{HubReply, HubToken, HubView, RefusalView};
 pub use self::ingests::{IngestKeyView, IngestReply};
 pub use self::pushes::PushView;
 use super::keys::KeyView;
@@ -82,6 +84,7 @@ pub enum Reply {
     Push(Box<PushView>),
     Pushes(Vec<PushView>),
     Ingest(IngestReply),
+    Hub(HubReply),
 }
 
 /// A part of the list of stored credentials.
@@ -118,6 +121,7 @@ impl Reply {
             Self::Login(login) => login.hide(),
             Self::Push(view) => hide_url(view),
             Self::Pushes(views) => views.iter_mut().for_each(hide_url),
+            Self::Hub(reply) => reply.hide(),
             _ => {}
         }
         self

@@ -2,7 +2,7 @@
 
 use rookery_cluster::metadata::{Role, Scope, TokenGrant};
 
-use super::action::{Action, ClientsAction, IngestAction, NamesAction, PushAction};
+use super::action::{Action, ClientsAction, HubAction, IngestAction, NamesAction, PushAction};
 use super::error::{ApiError, ApiErrorKind};
 
 /// How much an API token must cover for an action.
@@ -20,6 +20,8 @@ impl Action {
     /// The least role that may do this, and how much the API token must cover.
     pub(super) fn needs(&self) -> (Role, Reach) {
         match self {
+            Self::Hub(HubAction::List | HubAction::Describe | HubAction::Refusals, _) => (Role::Viewer, Reach::Named),
+            Self::Hub(..) => (Role::User, Reach::Named),
             Self::ListAccounts
             | Self::ListNamespaces { .. }
             | Self::DescribeNamespace { .. }

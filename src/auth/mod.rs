@@ -10,6 +10,7 @@ mod certificates;
 mod duration;
 mod expiration;
 mod genuine;
+mod hubs;
 mod ingest_keys;
 mod issue;
 mod jwt;
@@ -29,6 +30,7 @@ pub use certificates::{
 };
 pub use duration::BadDuration;
 pub use expiration::{Lifetime, effective_lifetime};
+pub use hubs::{access_key, hub_kid, new_access_key, outdated_access_keys, reseal_access_key};
 pub use ingest_keys::{
     IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,
     new_ingest_key, reseal_bucket,

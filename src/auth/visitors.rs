@@ -8,6 +8,7 @@ use rookery_cluster::rng::Rng;
 use ulid::Ulid;
 
 use super::admits::{Denied, still_valid};
+use super::hubs::{HUB, still_in_hub};
 use super::jwt::sha256;
 
 /// The beginning of the key ID of such a connection, if the request showed a client's credential. The credential's own
@@ -18,7 +19,11 @@ const API_TOKEN: &str = "http token ";
 
 /// The key ID of a connection with the rights of a client's credential. No key has such an ID.
 pub fn credential_kid(kid: &str, client: &str) -> String {
-    if kid.starts_with(API_TOKEN) { kid.to_owned() } else { format!("{CREDENTIAL}{kid} {client}") }
+    if kid.starts_with(API_TOKEN) || kid.starts_with(HUB) {
+        kid.to_owned()
+    } else {
+        format!("{CREDENTIAL}{kid} {client}")
+    }
 }
 
 /// The key ID of a connection with the rights of an API token.
@@ -34,6 +39,9 @@ pub fn visitor_still_valid(
     expires: Option<UnixMillis>,
     now: UnixMillis,
 ) -> Option<Result<(), Denied>> {
+    if let Some(key) = kid.strip_prefix(HUB) {
+        return Some(still_in_hub(state, broker, key));
+    }
     if let Some(shown) = kid.strip_prefix(CREDENTIAL) {
         let (kid, client) = shown.split_once(' ')?;
         if state.proof(broker).has_certificate() {

@@ -270,8 +270,10 @@ fn default_namespace(words: &[String], env: impl Fn(&str) -> Option<String>) -> 
 fn defaulting(command: clap::Command, namespace: &'static str) -> clap::Command {
     let command = command.mut_subcommands(|inner| defaulting(inner, namespace));
     let has = |id: &str| command.get_arguments().find(|arg| arg.get_id() == id);
+    let names_hub = has("hub").is_some();
     match (has("namespace").map(clap::Arg::is_required_set), has("broker").is_some()) {
         (Some(true), _) => command.mut_arg("namespace", |arg| arg.required(false).default_value(namespace)),
+        (Some(false), _) if names_hub => command.mut_arg("namespace", |arg| arg.default_value(namespace)),
         (Some(false), true) => {
             command.mut_arg("namespace", |arg| arg.default_value_if("broker", ArgPredicate::IsPresent, Some(namespace)))
         }

@@ -16,6 +16,7 @@ mod dev;
 mod explain;
 mod failure;
 mod health;
+mod hub;
 mod ingest;
 mod mqtt;
 mod names;
@@ -65,6 +66,8 @@ enum Command {
     Namespace(WithApi<namespace::NamespaceCommand>),
     /// Manage brokers and their clients' credentials.
     Broker(WithApi<broker::BrokerCommand>),
+    /// Manage hubs: brokers for the SDKs of Azure Web PubSub.
+    Hub(WithApi<hub::HubCommand>),
     /// Show who is connected, and disconnect clients.
     Client(WithApi<client::ClientCommand>),
     /// Manage push subscriptions, which send messages to a URL.
@@ -145,6 +148,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Account(with) => account::run(&Api::find(&with.api)?, with.command),
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
+        Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
         Command::Ingest(with) => ingest::run(&with.api, with.command),

@@ -17,10 +17,10 @@ use tokio::time::{sleep, timeout_at};
 
 use super::bind;
 use super::budget::Budget;
-use super::handshake::{Arrived, shake};
+use super::handshake::{Arrived, Shaken, shake};
 use super::proxy::read_header;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, Refusal, setting};
+use super::{Bounds, Failure, ListenerStats, Refusal, Visits, setting};
 use crate::config::Network;
 
 /// Pause after an accept error. File descriptors become free when connections end.
@@ -40,6 +40,7 @@ pub(super) struct Listener {
     /// Handshakes in progress at all listeners, by source address.
     pub handshakes: Arc<Tally>,
     pub mailboxes: Arc<[Arc<Mailbox>]>,
+    pub visits: Option<Visits>,
     pub stats: Arc<Mutex<ListenerStats>>,
 }
 
@@ -175,8 +176,14 @@ impl Listener {
         let deadline = sleep(self.bounds.deadline).deadline();
         let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut from)).await;
         match shaken.unwrap_or(Err(Failure::Timeout.into())) {
-            Ok((arrived, worker)) => {
+            Ok((Shaken::Mqtt(arrived), worker)) => {
                 self.hand_over(arrived, from, worker, (deadline - self.bounds.deadline).elapsed());
+            }
+            Ok((Shaken::Hub(visit), _)) => {
+                self.stats.lock().handed_over += 1;
+                if let Some(visits) = &self.visits {
+                    visits(visit, from);
+                }
             }
             Err(lost) => self.count(&lost, from),
         }
@@ -184,11 +191,7 @@ impl Listener {
 
     /// Returns the connection after its handshakes, and its worker. Sets `from` to the client's address if a proxy
     /// names it.
-    async fn perform_handshakes(
-        &self,
-        mut accepted: Accepted,
-        from: &mut SocketAddr,
-    ) -> Result<(Arrived, usize), Lost> {
+    async fn perform_handshakes(&self, mut accepted: Accepted, from: &mut SocketAddr) -> Result<(Shaken, usize), Lost> {
         accepted.socket.attach().map_err(|_| Failure::Gone)?;
         if self.proxies.is_some() {
             if let Some(client) = read_header(&mut accepted.socket).await? {
@@ -198,7 +201,7 @@ impl Listener {
             accepted = self.count_source(accepted)?;
         }
         let Accepted { socket, worker, _handshake, .. } = accepted;
-        Ok((shake(self.transport, socket, self.tls.as_deref()).await?, worker))
+        Ok((shake(self.transport, socket, self.tls.as_deref(), self.visits.is_some()).await?, worker))
     }
 
     fn hand_over(&self, arrived: Arrived, from: SocketAddr, worker: usize, spent: Duration) {

@@ -12,7 +12,8 @@ use tokio_rustls::server::TlsStream;
 
 use super::Failure;
 use super::tls::ClientTls;
-use super::websocket::websocket;
+use super::visit::{Stream, Visit};
+use super::websocket::{Request, accept, request};
 
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {
@@ -30,9 +31,21 @@ impl Arrived {
     }
 }
 
-/// Performs the handshakes that `transport` requires.
-pub(super) async fn shake(transport: Transport, socket: Movable, tls: Option<&ClientTls>) -> Result<Arrived, Failure> {
-    Ok(match transport {
+/// A connection whose handshakes are done.
+pub(super) enum Shaken {
+    Mqtt(Arrived),
+    Hub(Visit),
+}
+
+/// Performs the handshakes that `transport` requires. With `hubs`, a request for a hub is left to them.
+pub(super) async fn shake(
+    transport: Transport,
+    mut socket: Movable,
+    tls: Option<&ClientTls>,
+    hubs: bool,
+) -> Result<Shaken, Failure> {
+    let visit = |stream, read| Visit::new(stream, read).map(Shaken::Hub).map_err(|_| Failure::Gone);
+    Ok(Shaken::Mqtt(match transport {
         Transport::Tcp | Transport::Http => Arrived::tcp(socket),
         Transport::Tls => {
             let (stream, server_name) = secure(transport, socket, tls).await?;
@@ -40,16 +53,22 @@ pub(super) async fn shake(transport: Transport, socket: Movable, tls: Option<&Cl
             Arrived { incoming: Incoming::Tls(Box::new(stream)), server_name, resumed }
         }
         Transport::Ws => {
-            let (stream, server_name) = websocket(socket, None).await?;
+            let (stream, server_name) = match request(&mut socket, None, hubs).await? {
+                Request::Mqtt(answer) => accept(socket, answer).await?,
+                Request::Hub(read) => return visit(Stream::Plain(socket), read),
+            };
             Arrived { incoming: Incoming::Ws(Box::new(stream)), server_name, resumed: false }
         }
         Transport::Wss => {
-            let (stream, server_name) = secure(transport, socket, tls).await?;
+            let (mut stream, server_name) = secure(transport, socket, tls).await?;
             let resumed = resumed(&stream);
-            let (stream, server_name) = websocket(stream, server_name).await?;
+            let (stream, server_name) = match request(&mut stream, server_name, hubs).await? {
+                Request::Mqtt(answer) => accept(stream, answer).await?,
+                Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
+            };
             Arrived { incoming: Incoming::Wss(Box::new(stream)), server_name, resumed }
         }
-    })
+    }))
 }
 
 async fn secure(

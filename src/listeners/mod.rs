@@ -13,6 +13,7 @@ pub mod reload;
 mod stats;
 pub mod tls;
 pub mod upgrade;
+mod visit;
 pub mod websocket;
 
 #[cfg(test)]
@@ -35,6 +36,7 @@ use tokio::task::AbortHandle;
 use self::accept::Listener;
 pub use self::stats::{Failure, ListenerStats, Refusal};
 use self::tls::ClientTls;
+pub use self::visit::{Visit, Visits};
 use crate::config::{LimitsConfig, ListenersConfig, Network, why_not};
 
 /// Most handshakes in progress at one listener; it accepts no more until one ends. Each needs about 20 KB for TLS. One
@@ -120,6 +122,21 @@ impl Listeners {
         mailboxes: Vec<Arc<Mailbox>>,
         threads: &Handle,
     ) -> io::Result<Self> {
+        Self::start_with(config, bounds, tls, mailboxes, None, threads)
+    }
+
+    /// As [`Listeners::start`]. Connections that ask for a path of hubs go to `visits`.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn start_with(
+        config: &ListenersConfig,
+        bounds: Bounds,
+        tls: Option<Arc<ClientTls>>,
+        mailboxes: Vec<Arc<Mailbox>>,
+        visits: Option<Visits>,
+        threads: &Handle,
+    ) -> io::Result<Self> {
         let seats = Seats::new(mailboxes.len(), bounds.connections, bounds.per_address);
         let handshakes = Tally::new(bounds.handshakes_per_address);
         let mailboxes: Arc<[Arc<Mailbox>]> = mailboxes.into();
@@ -137,6 +154,7 @@ impl Listeners {
                 seats: seats.clone(),
                 handshakes: handshakes.clone(),
                 mailboxes: mailboxes.clone(),
+                visits: visits.clone(),
                 stats: stats.0.entry(transport).or_default().clone(),
             });
         }

@@ -15,6 +15,10 @@ use super::Failure;
 pub const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// The paths of the WebSocket. `/` is for clients that cannot set a path.
 const PATHS: [&str; 2] = ["/", "/mqtt"];
+/// What the paths of hubs begin with.
+const HUB_PATHS: [&[u8]; 2] = [b"/client", b"/api/"];
+/// Longest HTTP method that hubs know, with the space behind it.
+const METHOD_BYTES: usize = "OPTIONS ".len();
 /// The subprotocol (MQTT-6.0.0-3).
 const SUBPROTOCOL: &str = "mqtt";
 /// The end of a request's headers.
@@ -65,6 +69,17 @@ impl Upgrade {
             None if self.room() == 0 => Some(refusal(Refused::TOO_LARGE)),
             None => None,
         }
+    }
+
+    /// Whether what was read shows that the request is for a hub.
+    pub fn is_for_hub(&self) -> bool {
+        let space = self.read.iter().take(METHOD_BYTES).position(|byte| *byte == b' ');
+        space.is_some_and(|at| HUB_PATHS.iter().any(|path| self.read[at + 1..].starts_with(path)))
+    }
+
+    /// The bytes that were read.
+    pub fn into_read(self) -> Vec<u8> {
+        self.read
     }
 
     fn judge(&self) -> Result<Answer, Refused> {

@@ -36,7 +36,28 @@ pub async fn websocket<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let Answer { response, verdict } = request(&mut stream, sni).await?;
+    match request(&mut stream, sni, false).await? {
+        Request::Mqtt(answer) => accept(stream, answer).await,
+        Request::Hub(_) => Err(Failure::Path),
+    }
+}
+
+/// What a client has asked for.
+pub(super) enum Request {
+    /// Anything that the listener answers itself.
+    Mqtt(Answer),
+    /// A path of hubs, with the bytes that were read.
+    Hub(Vec<u8>),
+}
+
+/// Sends the answer to a request, and returns as [`websocket`] does.
+pub(super) async fn accept<S>(
+    mut stream: S,
+    Answer { response, verdict }: Answer,
+) -> Result<(WebSocketStream<S>, Option<Arc<str>>), Failure>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+{
     let written = write(&mut stream, &response).await;
     match verdict {
         Ok(name) => {
@@ -51,7 +72,12 @@ where
     }
 }
 
-async fn request<S: AsyncRead + Unpin>(stream: &mut S, sni: Option<Arc<str>>) -> Result<Answer, Failure> {
+/// Reads the request. With `hubs`, only until it is clear that it is for a hub.
+pub(super) async fn request<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    sni: Option<Arc<str>>,
+    hubs: bool,
+) -> Result<Request, Failure> {
     let mut upgrade = Upgrade::new(sni);
     let mut buffer = [0; REQUEST_READ_BYTES];
     loop {
@@ -60,8 +86,12 @@ async fn request<S: AsyncRead + Unpin>(stream: &mut S, sni: Option<Arc<str>>) ->
         if count == 0 {
             return Err(Failure::Gone);
         }
-        if let Some(answer) = upgrade.feed(&buffer[..count]) {
-            return Ok(answer);
+        let answer = upgrade.feed(&buffer[..count]);
+        if hubs && upgrade.is_for_hub() {
+            return Ok(Request::Hub(upgrade.into_read()));
+        }
+        if let Some(answer) = answer {
+            return Ok(Request::Mqtt(answer));
         }
     }
 }

@@ -10,10 +10,11 @@ use rookery_broker::mqtt::codec::{Connect, Version};
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId};
+use tokio::io::DuplexStream;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::shares::Place;
-use super::{Messages, Refused};
+use super::{Messages, Refused, Ticket};
 use crate::client::Client;
 
 /// Bytes that may wait in each direction between the worker and the HTTP response.
@@ -65,9 +66,25 @@ impl Messages {
         from: SocketAddr,
         mut connect: Connect,
     ) -> Result<(Client, Arc<Mailbox>), Refused> {
+        let (near, ticket, worker) = self.dial(by, id, from)?;
+        connect.password = Some(Bytes::from(ticket.password.clone()));
+        let (client, _) = Client::over(near, connect, CONNECT_WITHIN).await?;
+        Ok((client, worker))
+    }
+
+    /// Opens a byte stream to the worker for the client ID `id`. Its CONNECT must have the ticket's password. The caller
+    /// bounds the number of its connections.
+    ///
+    /// # Errors
+    /// The node serves no clients now.
+    pub fn dial(
+        &self,
+        by: &Admitted,
+        id: ClientId,
+        from: SocketAddr,
+    ) -> Result<(DuplexStream, Ticket, Arc<Mailbox>), Refused> {
         let worker = self.worker(by.broker, &id)?;
         let ticket = self.0.gate.ticket(by, id);
-        connect.password = Some(Bytes::from(ticket.password.clone()));
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         worker.post(Mail::Adopt {
             incoming: Box::new(Incoming::Inside(far)),
@@ -76,7 +93,6 @@ impl Messages {
             transport: Transport::Http,
             spent: Duration::ZERO,
         });
-        let (client, _) = Client::over(near, connect, CONNECT_WITHIN).await?;
-        Ok((client, worker))
+        Ok((near, ticket, worker))
     }
 }

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::services::NodeServices;
 use crate::api::{BackupAsked, BackupPart};
-use crate::auth::{Sealer, reseal, reseal_bucket, reseal_client_authority};
+use crate::auth::{Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -151,6 +151,12 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
         let sealed = reseal_bucket(ingest, from, to, rng);
         let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
         sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
+    }
+    if let Entry::Hub(hub) = &mut entry {
+        for key in &mut hub.keys {
+            let sealed = reseal_access_key(hub.broker, key, from, to, rng);
+            *key = sealed.map_err(|error| format!("cannot decrypt the access keys of hub {}: {error}", hub.name))?;
+        }
     }
     Ok(Item::Metadata(entry))
 }

@@ -61,7 +61,8 @@ impl ClientCertificates {
         let (known, domain) = (metadata.clone(), config.node.domain.clone());
         let asks = move |name: &str| {
             let view = known.view();
-            matches!(broker_of_name(&view, name, &domain), NameOf::Broker(id) if view.proof(id).has_certificate())
+            let NameOf::Broker(id) = broker_of_name(&view, name, &domain) else { return false };
+            view.proof(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
         };
         let tls = ClientTls::new(resolver.clone(), clock.clone(), Box::new(asks))?;
         Ok(Self { tls, resolver, clock: clock.clone(), reload })

@@ -29,7 +29,7 @@ fn most(asked: &ClientsAsked) -> usize {
     match asked {
         ClientsAsked::List(wanted) => wanted.most.clamp(1, CLIENTS_PER_PAGE),
         ClientsAsked::Describe(_) | ClientsAsked::Kick { .. } => 1,
-        ClientsAsked::Trace(_) | ClientsAsked::Receivers { .. } | ClientsAsked::Pushes(_) => 0,
+        ClientsAsked::Trace(_) | ClientsAsked::Receivers { .. } | ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => 0,
     }
 }
 
@@ -37,6 +37,9 @@ fn most(asked: &ClientsAsked) -> usize {
 pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
     if let ClientsAsked::Pushes(broker) = asked {
         return Some(super::pushes::here(services, broker));
+    }
+    if let ClientsAsked::Hub(order) = asked {
+        return services.hubs.answer(order).await;
     }
     let (limit, most, asked) = (limit(&asked), most(&asked), Arc::new(asked));
     let workers = services.mailboxes().iter().map(|mailbox| {

@@ -81,6 +81,7 @@ impl Health for NodeHealth {
         let services = &self.admin.backups.services;
         pushes::metrics(&services.pushes, &services.metadata.view(), services.clock.now(), page);
         services.ingests.metrics(&services.metadata.view(), page);
+        services.hubs.metrics(page);
         if let Some(life) = &*self.life.read() {
             workers(life, page);
             forward(&life.forward, page);

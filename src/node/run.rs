@@ -42,8 +42,8 @@ use super::threads::Threads;
 use super::{NodeError, card, distant, follow, found, homes, ingests, pushes, recover, sealing_key};
 use crate::api::{Service, Tools};
 use crate::config::Config;
+use crate::listeners::Listeners;
 use crate::listeners::reload::ReloadStats;
-use crate::listeners::{Bounds, Listeners};
 
 /// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
 /// expires.
@@ -393,10 +393,7 @@ impl Node {
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
-        let bounds = Bounds::of(&self.config.limits);
-        let listeners =
-            Listeners::start(&self.config.listeners, bounds, Some(tls), mailboxes, &self.handshake_threads.handle())
-                .map_err(NodeError::Listen)?;
+        let listeners = self.listen(&mut tasks, tls, mailboxes)?;
         tasks.spawn(certificates.keep());
         Ok(Life { workers, forward, accountant, listeners, reloads, members, swim, _tasks: tasks })
     }
@@ -433,6 +430,7 @@ impl Node {
             let _ = life.swim.await;
             life.forward.stop();
             self.services.ingests.stop().await;
+            self.services.hubs.stop().await;
         }
         self.lease.stop();
         self.sessions.stop();

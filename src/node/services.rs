@@ -82,6 +82,7 @@ pub struct NodeServices {
     pub hooks: NodeHooks,
     pub(super) pushes: Arc<PushStats>,
     pub(super) ingests: NodeIngests,
+    pub(super) hubs: super::hubs::NodeHubs,
     pub(super) logins: Logins,
 }
 
@@ -139,6 +140,7 @@ impl NodeServices {
             hooks: NodeHooks::default(),
             pushes: Arc::default(),
             ingests: NodeIngests::default(),
+            hubs: Default::default(),
             logins,
         })
     }

@@ -44,6 +44,11 @@ impl Threads {
         Self::start("ingests", 1)
     }
 
+    /// The threads that serve the clients of hubs: as many as there are `workers`, since each message passes both.
+    pub fn hubs(workers: usize) -> io::Result<Self> {
+        Self::start("hubs", workers.max(1))
+    }
+
     /// The threads that answer HTTP requests.
     pub fn rest() -> io::Result<Self> {
         Self::start("rest", REST_THREADS)

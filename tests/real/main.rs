@@ -16,6 +16,7 @@ mod t17_events;
 mod t17_hooks;
 mod t17_http;
 mod t17_push;
+mod t18_hubs;
 mod t18_ingest;
 mod t20_takeover;
 mod t21_revocation;

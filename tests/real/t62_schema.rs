@@ -18,7 +18,7 @@ account = "ACCOUNT"
 "header.If-Match" = "*"
 
 [[operations]]
-include-operation-id = ["createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey"]
+include-operation-id = ["createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken"]
 checks.positive_data_acceptance.enabled = false
 
 # It would revoke the API token of these requests.
@@ -28,7 +28,7 @@ enabled = false
 
 # Streams that never end, bodies and answers of any kind, and requests to whatever host a made-up URL names.
 [[operations]]
-include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription"]
+include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription", "setHubHandler"]
 enabled = false
 "#;
 

@@ -80,6 +80,7 @@ fn crate_root(name: &str) -> Option<&'static str> {
     Some(match name {
         "rookery" => "src",
         "rookery_broker" => "broker/src",
+        "rookery_webpubsub" => "webpubsub/src",
         "rookery_cluster" => "cluster/src",
         "rookery_ingest" => "ingest/src",
         "rookery_raft" => "cluster/raft/src",

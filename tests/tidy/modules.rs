@@ -104,6 +104,7 @@ const TENANTS: &str = "broker/src/core/tenants";
 const VIEW: &str = "broker/src/core/view";
 const TOPICS: &str = "cluster/src/topics";
 const CODEC: &str = "broker/src/mqtt/codec";
+const WEBPUBSUB: &str = "webpubsub/src";
 
 const fn pure(path: &'static str, crates: &'static [&'static str], uses: &'static [&'static str]) -> Module {
     Module { path, kind: Kind::Pure, crates, uses }
@@ -380,6 +381,44 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "postcard", "tokio"],
         &[CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
     ),
+    // Azure Web PubSub.
+    pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[]),
+    pure("src/hubs/marks", &["serde_json"], &[CODEC, WEBPUBSUB]),
+    driver(
+        "src/hubs",
+        &[
+            "axum",
+            "futures_util",
+            "hyper",
+            "hyper_util",
+            "parking_lot",
+            "postcard",
+            "serde_json",
+            "tokio",
+            "tokio_tungstenite",
+            "ulid",
+        ],
+        &[
+            CLOCK,
+            CONSENSUS,
+            HANDLE,
+            IDS,
+            LIMITS,
+            METADATA,
+            NET,
+            RNG,
+            TOPICS,
+            CODEC,
+            WEBPUBSUB,
+            "src/auth",
+            "broker/src",
+            "broker/src/core",
+            "src/hooks",
+            "src/hubs/marks",
+            "src/messages",
+            "src/outbound",
+        ],
+    ),
     driver(
         "src/logins",
         &["futures_util", "parking_lot", "tokio"],
@@ -406,7 +445,9 @@ pub const MODULES: &[Module] = &[
             METADATA,
             PKI,
             RNG,
+            WEBPUBSUB,
             "src/auth",
+            "src/hubs",
             "src/logins",
             "src/outbound",
             TOPICS,
@@ -487,6 +528,7 @@ pub const MODULES: &[Module] = &[
             "src/telemetry",
             "src/outbound",
             "src/hooks",
+            "src/hubs",
             "src/logins",
             "src/push",
             INGEST,

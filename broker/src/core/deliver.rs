@@ -1,10 +1,11 @@
 //! Delivers messages to this worker's clients.
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{NodeLife, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, NodeLife, WorkerId};
 
 use super::clients::Skipped;
 use super::keys::TenantIndex;
+use super::publish::publish_in;
 use super::tenants::Receiver;
 use super::{ConnKey, Core, DropReason};
 use crate::mqtt::codec::{PacketId, QoS};
@@ -52,6 +53,19 @@ impl Core {
         }
         self.stats.publishes_delivered += delivered;
         self.tenants[tenant].count_delivered(delivered);
+    }
+
+    /// Delivers a message to those of the named clients that are here, connected or not.
+    pub(super) fn on_address(&mut self, now: Moment, broker: BrokerId, to: &[(ClientId, QoS)], packet: &[u8]) {
+        let Some((tenant, publish)) = self.tenants.find(broker).zip(publish_in(packet)) else { return };
+        let receivers = to.iter().filter_map(|(id, qos)| {
+            let conn = self.clients.serving(&(broker, id.clone())).or_else(|| self.clients.parked_key(broker, id))?;
+            Some(Receiver { conn, qos: *qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
+        });
+        let receivers: Vec<Receiver> = receivers.collect();
+        let mut message = Message::new(publish.topic, &publish);
+        message.mark = self.next_mark(publish.qos);
+        self.deliver(now, tenant, &receivers, None, &mut message);
     }
 
     /// The deduplication key of a new publish. Empty at QoS 0, which is never queued.

@@ -13,7 +13,7 @@ use super::{
     Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged, ProgramPublish,
     Settings, Verdict,
 };
-use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::codec::{QoS, ReasonCode};
 
 /// An event for a worker.
 #[derive(Debug)]
@@ -93,6 +93,8 @@ pub enum Input<'a> {
     IngestRoom(IngestId),
     /// A program publishes a message without a connection. Answered by [`Effect::Published`].
     Publish { ticket: u64, publish: ProgramPublish },
+    /// Delivers a PUBLISH of MQTT 5 to the named clients only, each with at most its QoS. They need no subscription.
+    Address { broker: BrokerId, to: &'a [(ClientId, QoS)], packet: &'a [u8] },
     /// This node stops serving. Closes every connection with `reason`.
     CloseAll { reason: ReasonCode },
     /// Time passed.

@@ -246,6 +246,7 @@ impl Core {
             Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),
             Input::IngestRoom(ingest) => self.on_ingest_room(ingest),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
+            Input::Address { broker, to, packet } => self.on_address(now, broker, to, packet),
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
             Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page),

@@ -13,8 +13,8 @@ impl Shared {
             ClientsAsked::Describe(client) => self.core.borrow().describe_client(client),
             ClientsAsked::Trace(wanted) => self.core.borrow_mut().trace(self.now(), wanted),
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),
-            // The node answers this itself.
-            ClientsAsked::Pushes(_) => ClientsFound::default(),
+            // The node answers these itself.
+            ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
             ClientsAsked::Kick { client, session } => {
                 let ticket = self.ticket();
                 self.kicks.borrow_mut().insert(ticket, answer);

@@ -63,6 +63,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Ingested { ingest, token, logged } => shared.step(Input::Ingested { ingest, token, logged }),
             Mail::IngestRoom(ingest) => shared.step(Input::IngestRoom(ingest)),
             Mail::Publish { publish, answer } => shared.publish(publish, answer),
+            Mail::Address { broker, to, packet } => shared.step(Input::Address { broker, to: &to, packet: &packet }),
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
             Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),

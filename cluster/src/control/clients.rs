@@ -73,6 +73,7 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
             topic: topic.to_string(),
         }),
         ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
+        ClientsAsked::Hub(order) => Asked::Hub(order.clone()),
     };
     wire::ClientsRequest { asked: Some(asked) }
 }
@@ -97,6 +98,7 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
             ClientsAsked::Receivers { broker: broker_from_wire(&wanted.broker)?, topic: wanted.topic.into() }
         }
         Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
+        Some(Asked::Hub(order)) => ClientsAsked::Hub(order),
         None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
 }
@@ -117,6 +119,7 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
         steps: found.steps.into_iter().map(step_to_wire).collect(),
         missed: found.missed,
         pushes: found.pushes.into_iter().map(push_to_wire).collect(),
+        hub: found.hub,
     }
 }
 
@@ -135,6 +138,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         steps: answer.steps.into_iter().map(|step| step_from_wire(node, step)).collect(),
         missed: answer.missed,
         pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
+        hub: answer.hub,
     })
 }
 
@@ -311,6 +315,7 @@ mod tests {
             why: "left".into(),
         };
         let found = ClientsFound {
+            hub: vec![Bytes::from_static(b"a report")],
             clients: vec![away.clone(), SeenClient { connection: Some(connection), ..away }],
             up_to: Some(client),
             ended: vec![ended.clone(), EndedConnection { reason: None, ..ended }],

@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
+
 use super::{SeenPush, Subscription, TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId};
@@ -41,6 +43,8 @@ pub enum ClientsAsked {
     },
     /// How the push subscriptions of a broker go. Only asked if it has some, so every node knows the question.
     Pushes(BrokerId),
+    /// An encoded order about the clients of a hub. Only asked if there is a hub, so every node knows the question.
+    Hub(Bytes),
 }
 
 /// Which clients are listed.
@@ -185,6 +189,8 @@ pub struct ClientsFound {
     pub missed: u64,
     /// The answer to [`ClientsAsked::Pushes`]. While a subscription moves, two nodes may name it.
     pub pushes: Vec<SeenPush>,
+    /// The answer to [`ClientsAsked::Hub`]: an encoded report of each node.
+    pub hub: Vec<Bytes>,
 }
 
 impl ClientsFound {
@@ -194,7 +200,7 @@ impl ClientsFound {
     pub fn join(all: Vec<Self>, most: usize, most_ended: usize) -> Self {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
-        let (mut steps, mut missed, mut pushes) = (Vec::new(), 0, Vec::new());
+        let (mut steps, mut missed, mut pushes, mut hub) = (Vec::new(), 0, Vec::new(), Vec::new());
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -204,6 +210,7 @@ impl ClientsFound {
             steps.extend(found.steps);
             missed += found.missed;
             pushes.extend(found.pushes);
+            hub.extend(found.hub);
         }
         let rank = |client: &SeenClient| (client.connection.is_some(), client.epoch);
         clients.sort_by(|a, b| a.key.cmp(&b.key).then_with(|| rank(b).cmp(&rank(a))));
@@ -217,7 +224,7 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self { clients, up_to, ended, kicked, steps, missed, pushes }
+        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub }
     }
 }
 

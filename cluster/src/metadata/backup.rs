@@ -17,6 +17,7 @@ use super::access::trust::BrokerTrust;
 use super::accounts::{Account, MAX_ACCOUNTS};
 use super::apply::{Answer, Cx};
 use super::brokers::Broker;
+use super::hubs::{self, Hub};
 use super::ingests::{self, IngestEntry};
 use super::journal::Change;
 use super::namespaces::Namespace;
@@ -71,6 +72,8 @@ pub enum Entry {
     Outside(OutsideOf),
     Push(Push),
     Ingest(IngestEntry),
+    /// Comes after its broker. Its access keys are encrypted like the keys of the broker.
+    Hub(Hub),
 }
 
 impl Entry {
@@ -88,6 +91,7 @@ impl Entry {
             Self::Broker(broker) => broker.settings.limits.level().max(Level::FOURTH),
             Self::Outside(_) => Level::SEVENTH,
             Self::Push(_) => Level::EIGHTH,
+            Self::Hub(_) => Level::NINTH,
             _ => Level::FOURTH,
         }
     }
@@ -138,6 +142,8 @@ impl State {
                 part.extend(part.iter().filter_map(trust).collect::<Vec<_>>());
                 part.extend(self.former_names_of(&part));
                 part.extend(self.outside_of(&part));
+                let hub = |entry: &Entry| if let Entry::Broker(it) = entry { self.hub(it.id) } else { None };
+                part.extend(part.iter().filter_map(hub).map(|it| Entry::Hub(it.as_ref().clone())).collect::<Vec<_>>());
                 (part, Some(last.map_or(Cursor::Revoked(None), |id| Cursor::Brokers(Some(id)))))
             }
             Cursor::Revoked(after) => {
@@ -264,6 +270,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Outside(entry) => outside::restore(state, entry),
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
+            Entry::Hub(hub) => hubs::restore(state, hub),
         }
     }
     Ok(Outcome::Done)

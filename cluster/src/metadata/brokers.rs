@@ -204,6 +204,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.outside.forget(id);
     super::pushes::forget(state, id);
     super::ingests::forget(state, id);
+    state.hubs.forget(id);
     state.brokers.remove(&id);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)

@@ -10,6 +10,7 @@ use super::access::stored::StoredChange;
 use super::access::trust::TrustCommand;
 use super::backup::Entry;
 use super::brokers::{BrokerPatch, BrokerSettings};
+use super::hubs::HubChange;
 use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
@@ -228,6 +229,8 @@ pub enum CommandBody {
     Push(PushChange),
     /// Creates, changes or deletes an ingest.
     Ingest(IngestChange),
+    /// Creates or changes a hub.
+    Hub(HubChange),
 }
 
 impl CommandBody {
@@ -247,6 +250,7 @@ impl CommandBody {
             Self::Outside(_) => Level::SEVENTH,
             Self::Push(_) => Level::EIGHTH,
             Self::Ingest(_) => Level::NINTH,
+            Self::Hub(_) => Level::NINTH,
             _ => Level::FIRST,
         }
     }

@@ -14,6 +14,7 @@ mod brokers;
 mod cluster;
 mod command;
 pub mod handle;
+mod hubs;
 mod ingests;
 mod journal;
 mod keys;
@@ -53,6 +54,7 @@ pub use brokers::{AuthType, Broker, BrokerPatch, BrokerSettings, ClaimMode, MAX_
 pub use cluster::{Cluster, JoinToken, MAX_JOIN_TOKENS};
 pub use command::{Command, CommandBody};
 pub use handle::{Metadata, machine};
+pub use hubs::{AccessKey, Hub, HubChange, HubHandler, MAX_HUB_HANDLERS};
 pub use ingests::{
     Bucket, BucketAccess, Destination, Ingest, IngestChange, IngestEntry, IngestPatch, IngestSettings, IngestView,
     KeyScope, KeyScopes, MAX_INGESTS, MAX_INGESTS_OF_ACCOUNT, MAX_VIEW_BYTES, MAX_VIEWS, NewIngestKey, Outputs,

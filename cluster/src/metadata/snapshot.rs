@@ -15,7 +15,7 @@ const STATE_AND_ACCESS: u8 = 3;
 const WITH_OUTSIDE: u8 = 4;
 /// First byte at [`Level::EIGHTH`]: `Pushes` follows these.
 const WITH_PUSHES: u8 = 5;
-/// First byte since [`Level::NINTH`]: `Ingests` follows these.
+/// First byte since [`Level::NINTH`]: `Ingests` and `Hubs` follow these.
 const WITH_INGESTS: u8 = 6;
 
 impl State {
@@ -30,7 +30,10 @@ impl State {
         } else if self.level < Level::NINTH {
             postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes), vec![WITH_PUSHES])
         } else {
-            postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes, &self.ingests), vec![WITH_INGESTS])
+            postcard::to_extend(
+                &(self, &self.access, &self.outside, &self.pushes, &self.ingests, &self.hubs),
+                vec![WITH_INGESTS],
+            )
         };
         encoded.expect("writing to a vector cannot fail").into()
     }
@@ -40,8 +43,8 @@ impl State {
         const WHAT: &str = "metadata snapshot";
         let mut state: State = match version_of(bytes) {
             Some(WITH_INGESTS) => {
-                let (state, access, outside, pushes, ingests) = decode_versioned(bytes, WITH_INGESTS, WHAT)?;
-                State { access, outside, pushes, ingests, ..state }
+                let (state, access, outside, pushes, ingests, hubs) = decode_versioned(bytes, WITH_INGESTS, WHAT)?;
+                State { access, outside, pushes, ingests, hubs, ..state }
             }
             Some(WITH_PUSHES) => {
                 let (state, access, outside, pushes) = decode_versioned(bytes, WITH_PUSHES, WHAT)?;

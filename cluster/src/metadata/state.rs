@@ -10,6 +10,7 @@ use super::access::Access;
 use super::accounts::Account;
 use super::brokers::Broker;
 use super::cluster::{Cluster, JoinToken};
+use super::hubs::Hubs;
 use super::ingests::Ingests;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
@@ -65,6 +66,9 @@ pub struct State {
     /// Stored after `pushes`.
     #[serde(skip)]
     pub(super) ingests: Ingests,
+    /// Stored after `ingests`.
+    #[serde(skip)]
+    pub(super) hubs: Hubs,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]
@@ -102,6 +106,7 @@ impl Default for State {
             outside: Outside::default(),
             pushes: Pushes::default(),
             ingests: Ingests::default(),
+            hubs: Hubs::default(),
             index: Index::default(),
             journal: Journal::default(),
             applied: LogIndex(0),
@@ -241,6 +246,7 @@ impl State {
             }
         }
         self.index = index;
+        self.hubs.rebuild();
         self.refresh_live();
         self.applied = self.last_command;
         self.journal = Journal::starting_at(self.last_command);

@@ -1360,6 +1360,151 @@ pub struct UpdatePushSubscriptionRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeletePushSubscriptionResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Hub {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub namespace: ::prost::alloc::string::String,
+    /// The name of its broker.
+    #[prost(string, tag = "3")]
+    pub broker: ::prost::alloc::string::String,
+    /// Where its clients and its REST API are.
+    #[prost(string, tag = "4")]
+    pub endpoint: ::prost::alloc::string::String,
+    /// Whether clients may connect without a token.
+    #[prost(bool, tag = "5")]
+    pub anonymous: bool,
+    /// The first one that wants an event gets it.
+    #[prost(message, repeated, tag = "6")]
+    pub handlers: ::prost::alloc::vec::Vec<HubHandler>,
+    /// RFC 3339.
+    #[prost(string, tag = "7")]
+    pub created_on: ::prost::alloc::string::String,
+    /// These two are empty unless the call says that it returns keys.
+    #[prost(string, tag = "8")]
+    pub connection_string: ::prost::alloc::string::String,
+    #[prost(string, tag = "9")]
+    pub secondary_connection_string: ::prost::alloc::string::String,
+    /// Whether TLS asks clients for a certificate, which the connect handler gets.
+    #[prost(bool, tag = "10")]
+    pub client_certificates: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubHandler {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// `{hub}` and `{event}` in its path and query are replaced.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// Names of user events, or `*`.
+    #[prost(string, repeated, tag = "3")]
+    pub user_events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Of `connect`, `connected` and `disconnected`.
+    #[prost(string, repeated, tag = "4")]
+    pub system_events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubRequest {
+    /// Name or ID. May be empty if only one namespace fits.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// List has none.
+    #[prost(string, tag = "2")]
+    pub hub: ::prost::alloc::string::String,
+    /// For Create and Update.
+    #[prost(bool, optional, tag = "3")]
+    pub anonymous: ::core::option::Option<bool>,
+    /// For Create: a hub of the same namespace whose keys the new one gets. Empty: new keys.
+    #[prost(string, tag = "4")]
+    pub keys_from: ::prost::alloc::string::String,
+    /// For RegenerateKey: `primary` or `secondary`.
+    #[prost(string, tag = "5")]
+    pub key: ::prost::alloc::string::String,
+    /// For Update.
+    #[prost(bool, optional, tag = "6")]
+    pub client_certificates: ::core::option::Option<bool>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListHubsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub hubs: ::prost::alloc::vec::Vec<Hub>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteHubResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubHandlerRequest {
+    /// Name or ID. May be empty if only one namespace fits.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hub: ::prost::alloc::string::String,
+    /// RemoveHandler reads only its name.
+    #[prost(message, optional, tag = "3")]
+    pub handler: ::core::option::Option<HubHandler>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubTokenRequest {
+    /// Name or ID. May be empty if only one namespace fits.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub hub: ::prost::alloc::string::String,
+    /// `default` or `mqtt`.
+    #[prost(string, tag = "3")]
+    pub client_protocol: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub user_id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The client is in these groups from the start.
+    #[prost(string, repeated, tag = "6")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// 0: 60.
+    #[prost(uint32, tag = "7")]
+    pub minutes_to_expire: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubToken {
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    /// The Client Access URL, with the token.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    /// The same without it.
+    #[prost(string, tag = "3")]
+    pub base_url: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HubRefusals {
+    #[prost(message, repeated, tag = "1")]
+    pub refusals: ::prost::alloc::vec::Vec<HubRefusal>,
+    /// Nodes that did not answer.
+    #[prost(string, repeated, tag = "2")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HubRefusal {
+    /// RFC 3339.
+    #[prost(string, tag = "1")]
+    pub refused_on: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub node: ::prost::alloc::string::String,
+    /// The client's address.
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    /// Empty if it is not known.
+    #[prost(string, tag = "4")]
+    pub connection_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub user_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub reason: ::prost::alloc::string::String,
+}
 /// Generated client implementations.
 pub mod namespaces_client {
     #![allow(
@@ -7113,6 +7258,1005 @@ pub mod push_subscriptions_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "rookery.admin.v1.PushSubscriptions";
     impl<T> tonic::server::NamedService for PushSubscriptionsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod hubs_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Hubs: brokers that also serve the clients and the REST API of Azure Web PubSub.
+    #[derive(Debug, Clone)]
+    pub struct HubsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl HubsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> HubsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> HubsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            HubsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Creates a broker with two access keys. The reply has the keys.
+        pub async fn create(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Create",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Create"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Sorted by namespace and name.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHubsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn describe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Describe",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Describe"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn update(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Update",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Update"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes its broker too.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteHubResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The hub with its keys.
+        pub async fn keys(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Keys",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Keys"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Replaces one key. After the reply, its tokens are refused and their connections have ended.
+        pub async fn regenerate_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/RegenerateKey",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "RegenerateKey"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds an event handler behind the others, or replaces the one with the same name.
+        pub async fn set_handler(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubHandlerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/SetHandler",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "SetHandler"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn remove_handler(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubHandlerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/RemoveHandler",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "RemoveHandler"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn token(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubTokenRequest>,
+        ) -> std::result::Result<tonic::Response<super::HubToken>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Token",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Token"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// The last connections that nodes have refused, the newest first.
+        pub async fn refusals(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::HubRefusals>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Hubs/Refusals",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Refusals"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod hubs_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with HubsServer.
+    #[async_trait]
+    pub trait Hubs: std::marker::Send + std::marker::Sync + 'static {
+        /// Creates a broker with two access keys. The reply has the keys.
+        async fn create(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        /// Sorted by namespace and name.
+        async fn list(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListHubsResponse>,
+            tonic::Status,
+        >;
+        async fn describe(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        async fn update(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        /// Deletes its broker too.
+        async fn delete(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteHubResponse>,
+            tonic::Status,
+        >;
+        /// The hub with its keys.
+        async fn keys(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        /// Replaces one key. After the reply, its tokens are refused and their connections have ended.
+        async fn regenerate_key(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        /// Adds an event handler behind the others, or replaces the one with the same name.
+        async fn set_handler(
+            &self,
+            request: tonic::Request<super::HubHandlerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        async fn remove_handler(
+            &self,
+            request: tonic::Request<super::HubHandlerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
+        async fn token(
+            &self,
+            request: tonic::Request<super::HubTokenRequest>,
+        ) -> std::result::Result<tonic::Response<super::HubToken>, tonic::Status>;
+        /// The last connections that nodes have refused, the newest first.
+        async fn refusals(
+            &self,
+            request: tonic::Request<super::HubRequest>,
+        ) -> std::result::Result<tonic::Response<super::HubRefusals>, tonic::Status>;
+    }
+    /// Hubs: brokers that also serve the clients and the REST API of Azure Web PubSub.
+    #[derive(Debug)]
+    pub struct HubsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> HubsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for HubsServer<T>
+    where
+        T: Hubs,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/rookery.admin.v1.Hubs/Create" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for CreateSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::create(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListHubsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Describe" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for DescribeSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::describe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Update" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for UpdateSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::update(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Delete" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for DeleteSvc<T> {
+                        type Response = super::DeleteHubResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::delete(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Keys" => {
+                    #[allow(non_camel_case_types)]
+                    struct KeysSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for KeysSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::keys(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KeysSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/RegenerateKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct RegenerateKeySvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for RegenerateKeySvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::regenerate_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RegenerateKeySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/SetHandler" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetHandlerSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubHandlerRequest>
+                    for SetHandlerSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubHandlerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::set_handler(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetHandlerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/RemoveHandler" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveHandlerSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubHandlerRequest>
+                    for RemoveHandlerSvc<T> {
+                        type Response = super::Hub;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubHandlerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::remove_handler(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveHandlerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Token" => {
+                    #[allow(non_camel_case_types)]
+                    struct TokenSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubTokenRequest>
+                    for TokenSvc<T> {
+                        type Response = super::HubToken;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubTokenRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::token(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TokenSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Hubs/Refusals" => {
+                    #[allow(non_camel_case_types)]
+                    struct RefusalsSvc<T: Hubs>(pub Arc<T>);
+                    impl<T: Hubs> tonic::server::UnaryService<super::HubRequest>
+                    for RefusalsSvc<T> {
+                        type Response = super::HubRefusals;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HubRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Hubs>::refusals(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RefusalsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for HubsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "rookery.admin.v1.Hubs";
+    impl<T> tonic::server::NamedService for HubsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

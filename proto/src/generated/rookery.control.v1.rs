@@ -373,7 +373,7 @@ pub struct WaitAppliedResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6")]
+    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7")]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
@@ -393,6 +393,9 @@ pub mod clients_request {
         /// The push subscriptions of this broker: 16 bytes, big-endian.
         #[prost(bytes, tag = "6")]
         Pushes(::prost::bytes::Bytes),
+        /// An order about the clients of a hub, see docs/reference/formats.md.
+        #[prost(bytes, tag = "7")]
+        Hub(::prost::bytes::Bytes),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -491,6 +494,9 @@ pub struct ClientsResponse {
     /// The push subscriptions that the node runs, or tries to run.
     #[prost(message, repeated, tag = "8")]
     pub pushes: ::prost::alloc::vec::Vec<PushRecord>,
+    /// The report on an order about the clients of a hub.
+    #[prost(bytes = "bytes", repeated, tag = "9")]
+    pub hub: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// How a push subscription goes, see the cluster crate. Times are Unix milliseconds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,7 @@ mod audit;
 mod brokers;
 mod clients;
 mod cluster;
+mod hubs;
 mod ingests;
 mod keys;
 mod logins;
@@ -18,6 +19,7 @@ use rookery_proto::admin::audit_server::AuditServer;
 use rookery_proto::admin::brokers_server::BrokersServer;
 use rookery_proto::admin::clients_server::ClientsServer;
 use rookery_proto::admin::cluster_server::ClusterServer;
+use rookery_proto::admin::hubs_server::HubsServer;
 use rookery_proto::admin::keys_server::KeysServer;
 use rookery_proto::admin::logins_server::LoginsServer;
 use rookery_proto::admin::namespaces_server::NamespacesServer;
@@ -47,6 +49,7 @@ pub fn routes(service: Service) -> Routes {
         .add_service(AccountsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(BrokersServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(TokensServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
+        .add_service(HubsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(KeysServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(ClientsServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(MAX_REQUEST_BYTES))
@@ -61,6 +64,7 @@ pub fn routes(service: Service) -> Routes {
         .with_service_name("rookery.admin.v1.Brokers")
         .with_service_name("rookery.admin.v1.Tokens")
         .with_service_name("rookery.admin.v1.Cluster")
+        .with_service_name("rookery.admin.v1.Hubs")
         .with_service_name("rookery.admin.v1.Keys")
         .with_service_name("rookery.admin.v1.Clients")
         .with_service_name("rookery.admin.v1.Audit")

@@ -128,6 +128,11 @@ impl Given {
         self.values.get(name).and_then(Value::as_bool).unwrap_or_default()
     }
 
+    /// True or false; `None` if it is not given.
+    pub fn choice(&self, name: &str) -> Option<bool> {
+        self.values.get(name).and_then(Value::as_bool)
+    }
+
     /// The limits by name.
     pub fn limits(&self, name: &str) -> HashMap<String, String> {
         let limits = self.values.get(name).and_then(Value::as_object).into_iter().flatten();

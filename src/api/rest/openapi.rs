@@ -7,7 +7,7 @@ use super::codes::CODES;
 use super::fields::{Field, Kind, Place};
 use super::messages::describe;
 use super::results::components;
-use super::routes::{ROUTES, Route};
+use super::routes::{ROUTES, Route, hubs};
 
 /// A pattern for a part of a path: an ID, or a name as in [`Kind::Name`].
 const NAME_OR_ID: &str = "^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)$";
@@ -15,7 +15,7 @@ const NAME_OR_ID: &str = "^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])
 /// The OpenAPI 3.1 document of this API.
 pub fn document() -> Value {
     let mut paths = Map::new();
-    for route in ROUTES {
+    for route in hubs::with(ROUTES) {
         let path = paths.entry(format!("/{}", route.path)).or_insert_with(|| json!({}));
         path[route.method.to_ascii_lowercase()] = operation(route);
     }
@@ -81,6 +81,10 @@ pub fn part_of_path(name: &str) -> Value {
     let (doc, schema) = match name {
         "account" => ("The ID of an account.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
         "client" => ("A client ID.", json!({"type": "string", "minLength": 1})),
+        "handler" => ("The name of an event handler.", Kind::Name.schema()),
+        "hub" => {
+            ("The name of a hub.", json!({"type": "string", "pattern": "^[A-Za-z][A-Za-z0-9_`,.\\[\\]-]{0,127}$"}))
+        }
         "subscription" => ("The name of a push subscription.", Kind::Name.schema()),
         "topic" => ("A topic, with its slashes.", json!({"type": "string", "minLength": 1})),
         "token" => ("The ID of an API token.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),

@@ -2,11 +2,13 @@
 //! document are made.
 
 mod clients;
+mod hubs;
 mod logins;
 mod pushes;
 
 use serde_json::{Map, Value, json};
 
+pub use self::hubs::HubAnswer;
 use super::json::Json;
 use crate::api::keys::KeyView;
 use crate::api::limits::preset_limits;
@@ -252,6 +254,7 @@ pub enum Answer {
     Pushes,
     /// Null. Unlike with `Nothing`, the request cannot depend on an `etag`.
     PushDeleted,
+    Hub(HubAnswer),
 }
 
 impl Answer {
@@ -300,6 +303,7 @@ impl Answer {
             (Self::Login, Reply::Login(view)) => object(logins::LOGIN, &view),
             (Self::Push, Reply::Push(one)) => object(pushes::PUSH, &one),
             (Self::Pushes, Reply::Pushes(all)) => list(pushes::PUSH, &all),
+            (Self::Hub(_), reply) => hubs::show(reply)?,
             _ => return None,
         })
     }
@@ -382,6 +386,7 @@ impl Answer {
             Self::Login => one("Login"),
             Self::Push => one("PushSubscription"),
             Self::Pushes => many("PushSubscription"),
+            Self::Hub(answer) => answer.schema(),
         }
     }
 }

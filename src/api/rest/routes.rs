@@ -2,6 +2,7 @@
 
 mod clients;
 mod hooks;
+pub mod hubs;
 mod keys;
 mod logins;
 mod names;
@@ -416,7 +417,7 @@ pub type Parts<'a> = Vec<(&'static str, &'a str)>;
 /// # Errors
 /// The path is unknown, or it does not have this method.
 pub fn find<'a>(method: &str, path: &'a str) -> Result<(&'static Route, Parts<'a>), Failure> {
-    let fitting: Vec<_> = ROUTES.iter().filter_map(|route| Some((route, parts(route.path, path)?))).collect();
+    let fitting: Vec<_> = hubs::with(ROUTES).filter_map(|route| Some((route, parts(route.path, path)?))).collect();
     let allow: Vec<_> = fitting.iter().map(|(route, _)| route.method).collect();
     match fitting.into_iter().find(|(route, _)| route.method == method) {
         Some(found) => Ok(found),

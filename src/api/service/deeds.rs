@@ -5,7 +5,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_cluster::metadata::{BrokerLimits, Deed, Level, LoginFrom, Origin, Preset, Scope, State};
 
 use super::Caller;
-use crate::api::action::{Action, BrokerRef, ClientsAction, NamesAction, PushAction, Target};
+use crate::api::action::{Action, BrokerRef, ClientsAction, HubAction, NamesAction, PushAction, Target};
 use crate::api::client_auth::{AUTH_TYPES, AuthChange, CLIENT_ID_FROM, name_of};
 use crate::api::hooks::{HookChange, ON_FAILURE};
 use crate::api::keys::Rotation;
@@ -30,6 +30,8 @@ impl Action {
             Self::Unrevoke { .. } => Some("unrevoke credentials"),
             Self::ChangeSealingKey => Some("change key of stored keys"),
             Self::Clients(ClientsAction::Kick { .. }) => Some("disconnect client"),
+            Self::Hub(HubAction::Keys, _) => Some("show hub keys"),
+            Self::Hub(HubAction::Token { .. }, _) => Some("issue hub token"),
             // A backup has many parts, and one record.
             Self::Backup(asked) if asked.after.is_empty() => Some("make backup"),
             other => other.write_kind(),
@@ -157,6 +159,11 @@ impl Caller<'_> {
             }
             Action::Push(action, broker) => About { details: pushed(action), ..self.of_broker(broker) },
             Action::Ingest(action, broker, name) => About { details: action.details(name), ..self.of_broker(broker) },
+            Action::Hub(action, hub) => {
+                let namespace = self.namespace_of(hub, action).map(|it| Target::Id(it.id, it.name.to_string()));
+                let about = namespace.map_or_else(|_| self.somewhere(), |it| self.in_namespace(&it, Some(&hub.name)));
+                About { details: action.details(), ..about }
+            }
             Action::RemoveNode { node } => About { subject: node.clone(), ..self.somewhere() },
             _ => self.somewhere(),
         }

@@ -97,11 +97,14 @@ impl Service {
                 ));
             }
             let (command, count) = resealed(&state, &self.0.sealer, to, self.0.rng.as_ref())?;
+            // The other secrets come first: their command checks that every node has the key.
+            let (command, count) =
+                if count > 0 { (CommandBody::Trust(command), count) } else { self.resealed_hubs(&state)? };
             if count == 0 {
                 changed += self.reseal_buckets(&state, to).await?;
                 return Ok(Reply::SealingKey { id: to.to_string(), changed });
             }
-            let written = self.0.metadata.propose(CommandBody::Trust(command)).await;
+            let written = self.0.metadata.propose(command).await;
             written.map_err(|error| self.explained(error))?.1.into_result()?;
             changed += count;
         }

@@ -11,6 +11,7 @@ mod cluster;
 mod deeds;
 mod health;
 mod hooks;
+mod hubs;
 mod ingests;
 mod keys;
 mod logins;
@@ -220,6 +221,7 @@ impl Service {
             Action::Push(action, broker) => self.pushes(caller, &broker, action).await,
             Action::ListIngests(broker) => Self::list_ingests(caller, &broker),
             Action::Ingest(action, broker, name) => self.ingest(caller, &broker, name, action).await,
+            Action::Hub(action, hub) => self.hubs(caller, &hub, action).await,
             _ => self.brokers(caller, action).await,
         }
     }

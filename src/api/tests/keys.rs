@@ -123,3 +123,15 @@ async fn stored_keys_are_encrypted_with_the_newest_key() {
     assert_eq!(sealed.len(), 3);
     world.token().await;
 }
+
+#[tokio::test]
+async fn access_keys_of_hubs_are_encrypted_with_the_newest_key_and_stay_the_same() {
+    use crate::api::action::HubAction;
+    let world = World::at_latest_level().await;
+    let on_hub = |action: HubAction| action.on("demo", "chat").unwrap();
+    let created = world.run_as(&world.token, on_hub(HubAction::create(false, ""))).await.unwrap();
+    let with = |sealer| Service::new(Tools { sealer, ..world.service.tools().clone() });
+    let call = Call { token: Some(&world.token), ..Call::default() };
+    with(Sealer::new([8; 32], &[[7; 32]])).run(call, Action::ChangeSealingKey).await.unwrap();
+    assert_eq!(with(Sealer::new([8; 32], &[])).run(call, on_hub(HubAction::Keys)).await, Ok(created));
+}

@@ -7,7 +7,7 @@ use rookery_cluster::metadata::{Administer, Name, Preset, Role, TokenGrant};
 
 use super::*;
 use crate::api::action::{
-    ClientsAction, ClientsFilter, IngestAction, NamesAction, PushAction, StoredPage, TargetFields,
+    ClientsAction, ClientsFilter, HubAction, HubRef, IngestAction, NamesAction, PushAction, StoredPage, TargetFields,
 };
 use crate::api::service::Call;
 use crate::api::{AuthChange, HookChange, Rotation, Wanted};
@@ -34,6 +34,9 @@ const VIEWER: &[&str] = &[
     "ListIngests",
     "Ingest Describe",
     "Ingest ListKeys",
+    "Hub List",
+    "Hub Describe",
+    "Hub Refusals",
 ];
 /// What a User may do besides.
 const USER: &[&str] = &[
@@ -59,6 +62,10 @@ const USER: &[&str] = &[
     "Ingest Create",
     "Ingest Delete",
     "Ingest RemoveView",
+    "Hub Create",
+    "Hub Keys",
+    "Hub Token",
+    "Hub Delete",
 ];
 
 /// One of each kind. Nothing of what they name exists.
@@ -149,6 +156,13 @@ fn one_of_each() -> Vec<Action> {
         Action::Ingest(IngestAction::Create(Box::default()), broker(), name()),
         Action::Ingest(IngestAction::Delete, broker(), name()),
         Action::Ingest(IngestAction::RemoveView("x".into()), broker(), name()),
+        Action::Hub(HubAction::create(false, ""), HubRef::default()),
+        Action::Hub(HubAction::List, HubRef::default()),
+        Action::Hub(HubAction::Describe, HubRef::default()),
+        Action::Hub(HubAction::Refusals, HubRef::default()),
+        Action::Hub(HubAction::Keys, HubRef::default()),
+        Action::Hub(HubAction::token("", "", Vec::new(), Vec::new(), 0).unwrap(), HubRef::default()),
+        Action::Hub(HubAction::Delete, HubRef::default()),
     ]
 }
 
@@ -157,12 +171,12 @@ fn kind(action: &Action) -> String {
     format!("{action:?}").chars().take_while(|letter| letter.is_alphanumeric()).collect()
 }
 
-/// The same. Actions on clients, names, push subscriptions and ingests have a second name.
+/// The same. Actions on clients, names, push subscriptions, hubs and ingests have a second name.
 fn kind_in_full(action: &Action) -> String {
     let text = format!("{action:?}");
     let mut words = text.split(|letter: char| !letter.is_alphanumeric());
     match (words.next(), words.next()) {
-        (Some(first @ ("Clients" | "Names" | "Push" | "Ingest")), Some(second)) => format!("{first} {second}"),
+        (Some(first @ ("Clients" | "Names" | "Push" | "Ingest" | "Hub")), Some(second)) => format!("{first} {second}"),
         _ => kind(action),
     }
 }

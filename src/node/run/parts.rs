@@ -11,12 +11,15 @@ use super::super::datagrams;
 use super::super::disk_space;
 use super::super::figures::NodeFigures;
 use super::super::homes::SessionSaver;
+use super::super::hubs;
 use super::super::retiring;
 use super::super::sweep::sweep;
 use super::super::visitors::Visitors;
 use super::*;
 use crate::api::BrokerEndpoint;
 use crate::auth::Sealer;
+use crate::listeners::Bounds;
+use crate::listeners::tls::ClientTls;
 use crate::messages::Messages;
 use crate::outbound::{Outbound, SystemNames};
 
@@ -118,6 +121,19 @@ pub(super) fn messages(services: &Arc<NodeServices>, clock: &SharedClock, rng: &
 }
 
 impl Node {
+    /// Opens the ports for clients. The threads of hubs end with `tasks`.
+    pub(super) fn listen(
+        &self,
+        tasks: &mut JoinSet<()>,
+        tls: Arc<ClientTls>,
+        mailboxes: Vec<Arc<Mailbox>>,
+    ) -> Result<Listeners, NodeError> {
+        let visits = hubs::start(tasks, &self.services, &self.authority)?;
+        let (bounds, threads) = (Bounds::of(&self.config.limits), self.handshake_threads.handle());
+        Listeners::start_with(&self.config.listeners, bounds, Some(tls), mailboxes, Some(visits), &threads)
+            .map_err(NodeError::Listen)
+    }
+
     /// The store of retained messages, without those of deleted brokers.
     pub(super) fn retained(&self, view: &State) -> Store {
         let store = &self.stores.retained;

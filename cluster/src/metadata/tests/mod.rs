@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod handle;
+mod hubs;
 mod ingests;
 mod names;
 mod nodes;

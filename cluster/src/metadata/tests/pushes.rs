@@ -31,7 +31,7 @@ fn delete() -> CommandBody {
     CommandBody::Push(PushChange::Delete { broker: BROKER, name: name("p1") })
 }
 
-fn backup(state: &State) -> Vec<Entry> {
+pub(super) fn backup(state: &State) -> Vec<Entry> {
     let (mut all, mut next) = (Vec::new(), Some(Cursor::START));
     while let Some(from) = next {
         assert!(state.level() >= Level::EIGHTH || !matches!(from, Cursor::Pushes(_)), "older nodes cannot read it");

@@ -1,0 +1,80 @@
+//! The access keys of hubs, and whether a connection that one of them admitted may stay.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rookery_cluster::ids::BrokerId;
+use rookery_cluster::metadata::{AccessKey, State};
+use rookery_cluster::rng::Rng;
+
+use super::admits::Denied;
+use super::sealing::{Sealer, Unsealable, key_of};
+
+/// The beginning of the key ID of a hub's connection. The ID of the access key follows, unless it is anonymous.
+pub(super) const HUB: &str = "hub key ";
+
+fn purpose(broker: BrokerId) -> Vec<u8> {
+    format!("rookery/hub-key/{broker}").into_bytes()
+}
+
+/// A new access key for the hub of `broker`. It has the `text` of another key, or a random one.
+pub fn new_access_key(sealer: &Sealer, broker: BrokerId, text: Option<String>, rng: &dyn Rng) -> AccessKey {
+    let text = text.unwrap_or_else(|| {
+        let mut secret = [0; 32];
+        rng.fill(&mut secret);
+        URL_SAFE_NO_PAD.encode(secret)
+    });
+    AccessKey { id: rng.u64(), sealed: sealer.seal(&purpose(broker), text.as_bytes(), rng).into() }
+}
+
+/// The text of an access key.
+///
+/// # Errors
+/// `sealer` cannot decrypt it.
+pub fn access_key(sealer: &Sealer, broker: BrokerId, key: &AccessKey) -> Result<String, Unsealable> {
+    String::from_utf8(sealer.unseal(&purpose(broker), &key.sealed)?).map_err(|_| Unsealable)
+}
+
+/// The same key, encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt it.
+pub fn reseal_access_key(
+    broker: BrokerId,
+    key: &AccessKey,
+    from: &Sealer,
+    to: &Sealer,
+    rng: &dyn Rng,
+) -> Result<AccessKey, Unsealable> {
+    Ok(AccessKey { id: key.id, ..new_access_key(to, broker, Some(access_key(from, broker, key)?), rng) })
+}
+
+/// At most `most` access keys that another key than the first one of `sealer` encrypts, encrypted with the first one.
+///
+/// # Errors
+/// `sealer` cannot decrypt one.
+pub fn outdated_access_keys(
+    state: &State,
+    sealer: &Sealer,
+    most: usize,
+    rng: &dyn Rng,
+) -> Result<Vec<(BrokerId, AccessKey)>, Unsealable> {
+    let newest = sealer.key_ids().first().copied();
+    let keys = state.hubs().flat_map(|hub| hub.keys.iter().map(|key| (hub.broker, key)));
+    let outdated = keys.filter(|(_, key)| key_of(&key.sealed) != newest).take(most);
+    outdated.map(|(broker, key)| Ok((broker, reseal_access_key(broker, key, sealer, sealer, rng)?))).collect()
+}
+
+/// The key ID of a connection that the access key with this ID has admitted; `None`: it is anonymous.
+pub fn hub_kid(key: Option<u64>) -> String {
+    key.map_or_else(|| HUB.to_owned(), |id| format!("{HUB}{id}"))
+}
+
+/// Whether a connection may stay. `key` is what follows [`HUB`] in its key ID.
+pub(super) fn still_in_hub(state: &State, broker: BrokerId, key: &str) -> Result<(), Denied> {
+    let hub = state.hub(broker).ok_or(Denied::NoBroker)?;
+    if state.proof(broker).has_certificate() {
+        return Err(Denied::NoCertificate);
+    }
+    let stays = key.parse().map_or(hub.anonymous, |id: u64| hub.keys.iter().any(|key| key.id == id));
+    if stays { Ok(()) } else { Err(Denied::UnknownKey) }
+}

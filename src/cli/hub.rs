@@ -1,0 +1,249 @@
+//! `rookery hub`.
+
+use clap::{Args, Subcommand};
+use rookery_proto::admin::hubs_client::HubsClient;
+use rookery_proto::admin::{Hub, HubHandler, HubHandlerRequest, HubRefusal, HubRequest, HubTokenRequest};
+use serde_json::{Value, json};
+
+use super::Failure;
+use super::connect::{Api, request_id};
+use super::output::{self, Output};
+use super::plain::plain;
+
+/// What people see of a hub, in this order.
+const FIELDS: &[&str] = &["name", "namespace", "broker", "endpoint", "anonymous", "client_certificates", "created_on"];
+const COLUMNS: &[&str] = &["name", "namespace", "broker", "endpoint"];
+const KEYS: &[&str] = &["connection_string", "secondary_connection_string"];
+const HANDLER: &[&str] = &["name", "user_events", "system_events", "url"];
+const REFUSAL: &[&str] = &["refused_on", "node", "address", "connection_id", "user_id", "reason"];
+
+/// A hub.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Which {
+    /// The name of the hub.
+    hub: String,
+    /// Name or ID of its namespace. Needed only if several are possible.
+    #[arg(long, visible_alias = "ns")]
+    namespace: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum HubCommand {
+    /// Create a broker with two access keys, and print its connection string.
+    Create {
+        #[command(flatten)]
+        which: Which,
+        /// Admit clients without a token. They have no role unless a connect handler gives them one.
+        #[arg(long)]
+        anonymous: bool,
+        /// Take the keys of this hub of the namespace, so that one connection string serves both.
+        #[arg(long, value_name = "HUB")]
+        keys_from: Option<String>,
+    },
+    /// List hubs.
+    List {
+        /// Only those of this namespace.
+        #[arg(long, visible_alias = "ns")]
+        namespace: Option<String>,
+    },
+    /// Describe a hub and its event handlers.
+    Describe(Which),
+    /// Change a hub. Its limits and its on-publish hook are changed with `rookery broker update`.
+    Update {
+        #[command(flatten)]
+        which: Which,
+        /// Whether clients may connect without a token.
+        #[arg(long, required_unless_present = "client_certificates")]
+        anonymous: Option<bool>,
+        /// Whether TLS asks clients for a certificate. The connect handler gets it, and must check it.
+        #[arg(long)]
+        client_certificates: Option<bool>,
+    },
+    /// Delete a hub and its broker. Its connections end.
+    Delete(Which),
+    /// Print a Client Access URL.
+    Token {
+        #[command(flatten)]
+        which: Which,
+        /// How the client connects: `default` is for JSON clients and simple ones.
+        #[arg(long, default_value = "default", value_parser = ["default", "mqtt"], ignore_case = true)]
+        client_protocol: String,
+        /// The client's user.
+        #[arg(long, visible_alias = "user")]
+        user_id: Option<String>,
+        /// A role, such as webpubsub.sendToGroup.group1. May be repeated. Without any, the client may join and send to
+        /// every group; `--role ""` gives it no role.
+        #[arg(long, default_values = ["webpubsub.joinLeaveGroup", "webpubsub.sendToGroup"], hide_default_value = true)]
+        role: Vec<String>,
+        /// A group that the client is in from the start. May be repeated.
+        #[arg(long)]
+        group: Vec<String>,
+        /// How long the client can connect with it.
+        #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
+        minutes_to_expire: u32,
+    },
+    /// Show and replace access keys.
+    #[command(subcommand)]
+    Key(KeyCommand),
+    /// Manage event handlers.
+    #[command(subcommand)]
+    Handler(HandlerCommand),
+    /// Show the last refused connections, and why they were refused.
+    Refusals(Which),
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum KeyCommand {
+    /// Print the connection strings with both keys.
+    Show(Which),
+    /// Replace one key. Its tokens are refused from now on, and their connections end.
+    Regenerate {
+        #[command(flatten)]
+        which: Which,
+        /// Which one.
+        #[arg(long, value_parser = ["primary", "secondary"], ignore_case = true)]
+        key: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(super) enum HandlerCommand {
+    /// Add an event handler behind the others, or replace the one with its name.
+    Set {
+        #[command(flatten)]
+        which: Which,
+        /// The name of the handler.
+        #[arg(long, default_value = "default")]
+        name: String,
+        /// Where events are sent. {hub} and {event} in its path and query are replaced.
+        #[arg(long)]
+        url: String,
+        /// The user events that it gets, with commas between them; '*' stands for all.
+        #[arg(long, value_delimiter = ',', required_unless_present = "system_events")]
+        user_events: Vec<String>,
+        /// The system events that it gets, of connect,connected,disconnected.
+        #[arg(long, value_delimiter = ',')]
+        system_events: Vec<String>,
+    },
+    /// Remove an event handler.
+    Remove {
+        #[command(flatten)]
+        which: Which,
+        /// The name of the handler.
+        #[arg(long, default_value = "default")]
+        name: String,
+    },
+}
+
+/// Calls a method of the service. A retry sends the same message.
+macro_rules! call {
+    ($api:expr, $method:ident, $message:expr) => {{
+        let message = $message;
+        $api.call(|via| {
+            let message = message.clone();
+            async move { HubsClient::new(via).$method(message).await }
+        })?
+    }};
+}
+
+impl Which {
+    fn request(self) -> HubRequest {
+        let (namespace, request_id) = (self.namespace.unwrap_or_default(), request_id());
+        HubRequest { namespace, hub: self.hub, request_id, ..HubRequest::default() }
+    }
+
+    fn with(self, handler: HubHandler) -> HubHandlerRequest {
+        let HubRequest { namespace, hub, request_id, .. } = self.request();
+        HubHandlerRequest { namespace, hub, handler: Some(handler), request_id }
+    }
+}
+
+pub(super) fn run(api: &Api, command: HubCommand) -> Result<(), Failure> {
+    match command {
+        HubCommand::Create { which, anonymous, keys_from } => {
+            let (anonymous, keys_from) = (Some(anonymous), keys_from.unwrap_or_default());
+            show(api.output, &call!(api, create, HubRequest { anonymous, keys_from, ..which.request() }));
+        }
+        HubCommand::List { namespace } => {
+            let all = call!(api, list, Which { hub: String::new(), namespace }.request()).hubs;
+            output::list(api.output, COLUMNS, &all.iter().map(object).collect::<Vec<_>>());
+        }
+        HubCommand::Describe(which) => show(api.output, &call!(api, describe, which.request())),
+        HubCommand::Update { which, anonymous, client_certificates } => {
+            show(api.output, &call!(api, update, HubRequest { anonymous, client_certificates, ..which.request() }));
+        }
+        HubCommand::Delete(which) => {
+            let done = format!("hub {} was deleted", plain(&which.hub));
+            call!(api, delete, which.request());
+            output::done(api.output, &done);
+        }
+        HubCommand::Token { which, client_protocol, user_id, role: mut roles, group: groups, minutes_to_expire } => {
+            let (HubRequest { namespace, hub, .. }, user_id) = (which.request(), user_id.unwrap_or_default());
+            roles.retain(|role| !role.is_empty());
+            let asked = HubTokenRequest { namespace, hub, client_protocol, user_id, roles, groups, minutes_to_expire };
+            let made = call!(api, token, asked);
+            match api.output {
+                Output::Table => output::print(&plain(&made.url)),
+                Output::Json => output::json(&json!({"token": made.token, "url": made.url, "base_url": made.base_url})),
+            }
+        }
+        HubCommand::Key(KeyCommand::Show(which)) => show(api.output, &call!(api, keys, which.request())),
+        HubCommand::Key(KeyCommand::Regenerate { which, key }) => {
+            show(api.output, &call!(api, regenerate_key, HubRequest { key, ..which.request() }));
+        }
+        HubCommand::Handler(HandlerCommand::Set { which, name, url, user_events, system_events }) => {
+            show(
+                api.output,
+                &call!(api, set_handler, which.with(HubHandler { name, url, user_events, system_events })),
+            );
+        }
+        HubCommand::Handler(HandlerCommand::Remove { which, name }) => {
+            show(api.output, &call!(api, remove_handler, which.with(HubHandler { name, ..HubHandler::default() })));
+        }
+        HubCommand::Refusals(which) => {
+            let found = call!(api, refusals, which.request());
+            output::list(api.output, REFUSAL, &found.refusals.iter().map(refusal).collect::<Vec<_>>());
+            if !found.absent.is_empty() {
+                eprintln!("the refusals of {} are missing: no answer", plain(&found.absent.join(" and ")));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn show(output: Output, hub: &Hub) {
+    let (shown, keys) = (object(hub), if hub.connection_string.is_empty() { &[] } else { KEYS });
+    output::object(output, &[FIELDS, keys].concat(), &shown);
+    if let Some(handlers) = shown["handlers"].as_array().filter(|all| output == Output::Table && !all.is_empty()) {
+        output::print("\nevent handlers:");
+        output::list(output, HANDLER, handlers);
+    }
+}
+
+fn object(hub: &Hub) -> Value {
+    let handler = |it: &HubHandler| json!({"name": it.name, "url": it.url, "user_events": it.user_events, "system_events": it.system_events});
+    let optional = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
+    json!({
+        "name": hub.name,
+        "namespace": hub.namespace,
+        "broker": hub.broker,
+        "endpoint": hub.endpoint,
+        "anonymous": hub.anonymous,
+        "client_certificates": hub.client_certificates,
+        "handlers": hub.handlers.iter().map(handler).collect::<Vec<_>>(),
+        "created_on": hub.created_on,
+        "connection_string": optional(&hub.connection_string),
+        "secondary_connection_string": optional(&hub.secondary_connection_string),
+    })
+}
+
+fn refusal(it: &HubRefusal) -> Value {
+    json!({
+        "refused_on": it.refused_on,
+        "node": it.node,
+        "address": it.address,
+        "connection_id": it.connection_id,
+        "user_id": it.user_id,
+        "reason": it.reason,
+    })
+}

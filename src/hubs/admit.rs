@@ -1,0 +1,126 @@
+//! Finds the hub of a request, and checks its token. Nothing here waits, or outlives the request.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+
+use rookery_broker::core::{Admitted, Settings};
+use rookery_cluster::ids::{BrokerId, NodeId};
+use rookery_cluster::metadata::{Hub, State};
+use rookery_cluster::topics::Acl;
+use rookery_webpubsub::token::{BadToken, Claims, Key, Signed};
+use rookery_webpubsub::url::host_of;
+
+use super::Hubs;
+use crate::auth::{access_key, hub_kid};
+
+/// What workers allow the tasks of hubs. The tasks check roles themselves, because these may change.
+static TOPICS: LazyLock<Arc<Acl>> = LazyLock::new(|| {
+    let publish = ["#", "$webpubsub/groups/+"].map(str::to_owned);
+    let subscribe = ["#", "$webpubsub/#"].map(str::to_owned);
+    Arc::new(Acl::new(&publish, &subscribe, "").expect("these are filters without variables"))
+});
+
+/// A request that may use a hub.
+#[derive(Clone)]
+pub(super) struct Pass {
+    pub hub: Arc<Hub>,
+    /// The ID of the access key that signed its token. `None`: it is anonymous.
+    pub key: Option<u64>,
+    pub claims: Claims,
+}
+
+/// Why a request may not, and its hub if that is certain.
+pub(super) struct Barred {
+    pub broker: Option<BrokerId>,
+    pub why: String,
+}
+
+/// Where clients and the REST API of a hub's broker are, as `node` knows it.
+pub fn endpoint(state: &State, node: NodeId, broker: BrokerId, domain: &str) -> String {
+    let at = state.node(node).map(|node| node.card.addresses.clone()).unwrap_or_default();
+    let is_local = |at: &str| at.parse::<SocketAddr>().is_ok_and(|at| at.ip().is_loopback());
+    if !at.ws.is_empty() && (at.wss.is_empty() || is_local(&at.wss)) {
+        return format!("http://{}", at.ws);
+    }
+    let names = state.broker(broker).and_then(|broker| Some((&broker.name, &state.namespace(broker.namespace)?.name)));
+    let labels = names.map(|(broker, namespace)| format!("{broker}.{namespace}.")).unwrap_or_default();
+    let port = Some(&at.wss[host_of(&at.wss).len()..]).filter(|port| *port != ":443");
+    format!("https://{labels}{domain}{}", port.unwrap_or_default())
+}
+
+impl Hubs {
+    /// The hubs that a request may mean. A host name of a broker limits them to its namespace.
+    fn candidates(&self, state: &State, name: &str, host: &str) -> Result<Vec<Arc<Hub>>, Barred> {
+        let host = host_of(host).trim_end_matches('.').to_ascii_lowercase();
+        let labels = host.strip_suffix(&self.parts.domain).and_then(|labels| labels.strip_suffix('.'));
+        let namespace = labels.and_then(|labels| state.find_namespace(labels.split_once('.')?.1));
+        let is_meant = |hub: &&Arc<Hub>| {
+            namespace.is_none_or(|meant| state.broker(hub.broker).is_some_and(|it| it.namespace == meant.id))
+        };
+        let found: Vec<_> = state.hubs_named(name).filter(is_meant).cloned().collect();
+        let why = || "there is no hub with this name: create it with `rookery hub create`".to_owned();
+        if found.is_empty() { Err(Barred { broker: None, why: why() }) } else { Ok(found) }
+    }
+
+    /// The hub's access keys with their IDs, the primary one first.
+    pub(super) fn keys<'a>(&'a self, hub: &'a Hub) -> impl Iterator<Item = (u64, Key)> + 'a {
+        let open = |key| access_key(&self.parts.sealer, hub.broker, key).ok();
+        hub.keys.iter().filter_map(move |key| Some((key.id, Key::new(open(key)?.as_bytes()))))
+    }
+
+    /// The hub with this name for one of whose keys `check` succeeds. Several tenants may have the name.
+    pub(super) fn find_by_key(
+        &self,
+        name: &str,
+        host: &str,
+        check: impl Fn(&Key) -> Result<Claims, BadToken>,
+    ) -> Result<Pass, Barred> {
+        let candidates = self.candidates(&self.state(), name, host)?;
+        let mut why = BadToken::Signature;
+        for hub in &candidates {
+            for (id, key) in self.keys(hub) {
+                match check(&key) {
+                    Ok(claims) => return Ok(Pass { hub: hub.clone(), key: Some(id), claims }),
+                    Err(error @ (BadToken::Signature | BadToken::Missing | BadToken::Malformed)) => why = error,
+                    Err(error) => return Err(Barred { broker: Some(hub.broker), why: error.to_string() }),
+                }
+            }
+        }
+        // One tenant must not see the refused clients of another.
+        Err(Barred { broker: (candidates.len() == 1).then(|| candidates[0].broker), why: why.to_string() })
+    }
+
+    /// Checks a token for `path`.
+    pub(super) fn verify(&self, name: &str, host: &str, path: &str, token: Option<&str>) -> Result<Pass, Barred> {
+        let (signed, now) = (token.ok_or(BadToken::Missing).and_then(Signed::parse), self.parts.clock.wall().seconds());
+        self.find_by_key(name, host, |key| signed.as_ref().map_err(Clone::clone)?.verify(key, now, host, path))
+    }
+
+    /// The hub of a client without a token, if it admits such clients. The oldest hub of a name counts, so that no other
+    /// tenant can draw its clients away.
+    pub(super) fn anonymous(&self, name: &str, host: &str) -> Option<Pass> {
+        let state = self.state();
+        let candidates = self.candidates(&state, name, host).ok()?.into_iter();
+        let hub = candidates.min_by_key(|hub| state.broker(hub.broker).map(|broker| broker.created_on))?;
+        hub.anonymous.then(|| Pass { hub, key: None, claims: Claims::default() })
+    }
+
+    /// What a worker knows of a connection. `adapt` changes the broker's limits for it. `None`: the hub was deleted.
+    pub(super) fn admitted(&self, pass: &Pass, id: &str, adapt: impl FnOnce(&mut Settings)) -> Option<Admitted> {
+        let (state, broker) = (self.state(), pass.hub.broker);
+        let mut settings = (self.parts.settings)(&state, state.broker(broker)?);
+        adapt(&mut settings);
+        Some(Admitted {
+            broker,
+            client: id.into(),
+            jti: "".into(),
+            kid: hub_kid(pass.key).into(),
+            // As in Azure, a connection outlives its token.
+            expires: None,
+            acl: TOPICS.clone(),
+            settings: Arc::new(settings),
+            certificate: None,
+            ingest: None,
+        })
+    }
+}

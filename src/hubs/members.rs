@@ -1,0 +1,231 @@
+//! The connections of hubs on this node, by ID, by user and by group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Bound, Deref};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use rookery_broker::Mailbox;
+use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_webpubsub::profile::{Profile, Scope};
+use rookery_webpubsub::reliable::{Done, Unacknowledged};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::Hubs;
+use super::socket::WebSocket;
+
+/// Commands that may wait for one connection. Further senders wait.
+const COMMANDS: usize = 16;
+/// Bytes of unacknowledged messages that the connections of one hub keep together.
+const KEPT_BYTES: usize = 256 << 20;
+/// What each of them may keep besides. So a client that acknowledges in time goes on whatever the others do.
+const OWN_BYTES: usize = 64 << 10;
+
+/// A connection, or a session that waits for its client.
+pub(super) struct Member {
+    pub broker: BrokerId,
+    pub id: ClientId,
+    /// The worker that has its MQTT session.
+    pub worker: Arc<Mailbox>,
+    /// The highest QoS of messages from the server.
+    pub qos: u8,
+    pub profile: Mutex<Profile>,
+    pub commands: mpsc::Sender<Command>,
+}
+
+/// Tells how a command has ended. An error says why, for people.
+pub(super) type Reply = oneshot::Sender<Result<(), String>>;
+
+/// What only the task of a connection can do.
+pub(super) enum Command {
+    Join(Vec<String>, Reply),
+    /// `None`: all groups.
+    Leave(Option<Vec<String>>, Reply),
+    /// With the reason. The reply is dropped when the connection is gone.
+    Close(String, Reply),
+    /// The client has a newer connection. The reply is dropped if that gets nothing of this one.
+    Yield(Successor, oneshot::Sender<Legacy>),
+    /// Gives a JSON connection or a simple one its socket.
+    Attach(Box<WebSocket>),
+}
+
+/// The newer connection of a client.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Successor {
+    /// It has a new MQTT session.
+    Fresh,
+    /// It continues the MQTT session, if that belongs to this user.
+    Resumes(Option<String>),
+    /// It continues a reliable JSON connection.
+    Recovers,
+}
+
+/// What a connection leaves to its successor.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Legacy {
+    pub profile: Profile,
+    /// The ID of the access key that admitted it.
+    pub key: Option<u64>,
+    pub unacknowledged: Unacknowledged,
+    pub done: Done,
+}
+
+/// The connections of all hubs. Each hub has a lock of its own, which is taken before that of a profile.
+#[derive(Default)]
+pub(super) struct Members(Mutex<BTreeMap<BrokerId, Arc<Mutex<OfHub>>>>);
+
+#[derive(Default)]
+struct OfHub {
+    all: BTreeMap<ClientId, Arc<Member>>,
+    users: Index,
+    groups: Index,
+    /// See [`KEPT_BYTES`].
+    kept: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Index(BTreeMap<String, BTreeSet<ClientId>>);
+
+impl Index {
+    fn add(&mut self, name: &str, id: &ClientId) {
+        self.0.entry(name.to_owned()).or_default().insert(id.clone());
+    }
+
+    fn remove(&mut self, name: &str, id: &ClientId) {
+        if self.0.get_mut(name).is_some_and(|ids| ids.remove(id) && ids.is_empty()) {
+            self.0.remove(name);
+        }
+    }
+}
+
+impl OfHub {
+    fn has(&self, member: &Arc<Member>) -> bool {
+        self.all.get(&member.id).is_some_and(|known| Arc::ptr_eq(known, member))
+    }
+
+    fn add(&mut self, member: Arc<Member>) {
+        self.remove(&member.id);
+        let profile = member.profile.lock();
+        profile.user.iter().for_each(|user| self.users.add(user, &member.id));
+        profile.groups.keys().for_each(|group| self.groups.add(group, &member.id));
+        self.all.insert(member.id.clone(), member.clone());
+    }
+
+    fn remove(&mut self, id: &ClientId) {
+        let Some(member) = self.all.remove(id) else { return };
+        let profile = member.profile.lock();
+        profile.user.iter().for_each(|user| self.users.remove(user, id));
+        profile.groups.keys().for_each(|group| self.groups.remove(group, id));
+    }
+}
+
+impl Members {
+    pub fn count(&self) -> usize {
+        let hubs: Vec<_> = self.0.lock().values().cloned().collect();
+        hubs.iter().map(|hub| hub.lock().all.len()).sum()
+    }
+
+    /// At most `most` connections of a scope with IDs `after` this one, sorted by ID.
+    pub fn find(&self, broker: BrokerId, scope: &Scope, after: &str, most: usize) -> Vec<Arc<Member>> {
+        let Some(hub) = self.0.lock().get(&broker).cloned() else { return Vec::new() };
+        let (hub, range) = (hub.lock(), (Bound::Excluded(after), Bound::Unbounded));
+        let ids = match scope {
+            Scope::Hub => return hub.all.range::<str, _>(range).take(most).map(|(_, it)| it.clone()).collect(),
+            Scope::Connection(id) => return hub.all.get(id.as_str()).cloned().into_iter().collect(),
+            Scope::User(user) => hub.users.0.get(user),
+            Scope::Group(group) => hub.groups.0.get(group),
+        };
+        let ids = ids.into_iter().flat_map(|ids| ids.range::<str, _>(range)).take(most);
+        ids.filter_map(|id| hub.all.get(id).cloned()).collect()
+    }
+
+    /// The connection with this ID.
+    pub fn one(&self, broker: BrokerId, id: &str) -> Option<Arc<Member>> {
+        self.find(broker, &Scope::Connection(id.to_owned()), "", 1).pop()
+    }
+}
+
+/// A connection's place among the members, which its task owns.
+pub(super) struct Seat {
+    pub hubs: Arc<Hubs>,
+    pub member: Arc<Member>,
+    pub inbox: mpsc::Receiver<Command>,
+    /// The node waits for the task as long as this exists.
+    pub stops: watch::Receiver<bool>,
+    hub: Arc<Mutex<OfHub>>,
+    /// What the hub keeps, and this connection's part of it.
+    kept: (Arc<AtomicUsize>, usize),
+}
+
+impl Deref for Seat {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.member
+    }
+}
+
+impl Seat {
+    /// Adds a connection. It replaces an older one with its ID.
+    pub fn take(hubs: &Arc<Hubs>, key: (BrokerId, ClientId), worker: Arc<Mailbox>, qos: u8, profile: Profile) -> Self {
+        let ((broker, id), (commands, inbox)) = (key, mpsc::channel(COMMANDS));
+        let member = Arc::new(Member { broker, id, worker, qos, profile: Mutex::new(profile), commands });
+        let hub = {
+            let mut all = hubs.members.0.lock();
+            if !all.contains_key(&broker) {
+                all.retain(|_, hub| Arc::strong_count(hub) > 1);
+            }
+            all.entry(broker).or_default().clone()
+        };
+        hub.lock().add(member.clone());
+        let kept = (hub.lock().kept.clone(), 0);
+        Self { hubs: hubs.clone(), member, inbox, stops: hubs.stops.subscribe(), hub, kept }
+    }
+
+    /// Notes how many bytes of unacknowledged messages the connection keeps. Returns whether it may keep more.
+    pub fn keep(&mut self, bytes: usize) -> bool {
+        let (all, own) = &mut self.kept;
+        let now = bytes.saturating_sub(OWN_BYTES);
+        if now != *own {
+            // The sum wraps around, so this also subtracts.
+            all.fetch_add(now.wrapping_sub(std::mem::replace(own, now)), Ordering::Relaxed);
+        }
+        now == 0 || all.load(Ordering::Relaxed) < KEPT_BYTES
+    }
+
+    /// Notes that the connection is in a group with this highest QoS, or is not (`None`).
+    pub fn set_group(&self, group: &str, qos: Option<u8>) {
+        let mut hub = self.hub.lock();
+        let (is_listed, mut profile) = (hub.has(&self.member), self.profile.lock());
+        match qos {
+            Some(qos) => _ = profile.groups.insert(group.to_owned(), qos),
+            None => _ = profile.groups.remove(group),
+        }
+        match qos {
+            _ if !is_listed => {}
+            Some(_) => hub.groups.add(group, &self.id),
+            None => hub.groups.remove(group, &self.id),
+        }
+    }
+
+    /// From now on, nobody finds the connection. Commands that wait are dropped.
+    pub fn leave(&mut self) {
+        self.inbox.close();
+        {
+            let mut hub = self.hub.lock();
+            if hub.has(&self.member) {
+                hub.remove(&self.member.id);
+            }
+        }
+        while self.inbox.try_recv().is_ok() {}
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.leave();
+        self.keep(0);
+    }
+}

@@ -1,0 +1,296 @@
+//! Admits MQTT clients, and continues their sessions. `relay` serves them, and `away` waits for them after a break.
+
+mod away;
+mod relay;
+
+use std::future::poll_fn;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use hyper::upgrade::OnUpgrade;
+use rookery_broker::Mail;
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{
+    Connack, Connect, ConnectReturnCode, Packet, QoS, ReasonCode, Sender, Version, decode, encode_within, split,
+};
+use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::limits::{CONNECT_DEADLINE, MAX_PACKET_BYTES};
+use rookery_cluster::topics::validate_filter;
+use rookery_webpubsub::events::{Event, MqttConnect, Source};
+use rookery_webpubsub::names::topic_of;
+use rookery_webpubsub::profile::Profile;
+use rookery_webpubsub::rest::Problem;
+use rookery_webpubsub::roles::Permission;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tokio_tungstenite::tungstenite::Message;
+
+use self::relay::Relay;
+use super::Hubs;
+use super::json::is_connection_id;
+use super::link::{Asker, Link, group_in};
+use super::marks::{self, Marks};
+use super::members::{Member, Seat, Successor};
+use super::orders::Order;
+use super::pipe::{Opened, Pipe};
+use super::serve::{Arrival, Unwelcome, Welcome};
+use super::socket::{Socket, code, websocket};
+use crate::auth::visitor_id;
+use crate::messages::Refused;
+
+const SUBPROTOCOL: &str = "mqtt";
+/// How long a worker may take to answer about a session. To end one, it claims the client ID.
+const WORKER_ANSWERS: Duration = Duration::from_secs(8);
+
+/// Accepts the WebSocket of a client whose token is good. Returns the subprotocol.
+pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Result<Option<String>, Problem> {
+    if !arrival.handshake.subprotocols.iter().any(|name| name == SUBPROTOCOL) {
+        let why = "the WebSocket subprotocol is mqtt";
+        arrival.refuse(hubs, "", "request", why);
+        return Err(Problem::new(400, why));
+    }
+    let task = hubs.clone();
+    hubs.spawn(async move {
+        if let Some(relay) = Box::pin(greet(task, arrival, upgrade)).await {
+            relay.run().await;
+        }
+    });
+    Ok(Some(SUBPROTOCOL.to_owned()))
+}
+
+/// Reads the CONNECT. Returns the connection if it is admitted; otherwise closes it.
+async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<Relay>> {
+    let (mut socket, mut input) = (Socket::new(websocket(upgrade.await.ok()?, true).await), BytesMut::new());
+    let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
+    let (version, most, connack) = match read.unwrap_or(Err((None, "the client has sent no CONNECT in time"))) {
+        Ok(connect) => {
+            let (version, most) = (connect.version, packet_limit(&connect));
+            match admit(&hubs, &arrival, connect).await {
+                Ok(admitted) => return Some(Relay::new(admitted, socket, input)),
+                Err(connack) => (version, most, connack),
+            }
+        }
+        Err((answer, why)) => {
+            arrival.refuse(&hubs, "", "request", why);
+            let Some((version, reason)) = answer else {
+                socket.close(code::PROTOCOL, why).await;
+                return None;
+            };
+            (version, usize::MAX, Box::new(Connack::new(false, reason)))
+        }
+    };
+    if encode_within(Packet::Connack(connack), version, most, &mut socket.packets).is_err() {
+        // The handler has chosen a code or a text that no CONNACK can have.
+        let plain = Packet::Connack(Box::new(Connack::new(false, ReasonCode::UNSPECIFIED_ERROR)));
+        let _ = encode_within(plain, version, most, &mut socket.packets);
+    }
+    socket.close(code::NORMAL, "").await;
+    None
+}
+
+/// An error has the CONNACK that is due, if one is, and the reason for people.
+async fn read_connect(
+    socket: &mut Socket,
+    input: &mut BytesMut,
+) -> Result<Connect, (Option<(Version, ReasonCode)>, &'static str)> {
+    let frame = loop {
+        if let Some(frame) = split(input, MAX_PACKET_BYTES).map_err(|error| (None, error.what))? {
+            break frame;
+        }
+        match poll_fn(|cx| socket.poll_frame(cx)).await {
+            Ok(Message::Binary(bytes)) => input.extend_from_slice(&bytes),
+            Ok(_) => return Err((None, "MQTT is sent in binary frames")),
+            Err(_) => return Err((None, "the connection has ended before its CONNECT")),
+        }
+    };
+    let bytes = input.split_to(frame.total);
+    match decode(None, Sender::Client, frame.first_byte, frame.body(&bytes)) {
+        Ok(Packet::Connect(connect)) => Ok(*connect),
+        Ok(_) => Err((None, "the first packet is not a CONNECT")),
+        Err(error) => Err((error.connack.map(|version| (version, error.reason)), error.what)),
+    }
+}
+
+fn packet_limit(connect: &Connect) -> usize {
+    connect.properties.maximum_packet_size.map_or(usize::MAX, |most| most.get() as usize)
+}
+
+/// A client that is admitted, and has not got its CONNACK yet.
+struct Admission {
+    link: Link,
+    by: Admitted,
+    version: Version,
+    connack: Connack,
+    /// The largest packet that the client takes.
+    most: usize,
+    /// How long its session outlives the connection, seconds.
+    expiry: u32,
+    /// Most publishes that may wait for the worker's answer.
+    publishes: usize,
+    /// Tells whether it is in its first groups.
+    joined: oneshot::Receiver<Result<(), String>>,
+}
+
+/// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK.
+async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Result<Admission, Box<Connack>> {
+    let new_id = || visitor_id(hubs.parts.clock.wall(), &*hubs.parts.rng);
+    let id = if connect.client_id.is_empty() { new_id() } else { connect.client_id.clone() };
+    let refuse = |label, why: Refused| {
+        arrival.refuse(hubs, &id, label, &why.what);
+        let mut connack = Box::new(Connack::new(false, why.reason));
+        connack.properties.reason_string = Some(why.what.into_owned());
+        connack
+    };
+    let (version, is_old) = (connect.version, connect.version == Version::V311);
+    if id.starts_with('$') || is_connection_id(&id) || is_old && connect.client_id.is_empty() && !connect.clean_start {
+        let why = "the client ID is reserved, or is empty without Clean Session";
+        return Err(refuse("request", Refused::with(ReasonCode::CLIENT_ID_INVALID, why)));
+    }
+    let (hub, subprotocol) = (arrival.pass.hub.name.clone(), Some(SUBPROTOCOL.to_owned()));
+    let source = Source { hub, connection: id.clone(), subprotocol, physical: Some(new_id()) };
+    let mqtt = MqttConnect {
+        version: if is_old { 4 } else { 5 },
+        clean_start: connect.clean_start,
+        user_name: connect.user_name.as_deref(),
+        password: connect.password.as_deref(),
+        user_properties: &connect.properties.user_properties,
+    };
+    let welcome = arrival.welcome(hubs, &source, Some(mqtt)).await;
+    let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| refusal(unwelcome, version))?;
+    if let Some(will) = &mut connect.will {
+        if !may_publish(&profile, &will.topic) {
+            let why = "the connection does not have the permission sendToGroup for the topic of its will";
+            return Err(refuse("request", Refused::with(ReasonCode::NOT_AUTHORIZED, why)));
+        }
+        Marks { from: profile.user.as_deref(), ..Marks::default() }.put(&mut will.properties.user_properties);
+    }
+    // The worker speaks MQTT 5 in any case, so that messages can have marks.
+    let mut publishes = usize::MAX;
+    let by = hubs.admitted(&arrival.pass, &id, |settings| {
+        if is_old {
+            // Such a client cannot be told these limits. It is not read from while it is too far ahead.
+            publishes = std::mem::replace(&mut settings.receive_maximum, u16::MAX).into();
+            (settings.keep_alive_minimum, settings.keep_alive_maximum) = (0, 0);
+        }
+    });
+    let by = by.ok_or_else(|| refuse("broker", Refused::with(ReasonCode::NOT_AUTHORIZED, "the hub was deleted")))?;
+    if is_old && !connect.clean_start {
+        connect.properties.session_expiry = Some(u32::MAX);
+    }
+    // The task must see the topic of each message.
+    connect.properties.topic_alias_maximum = None;
+    let (most, expiry) =
+        (packet_limit(&connect), by.settings.session_expiry(connect.properties.session_expiry.unwrap_or(0)));
+    let (opened, earlier) = open(hubs, arrival, &by, connect, &profile).await.map_err(|why| refuse("broker", why))?;
+    let Opened { pipe, mut connack, worker } = opened;
+    let is_new = earlier.is_none();
+    profile.session = Some(new_id());
+    if let Some(earlier) = earlier {
+        let state = profile.state.or(earlier.state);
+        profile = Profile { role_names: profile.role_names, roles: profile.roles, state, ..earlier };
+    }
+    let marked = profile.user.as_ref().map_or(0, |user| user.len() + marks::FROM.len() + 8);
+    connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(marked) as u32);
+    connack.properties.user_properties = verdict.mqtt.unwrap_or_default().user_properties();
+    let seat = Seat::take(hubs, (by.broker, by.client.clone()), worker, QoS::AtLeastOnce as u8, profile);
+    let mut link = Link::new(seat, pipe, source);
+    if connack.session_present {
+        reconcile(&mut link, is_new).await;
+    }
+    let (tell, joined) = oneshot::channel();
+    if is_new {
+        link.join(groups, Asker::order(Some(tell)));
+        link.events.push(Event::connected());
+    }
+    Ok(Admission { link, by, version, connack, most, expiry, publishes, joined })
+}
+
+/// The CONNACK for what the connect handler has refused.
+fn refusal(Unwelcome { problem, verdict }: Unwelcome, version: Version) -> Box<Connack> {
+    let mqtt = verdict.mqtt.unwrap_or_default();
+    let chosen = |code: i64| match version {
+        Version::V311 => ConnectReturnCode::from_u8(code.try_into().ok()?).map(ConnectReturnCode::reason),
+        Version::V5 => ReasonCode::from_u8(code.try_into().ok()?),
+    };
+    let reason = match mqtt.code {
+        None if problem.status < 500 => ReasonCode::NOT_AUTHORIZED,
+        code => code.and_then(chosen).filter(|reason| reason.is_error()).unwrap_or(ReasonCode::UNSPECIFIED_ERROR),
+    };
+    let mut connack = Box::new(Connack::new(false, reason));
+    connack.properties.user_properties = mqtt.user_properties();
+    connack.properties.reason_string = Some(mqtt.reason.unwrap_or(problem.message));
+    connack
+}
+
+/// Connects to a worker. Also returns what a node knows of the session, if the client continues one. A session of
+/// another user is not continued.
+async fn open(
+    hubs: &Arc<Hubs>,
+    arrival: &Arrival,
+    by: &Admitted,
+    connect: Connect,
+    profile: &Profile,
+) -> Result<(Opened, Option<Profile>), Refused> {
+    let (messages, broker, id) = (&hubs.parts.messages, by.broker, by.client.to_string());
+    let opened = Pipe::open(messages, by, arrival.from, connect.clone()).await?;
+    if !opened.connack.session_present {
+        let order = Order::Yield(id, Successor::Fresh);
+        if !hubs.here(broker, &order).await.found && !connect.client_id.is_empty() {
+            hubs.announce(broker, order);
+        }
+        return Ok((opened, None));
+    }
+    let report = hubs.everywhere(broker, Order::Yield(id, Successor::Resumes(profile.user.clone()))).await;
+    if report.found && report.legacy.is_none() {
+        let fresh = Pipe::open(messages, by, arrival.from, Connect { clean_start: true, ..connect });
+        let mut pipe = opened.pipe;
+        // Without a DISCONNECT, the will would be published.
+        pipe.send_bytes(&[0xe0, 0]);
+        pipe.finish().await;
+        return Ok((fresh.await?, None));
+    }
+    Ok((opened, report.legacy.map(|legacy| legacy.profile)))
+}
+
+/// Makes the subscriptions of a continued session agree with its groups, which the REST API may have changed meanwhile.
+/// If nothing is known of the session (`is_new`), it keeps the subscriptions that its roles allow.
+async fn reconcile(link: &mut Link, is_new: bool) {
+    let found = ask_worker(&link.seat, ClientsAsked::Describe((link.seat.broker, link.seat.id.clone()))).await;
+    let subscriptions = found.into_iter().flat_map(|found| found.clients).flat_map(|client| client.subscriptions);
+    let (profile, mut ended) = (link.seat.profile.lock().clone(), Vec::new());
+    let mut missing = profile.groups.clone();
+    for (filter, options) in subscriptions {
+        let stays = match group_in(&filter) {
+            Some(group) if !is_new => missing.remove(&*group).is_some(),
+            _ => may_subscribe(&profile, &filter),
+        };
+        match stays {
+            // The lowest two bits of the options are the QoS.
+            true => link.note(&filter, Some((options & 0b11) as u8)),
+            false => ended.push(filter.to_string()),
+        }
+    }
+    link.change(false, ended, Asker::order(None));
+    link.change(true, missing.keys().map(|group| topic_of(group).into_owned()).collect(), Asker::order(None));
+}
+
+async fn ask_worker(member: &Member, asked: ClientsAsked) -> Option<ClientsFound> {
+    let (tell, told) = oneshot::channel();
+    member.worker.post(Mail::Clients { asked: Arc::new(asked), answer: Box::new(|found| drop(tell.send(found))) });
+    timeout(WORKER_ANSWERS, told).await.ok()?.ok()
+}
+
+fn may_publish(profile: &Profile, topic: &str) -> bool {
+    group_in(topic).is_some_and(|group| profile.may(Permission::SendToGroup, Some(&group)))
+}
+
+/// A filter with a wildcard needs the permission for all groups. The worker refuses what is no filter.
+fn may_subscribe(profile: &Profile, filter: &str) -> bool {
+    let Ok(parsed) = validate_filter(filter) else { return true };
+    match group_in(parsed.filter) {
+        Some(group) => profile.may(Permission::JoinLeaveGroup, Some(&group)),
+        None => !parsed.filter.starts_with('$') && profile.may(Permission::JoinLeaveGroup, None),
+    }
+}

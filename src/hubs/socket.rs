@@ -1,0 +1,170 @@
+//! A client's WebSocket, and the frames that wait for it.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::{SinkExt as _, StreamExt as _};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
+use tokio::io::AsyncWriteExt as _;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
+
+use super::records::cut;
+
+/// A client that takes no frame for so long is disconnected.
+const STALL: Duration = Duration::from_secs(60);
+/// How long a client may take to read the last frames, and to close.
+const GOODBYE: Duration = Duration::from_secs(2);
+/// Longest reason in a close frame, bytes (RFC 6455 §5.5).
+const REASON_BYTES: usize = 123;
+/// What a waiting frame costs besides its content, bytes.
+const FRAME_BYTES: usize = 64;
+/// What a frame of an MQTT client may have besides one packet of the largest size, bytes.
+const SMALL_PACKETS: usize = 64 << 10;
+
+/// Most bytes in the library's buffer, pongs included. In JSON, a byte of text may take six.
+const WRITE_BYTES: usize = 7 * MAX_MESSAGE_BYTES;
+
+pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Close codes (RFC 6455 §7.4).
+pub(super) mod code {
+    pub const NORMAL: u16 = 1000;
+    pub const GOING_AWAY: u16 = 1001;
+    pub const PROTOCOL: u16 = 1002;
+    pub const UNSUPPORTED: u16 = 1003;
+    pub const INVALID: u16 = 1007;
+    pub const POLICY: u16 = 1008;
+    pub const TOO_LARGE: u16 = 1009;
+    pub const FAILURE: u16 = 1011;
+    pub const TRY_AGAIN: u16 = 1013;
+}
+
+/// Why a socket brings no more frames.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Broken {
+    /// The client has closed it in order.
+    Left,
+    /// The network has failed, or the client has closed it with an error.
+    Lost,
+    /// The client has broken a rule: the close code and the reason.
+    Offence(u16, &'static str),
+}
+
+/// The WebSocket on a connection whose handshake is done.
+pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool) -> WebSocket {
+    let most = Some(MAX_MESSAGE_BYTES + if mqtt { SMALL_PACKETS } else { 0 });
+    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(32 << 10);
+    let config = config.max_write_buffer_size(WRITE_BYTES).max_message_size(most).max_frame_size(most);
+    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
+}
+
+/// Without a WebSocket, frames wait for one.
+#[derive(Default)]
+pub(super) struct Socket {
+    stream: Option<WebSocket>,
+    queue: VecDeque<Message>,
+    queued: usize,
+    /// MQTT packets for the next frame.
+    pub packets: BytesMut,
+    unflushed: bool,
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl Socket {
+    pub fn new(stream: WebSocket) -> Self {
+        Self { stream: Some(stream), ..Self::default() }
+    }
+
+    pub fn attach(&mut self, stream: WebSocket) {
+        self.stream = Some(stream);
+    }
+
+    pub fn is_attached(&self) -> bool {
+        self.stream.is_some()
+    }
+
+    pub fn push(&mut self, frame: Message) {
+        self.queued += frame.len() + FRAME_BYTES;
+        self.queue.push_back(frame);
+    }
+
+    /// Bytes that wait.
+    pub fn waiting(&self) -> usize {
+        self.queued + self.packets.len()
+    }
+
+    /// Writes all that waits, with as few system calls as possible.
+    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
+        if self.stream.is_none() || self.waiting() == 0 && !self.unflushed {
+            return Poll::Ready(Ok(()));
+        }
+        if let Poll::Ready(written) = self.poll_write(cx) {
+            self.stall = None;
+            return Poll::Ready(written.map_err(|_| Broken::Lost));
+        }
+        ready!(self.stall.get_or_insert_with(|| Box::pin(sleep(STALL))).as_mut().poll(cx));
+        Poll::Ready(Err(Broken::Offence(code::POLICY, "the client reads too slowly")))
+    }
+
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+        let Some(stream) = &mut self.stream else { return Poll::Ready(Ok(())) };
+        while !self.queue.is_empty() || !self.packets.is_empty() {
+            ready!(stream.poll_ready_unpin(cx))?;
+            let frame = self.queue.pop_front().inspect(|frame| self.queued -= frame.len() + FRAME_BYTES);
+            stream.start_send_unpin(frame.unwrap_or_else(|| Message::Binary(self.packets.split().freeze())))?;
+            (self.unflushed, self.stall) = (true, None);
+        }
+        ready!(stream.poll_flush_unpin(cx))?;
+        self.unflushed = false;
+        Poll::Ready(Ok(()))
+    }
+
+    /// The next frame with text or bytes.
+    pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Broken>> {
+        let Some(stream) = &mut self.stream else { return Poll::Pending };
+        Poll::Ready(Err(match ready!(stream.poll_next_unpin(cx)) {
+            Some(Ok(frame @ (Message::Text(_) | Message::Binary(_)))) => return Poll::Ready(Ok(frame)),
+            Some(Ok(Message::Close(frame))) => match frame.map_or(code::NORMAL, |frame| frame.code.into()) {
+                code::NORMAL | code::GOING_AWAY => Broken::Left,
+                _ => Broken::Lost,
+            },
+            // The library answers a ping with the next poll. A flood of them must not delay other connections.
+            Some(Ok(_)) => {
+                cx.waker().wake_by_ref();
+                return Poll::Pending;
+            }
+            Some(Err(Error::Utf8(_))) => Broken::Offence(code::INVALID, "a text frame is not UTF-8"),
+            Some(Err(Error::Capacity(_))) => Broken::Offence(code::TOO_LARGE, "a message has at most 1 MiB"),
+            Some(Err(Error::Protocol(error))) if error != ProtocolError::ResetWithoutClosingHandshake => {
+                Broken::Offence(code::PROTOCOL, "a frame violates the WebSocket protocol")
+            }
+            Some(Err(_)) | None => Broken::Lost,
+        }))
+    }
+
+    /// Sends what waits and a close frame, and waits until the client has closed too.
+    pub async fn close(mut self, code: u16, reason: &str) {
+        let goodbye = async {
+            // Fails if the client has closed first. Then the library still has its answer to that.
+            let _ = poll_fn(|cx| self.poll_write(cx)).await;
+            let stream = self.stream.as_mut()?;
+            let frame = CloseFrame { code: code.into(), reason: cut(reason, REASON_BYTES).into() };
+            let _ = stream.close(Some(frame)).await;
+            let _ = stream.flush().await;
+            // To drop a socket with unread bytes resets it, and the client may lose the last frames.
+            stream.get_mut().shutdown().await.ok()?;
+            tokio::io::copy(stream.get_mut(), &mut tokio::io::sink()).await.ok()
+        };
+        let _ = timeout(GOODBYE, goodbye).await;
+    }
+}

@@ -1,0 +1,103 @@
+//! A connection at a WebSocket listener whose first request is for a hub. Hubs speak HTTP themselves.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use rookery_broker::transport::Movable;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_rustls::server::TlsStream;
+
+/// The kernel ends the connection after the client has been unreachable for about so long. Only MQTT has a keep-alive.
+const UNREACHABLE: Duration = Duration::from_secs(90);
+
+/// Takes such a connection, with the client's address. It must not wait.
+pub type Visits = Arc<dyn Fn(Visit, SocketAddr) + Send + Sync>;
+
+/// The bytes of the connection, from the first one on. It keeps its seat among the node's connections.
+pub struct Visit {
+    /// What the listener has read already.
+    read: Bytes,
+    stream: Stream,
+}
+
+pub(super) enum Stream {
+    Plain(Movable),
+    Secure(Box<TlsStream<Movable>>),
+}
+
+impl Visit {
+    /// Takes the socket out of the listener's runtime.
+    pub(super) fn new(stream: Stream, read: Vec<u8>) -> io::Result<Self> {
+        let mut visit = Self { read: read.into(), stream };
+        // Some containers have no such option, which is no reason to refuse the connection.
+        let _ = visit.socket().probe(UNREACHABLE);
+        visit.socket().park().map(|()| visit)
+    }
+
+    /// Registers the socket with the current runtime.
+    pub fn attach(&mut self) -> io::Result<()> {
+        self.socket().attach()
+    }
+
+    /// Whether it has TLS.
+    pub fn is_secure(&self) -> bool {
+        matches!(self.stream, Stream::Secure(_))
+    }
+
+    /// The certificates that the client has shown (DER), its own one first.
+    pub fn certificates(&self) -> Vec<Bytes> {
+        let Stream::Secure(tls) = &self.stream else { return Vec::new() };
+        tls.get_ref().1.peer_certificates().into_iter().flatten().map(|der| Bytes::copy_from_slice(der)).collect()
+    }
+
+    fn socket(&mut self) -> &mut Movable {
+        match &mut self.stream {
+            Stream::Plain(socket) => socket,
+            Stream::Secure(tls) => tls.get_mut().0,
+        }
+    }
+
+    fn writer(&mut self) -> Pin<&mut (dyn AsyncWrite + Unpin)> {
+        match &mut self.stream {
+            Stream::Plain(socket) => Pin::new(socket),
+            Stream::Secure(tls) => Pin::new(tls),
+        }
+    }
+}
+
+impl AsyncRead for Visit {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if !self.read.is_empty() {
+            let count = self.read.len().min(buf.remaining());
+            buf.put_slice(&self.read[..count]);
+            self.read.advance(count);
+            if self.read.is_empty() {
+                self.read = Bytes::new();
+            }
+            return Poll::Ready(Ok(()));
+        }
+        match &mut self.stream {
+            Stream::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
+            Stream::Secure(tls) => Pin::new(tls).poll_read(cx, buf),
+        }
+    }
+}
+
+impl AsyncWrite for Visit {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.writer().poll_write(cx, buf)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.writer().poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.writer().poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,115 @@
+// Event handlers, as the requests are on the wire, and with faults.
+const assert = require("node:assert/strict");
+const { X509Certificate, createHmac } = require("node:crypto");
+const { readFileSync } = require("node:fs");
+const { test } = require("node:test");
+const express = require("express");
+const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket } = require("./support.js");
+
+/** A hub whose handler puts each event into an inbox. The test answers user events. */
+async function handled(t, name) {
+  const [made, events] = [await hub(t, name), new Inbox()];
+  const app = express()
+    .options("/:hub/validate", (_, response) => response.set("WebHook-Allowed-Origin", "*").end())
+    .post("/:hub/:event", express.raw({ type: () => true }), ({ params, headers, body }, response) => {
+      events.put({ name: params.event, headers, body: `${body}`, response });
+      if (headers["ce-type"].includes(".sys.")) response.json({ subprotocol: headers["ce-userid"] === "custom" ? "mine" : null });
+    });
+  const url = await listen(t, app);
+  const all = ["--user-events", "*", "--system-events", "connect,connected,disconnected"];
+  await rookery("hub", "handler", "set", name, "--name", "stranger", "--url", `${url}/a/b/{event}`, "--user-events", "strange");
+  await rookery("hub", "handler", "set", name, "--url", `${url}/{hub}/{event}`, ...all);
+  const next = async (...names) => {
+    const some = [];
+    for (const _ of names) some.push(await events.next());
+    assert.deepEqual(some.map((it) => it.name), names);
+    return some;
+  };
+  return { ...made, next };
+}
+
+test("events are signed, numbered, retried, and sent only to who agrees", async (t) => {
+  const made = await handled(t, "events");
+  const ws = await socket(t, `${await made.url(2, { userId: "custom" })}&room=1`, ["other", "mine"]);
+  const [asked] = await made.next("connect", "connected");
+  const { query, subprotocols, claims } = JSON.parse(asked.body);
+  assert.deepEqual([ws.protocol, query, subprotocols, claims.sub], ["mine", { room: ["1"] }, ["other", "mine"], ["custom"]]);
+  const sign = (text) => `sha256=${createHmac("sha256", text.match(/AccessKey=(.*?);/)[1]).update(asked.headers["ce-connectionid"]).digest("hex")}`;
+  assert.equal(asked.headers["ce-signature"], `${sign(made.connection_string)},${sign(made.secondary_connection_string)}`);
+
+  ws.send("one");
+  (await made.next("message"))[0].response.status(503).end();
+  const [again] = await made.next("message");
+  assert.deepEqual([again.body, again.headers["ce-id"], again.headers["ce-subprotocol"]], ["one", "2", "mine"]);
+  again.response.type("text").send("answer");
+  assert.equal(await ws.frames.next(), "answer");
+  ws.send("two");
+  (await made.next("message"))[0].response.status(400).end();
+  assert.equal((await ws.closed)[0], 1011);
+  await made.next("disconnected");
+
+  const browser = await made.json(3);
+  await made.next("connect", "connected");
+  assert.equal(await browser.ask({ type: "event", event: "strange", data: 1 }), "InternalServerError");
+
+  // For MQTT, the session counts.
+  const kept = { clientId: "d", clean: false, properties: { sessionExpiryInterval: 600 } };
+  const first = await made.device(1, {}, kept);
+  const before = await made.next("connect", "connected");
+  await first.endAsync();
+  const device = await made.device(2, {}, kept);
+  await made.next("connect");
+  const acknowledged = device.publishAsync("$webpubsub/server/events/e", "x", { qos: 2, properties: { userProperties: { a: "b", "no name": "c" } } });
+  const [event] = await made.next("e");
+  assert.deepEqual([event.headers["mqtt-a"], event.headers["ce-sessionid"]], ["b", before[1].headers["ce-sessionid"]]);
+  event.response.status(404).set("mqtt-why", "unknown").end();
+  const [reply] = await Promise.all([device.messages.next(), acknowledged]);
+  assert.deepEqual([reply.topic, reply.qos, { ...reply.properties.userProperties }], ["$webpubsub/server/events/e/failed", 2, { why: "unknown", "azure-status-code": "404" }]);
+  await device.endAsync(false, { properties: { sessionExpiryInterval: 0 } });
+  const { mqtt } = JSON.parse((await made.next("disconnected"))[0].body);
+  assert.deepEqual(mqtt, { initiatedByClient: true, disconnectPacket: { code: 0, userProperties: null } });
+});
+
+test("the connect handler gets a client's certificate", async (t) => {
+  const made = await handled(t, "certified");
+  await rookery("hub", "update", "certified", "--anonymous", "true", "--client-certificates", "true");
+  // Any certificate will do: to check it is the handler's job.
+  const [cert, key] = ["crt", "key"].map((kind) => readFileSync(`${process.env.ROOKERY_DEV}/node-1/pki/node.${kind}`));
+  const wsOptions = { cert, key, ca: readFileSync(dev.ca), servername: `certified.${dev.namespace}.rookery.localhost` };
+  await connect(t, `wss://${node(2).wss}/clients/mqtt/hubs/certified`, { wsOptions });
+  const [shown] = JSON.parse((await made.next("connect"))[0].body).clientCertificates;
+  const own = new X509Certificate(cert);
+  assert.deepEqual([shown.thumbprint, new X509Certificate(shown.content).raw], [own.fingerprint.replaceAll(":", ""), own.raw]);
+  await rookery("hub", "delete", "certified");
+});
+
+test("no message of a client or of the REST API gets around the on-publish hook", async (t) => {
+  const made = await hub(t, "hooked");
+  const shout = ({ body }, response) =>
+    response.json(body.filter((it) => it.payload !== "secret").map((it) => ({ ...it, payload: it.payload.toUpperCase() })));
+  const url = await listen(t, express().post("/", express.json(), shout));
+  await rookery("broker", "update", "hooked", "--namespace", dev.namespace, "--on-publish-url", url);
+  const [ws, service] = [await made.json(2, { groups: ["g"] }), made.service(1)];
+  const text = { contentType: "text/plain" };
+  assert.equal(await ws.ask({ type: "sendToGroup", group: "g", dataType: "text", data: "secret" }), "Forbidden");
+  await assert.rejects(service.sendToAll("secret", text), { statusCode: 403 });
+  await service.group("g").sendToAll("a", text);
+  await service.group("g").sendToAll("b", { ...text, excludedConnections: ["other"] });
+  await service.sendToConnection(ws.id, "c", text);
+  for (const data of "ABC") assert.equal((await ws.frames.next()).data, data);
+});
+
+// The last test: the cluster has two nodes afterwards.
+test("a node that stops says so, and the others go on", async (t) => {
+  const made = await handled(t, "faults");
+  const leaving = await made.json(3, {}, RELIABLE);
+  await made.next("connect", "connected");
+  const staying = await made.json(2);
+  await made.next("connect", "connected");
+  process.kill(node(3).pid, "SIGTERM");
+  assert.equal((await leaving.closed)[0], 1001);
+  await made.service(1).sendToAll("still here");
+  assert.equal((await staying.frames.next()).data, "still here");
+  assert.equal((await made.next("disconnected"))[0].headers["ce-connectionid"], leaving.id);
+  assert.equal(await made.service(1).connectionExists(leaving.id), false);
+});

@@ -1,0 +1,17 @@
+//! The protocols of Azure Web PubSub: tokens and roles, the JSON subprotocols, CloudEvents, and the REST API with its
+//! filters. PURE. It knows neither MQTT nor the cluster. docs/reference/hubs.md describes what users see.
+
+pub mod data;
+pub mod events;
+pub mod filter;
+pub mod json;
+pub mod names;
+pub mod profile;
+pub mod reliable;
+pub mod rest;
+pub mod roles;
+pub mod token;
+pub mod url;
+
+#[cfg(test)]
+mod tests;
