@@ -103,6 +103,13 @@ pub fn intact(bytes: &[u8]) -> usize {
     at
 }
 
+/// Whether `rest`, which follows the intact frames, may have a whole frame. The mere beginning of a frame has none.
+pub(crate) fn may_have_frame(rest: &[u8]) -> bool {
+    // The first two bytes of a time are 0 until the year 10,889.
+    let is_frame = |bytes: &[u8]| length(bytes).is_some() && matches!(bytes[8..11], [HTTP | MQTT, 0, 0]);
+    (0..rest.len()).any(|at| is_frame(&rest[at..]))
+}
+
 /// The frames in `bytes`. It does not compare checksums: [`intact`] does.
 pub fn frames(mut bytes: &[u8]) -> impl Iterator<Item = Frame<'_>> {
     std::iter::from_fn(move || {

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::record::{Record, Segment};
 use crate::table::{self, Table, ZSTD_LEVEL};
-use crate::view::{Rejected, Value, View};
+use crate::view::{Budget, Rejected, Value, View};
 
 /// Most files that one view makes of one segment. Rows for further partitions are dead letters.
 pub const MAX_PARTITIONS: usize = 10_000;
@@ -21,6 +21,8 @@ pub const MAX_PARTITIONS: usize = 10_000;
 pub const MAX_ROWS_BYTES: usize = 128 << 20;
 /// Most bytes of one view's dead letters for one segment. Further ones are only counted.
 pub const MAX_DEAD_BYTES: usize = 32 << 20;
+/// What each column of each partition counts towards [`MAX_ROWS_BYTES`]: its buffers, and its part of the file's footer.
+const COLUMN_BYTES: usize = 256;
 /// Longest name of a folder on common file systems, bytes.
 const MAX_FOLDER_BYTES: usize = 255;
 /// Most bytes of the folders of a partition together. A key in S3 has at most 1,024 bytes.
@@ -150,8 +152,11 @@ impl Marker {
     /// Those of the Parquet writer.
     pub fn add_view(&mut self, place: &Place, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
         let (mut rows, mut dead) = (Rows::default(), DeadLetters::default());
+        let budget = Budget::of(segment.bytes().len());
         for record in segment.records() {
-            if let Err(rejected) = view.row(&record).and_then(|row| row.map_or(Ok(()), |row| rows.push(view, &row))) {
+            if let Err(rejected) =
+                view.row(&record, &budget).and_then(|row| row.map_or(Ok(()), |row| rows.push(view, &row)))
+            {
                 dead.push(&record, &rejected);
             }
         }
@@ -194,6 +199,11 @@ impl Marker {
         Object { key: place.marker(), content_type: "application/json", metadata: Vec::new(), bytes }
     }
 
+    /// Whether its segment has any frame.
+    pub fn has_frames(&self) -> bool {
+        self.frames > 0
+    }
+
     /// Bytes of the objects that it lists.
     pub fn bytes(&self) -> u64 {
         self.artifacts.iter().map(|artifact| artifact.bytes).sum()
@@ -217,11 +227,12 @@ impl Rows {
     fn push<'a>(&mut self, view: &'a View, row: &[Value<'_>]) -> Result<(), Rejected<'a>> {
         let (partition, values) = (partition(view, row)?, &row[..view.columns.len()]);
         let refuse = |what: String| Err(Rejected { column: None, error: format!("{what}: lower the seal size") });
-        let bytes = self.bytes + Table::bytes_of(values);
+        let is_new = !self.tables.contains_key(&partition);
+        let bytes = self.bytes + Table::bytes_of(values) + if is_new { values.len() * COLUMN_BYTES } else { 0 };
         if bytes > MAX_ROWS_BYTES {
             return refuse(format!("the view makes more than {} MiB of one segment", MAX_ROWS_BYTES >> 20));
         }
-        if self.tables.len() >= MAX_PARTITIONS && !self.tables.contains_key(&partition) {
+        if self.tables.len() >= MAX_PARTITIONS && is_new {
             return refuse(format!("the segment has more than {MAX_PARTITIONS} partitions"));
         }
         self.bytes = bytes;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value as Json, json};
 use crate::frame::{self, Frames};
 use crate::record::Segment;
 use crate::render::{DeadLetter, partition};
-use crate::view::{Value, View};
+use crate::view::{Budget, Value, View};
 
 /// Largest sample, bytes: more than any segment has.
 pub const MAX_SAMPLE_BYTES: u64 = 128 << 20;
@@ -63,9 +63,9 @@ pub struct Trial {
 
 /// Runs `view` on `sample`.
 pub fn try_view(view: &View, sample: &Segment) -> Trial {
-    let mut trial = Trial::default();
+    let (mut trial, budget) = (Trial::default(), Budget::of(sample.bytes().len()));
     for record in sample.records() {
-        match view.row(&record).and_then(|row| row.map(|row| partition(view, &row).map(|_| row)).transpose()) {
+        match view.row(&record, &budget).and_then(|row| row.map(|row| partition(view, &row).map(|_| row)).transpose()) {
             Ok(Some(row)) => {
                 let names = view.columns.iter().chain(&view.partitions).map(|column| column.name.clone());
                 trial.rows.push(names.zip(row.iter().map(as_json)).collect::<Map<_, _>>().into());

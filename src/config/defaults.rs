@@ -281,6 +281,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 1, max: 1 << 24, unit: "MiB" },
         default: "1024",
         doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 and \
-              stops reading from the ingest's connections. It decides how long a destination may be down unnoticed.",
+              stops reading from the ingest's connections. It decides how long a destination may be down unnoticed. \
+              One account may take five times as much: keep that well below the size of the disk.",
     },
 ];

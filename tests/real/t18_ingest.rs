@@ -106,6 +106,8 @@ async fn keys_have_scopes(cluster: &Cluster, sends: &str) {
     assert_eq!(code(http().get(url("/v1/status")).bearer_auth(sends)).await, 403);
     assert_eq!(code(http().delete(url("/v1/views/everything")).bearer_auth(&reads)).await, 403);
 
+    assert_eq!(code(http().post(url("/v1/views")).bearer_auth(&sends[..20]).body("[")).await, 401);
+
     let exchange = |key: &str, scope, ttl| {
         http().post(url("/v1/token/exchange")).json(&json!({"api_key": key, "scope": scope, "ttl": ttl}))
     };

@@ -5,13 +5,16 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{self, join_all};
+use futures_util::future::{self, BoxFuture, join_all};
 use futures_util::{StreamExt as _, stream};
+use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Destination, Ingest};
-use tokio::sync::Semaphore;
+use rookery_proto::ingest::CopyRequest;
+use tokio::sync::SemaphorePermit;
 
 use super::Log;
-use super::files::Stage;
+use super::files::{SegmentId, Stage};
+use super::share::OBJECT_BYTES;
 use super::state::Sealed;
 use crate::record::Segment;
 use crate::render::{Marker, Object, Place};
@@ -27,21 +30,9 @@ const OBJECTS: usize = 4;
 /// The pause after the first failure. It doubles up to [`LONGEST_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// Bytes of one account's segments that are being converted or uploaded.
-const ACCOUNT_BYTES: u32 = 96 << 20;
 
-/// What the ingests of one account share, so that costly views and slow destinations take neither the turns nor the
-/// memory of other accounts.
-pub struct Share {
-    conversion: Semaphore,
-    bytes: Semaphore,
-}
-
-impl Default for Share {
-    fn default() -> Self {
-        Self { conversion: Semaphore::new(1), bytes: Semaphore::new(ACCOUNT_BYTES as usize) }
-    }
-}
+/// Objects, with the memory of their account that they take.
+type Charged<'a> = (Vec<Object>, Option<SemaphorePermit<'a>>);
 
 /// A destination, with the record that it was made of.
 type Opened = (Arc<Ingest>, Arc<dyn Store>);
@@ -107,7 +98,7 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
     for ((sealed, place), uploaded) in batch.iter().zip(&places).zip(join_all(uploads).await) {
         let uploaded = uploaded?;
         if let Some(marker) = &uploaded.marker {
-            store.put(marker.object(place)).await?;
+            request(log, store.put(marker.object(place))).await?;
         }
         finish(log, sealed.clone(), uploaded).await?;
     }
@@ -128,44 +119,44 @@ fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> Place {
 /// keeps no more in memory than the objects that are on their way.
 async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &Place) -> Result<Uploaded, String> {
     // This file may be an older and shorter state of the segment that the marker describes.
-    if sealed.is_inherited && store.has(place.marker()).await? {
+    if sealed.is_inherited && request(log, store.has(place.marker())).await? {
         return Ok(Uploaded { marker: None, is_damaged: false });
     }
-    // No semaphore is ever closed.
-    let _memory = log.share.bytes.acquire_many(sealed.bytes.min(ACCOUNT_BYTES.into()) as u32).await;
-    let (outputs, at) = (sealed.plan.settings.outputs, place.clone());
+    let (outputs, is_copied, at) = (sealed.plan.settings.outputs, sealed.is_copied, place.clone());
     let whole = convert(log, sealed, move |segment, is_damaged| {
         let (mut marker, mut objects) = (Marker::new(&at, segment), Vec::new());
         if segment.bytes().is_empty() {
-            return Ok((Uploaded { marker: None, is_damaged }, objects));
+            // Without a marker, the holder would deliver a copy of frames that are in a later segment.
+            return Ok((Uploaded { marker: is_copied.then_some(marker), is_damaged }, objects));
         }
         objects.extend(outputs.segments.then(|| marker.add_segment(&at, segment)).transpose()?);
         objects.extend(outputs.parquet.then(|| marker.add_raw(&at, segment)).transpose()?);
         Ok((Uploaded { marker: Some(marker), is_damaged }, objects))
     });
     let (mut uploaded, objects) = whole.await?;
-    put_all(store, objects).await?;
+    put_all(log, store, objects).await?;
     for view in sealed.plan.views.iter().filter(|_| outputs.views) {
-        let Some(mut marker) = uploaded.marker.take() else { break };
+        let Some(mut marker) = uploaded.marker.take_if(|marker| marker.has_frames()) else { break };
         let (view, at) = (view.clone(), place.clone());
         let converted = convert(log, sealed, move |segment, _| {
             let parsed = View::parse(&view.text).map_err(|error| format!("view {}: {error}", view.version.name))?;
             marker.add_view(&at, segment, &parsed).map(|objects| (marker, objects))
         });
         let (marker, objects) = converted.await?;
-        put_all(store, objects).await?;
+        put_all(log, store, objects).await?;
         uploaded.marker = Some(marker);
     }
     Ok(uploaded)
 }
 
-/// Reads a segment and runs `work`, which also learns whether a part of the file is damaged.
-async fn convert<T: Send + 'static>(
-    log: &Arc<Log>,
+/// Reads a segment and runs `work`, which also learns whether a part of the file is damaged. The account's next
+/// conversion waits until there is memory for these objects.
+async fn convert<'a, T: Send + 'static>(
+    log: &'a Arc<Log>,
     &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
-    work: impl FnOnce(&Segment, bool) -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    let _turns = (log.share.conversion.acquire().await, log.shared.conversions.acquire().await);
+    work: impl FnOnce(&Segment, bool) -> Result<(T, Vec<Object>), String> + Send + 'static,
+) -> Result<(T, Charged<'a>), String> {
+    let (_account_turn, node_turn) = (log.share.conversion.acquire().await, log.shared.conversions.acquire().await);
     let converted = blocking(log, move |log| {
         let files = &log.shared.files;
         let mut bytes = match files.read(id, stage) {
@@ -180,14 +171,23 @@ async fn convert<T: Send + 'static>(
         let segment = Segment::read(bytes);
         work(&segment, (segment.bytes().len() as u64) < expected)
     });
-    converted.await
+    let (result, objects) = converted.await?;
+    drop(node_turn);
+    let bytes = objects.iter().map(|object| object.bytes.len()).sum::<usize>().min(OBJECT_BYTES as usize);
+    Ok((result, (objects, log.share.object_bytes.acquire_many(bytes as u32).await.ok())))
+}
+
+/// Runs a request to the destination in a turn of the account.
+async fn request<T>(log: &Log, request: BoxFuture<'_, T>) -> T {
+    let _turn = log.share.requests.acquire().await;
+    request.await
 }
 
 /// Begins no upload after one has failed. Those in progress end first, so that none overtakes the next try.
-async fn put_all(store: &dyn Store, objects: Vec<Object>) -> Result<(), String> {
+async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged<'_>) -> Result<(), String> {
     let failure = std::sync::OnceLock::new();
     let objects = stream::iter(objects).take_while(|_| future::ready(failure.get().is_none()));
-    let put = async |object| _ = store.put(object).await.map_err(|error| failure.set(error));
+    let put = async |object| _ = request(log, store.put(object)).await.map_err(|error| failure.set(error));
     objects.for_each_concurrent(OBJECTS, &put).await;
     failure.into_inner().map_or(Ok(()), Err)
 }
@@ -201,7 +201,7 @@ async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }:
             let file = files.path(id, Stage::Damaged);
             tracing::error!(file = %file.display(), "a segment of an ingest is damaged or missing; only the frames before the damage were delivered, and the file is kept");
         }
-        let removed = if is_damaged { files.rename(id, stage, Stage::Damaged) } else { files.remove(id, stage) };
+        let removed = if is_damaged { files.set_aside(id, stage, Stage::Damaged) } else { files.remove(id, stage) };
         if let Err(error) = removed {
             tracing::warn!(segment = %id, %error, "a delivered segment cannot be removed from the disk");
         }
@@ -212,6 +212,7 @@ async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }:
     log.update(|state| {
         state.sealed.pop_front();
         state.delivery_error = None;
+        state.doubted.extend((is_damaged && is_copied).then_some((id, 0)));
         let counted = &mut state.counted;
         counted.backlog_bytes -= bytes;
         counted.log_errors += u64::from(is_damaged);
@@ -225,9 +226,23 @@ async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }:
     });
     // After a restart, this node does not know which one has the copy.
     for other in is_copied.then(|| parts.node.others()).into_iter().flatten() {
-        parts.runtime.spawn(parts.node.release(other, id.name()));
+        parts.runtime.spawn(release(log.clone(), other, id));
     }
     Ok(())
+}
+
+/// Lets `holder` remove its copies, once it knows which of them may be better than what was delivered.
+async fn release(log: Arc<Log>, holder: NodeId, through: SegmentId) {
+    let (node, doubts) = (&log.shared.parts.node, log.state.lock().doubts_for(holder, through));
+    for (id, offset) in doubts {
+        let doubt = CopyRequest { segment: Some(id.name()), offset, frames: Default::default() };
+        if node.copy(holder, doubt).await.is_err() {
+            // The next release tries again.
+            return;
+        }
+        log.state.lock().told.insert((id, holder));
+    }
+    node.release(holder, through.name()).await;
 }
 
 fn remove_plans(log: &Log, all: bool) {

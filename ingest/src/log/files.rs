@@ -5,6 +5,7 @@
 //! | `INGEST-NODE-EPOCH-NUMBER.open` | frames. If NODE is another node, it is a copy |
 //! | `INGEST-NODE-EPOCH-NUMBER.sealed-REVISION` | frames, to be converted with the views of that revision |
 //! | `INGEST-NODE-EPOCH-NUMBER.damaged` | a sealed segment with a wrong checksum, kept for the operator |
+//! | `INGEST-NODE-EPOCH-NUMBER.kept` | a copy that may have more frames than NODE has delivered, kept for the operator |
 //! | `INGEST.plan-REVISION` | the byte 1, and the ingest's record in postcard. REVISION is its `modified_on` |
 //!
 //! With its plans, a log can be delivered after the ingest was changed or deleted.
@@ -65,6 +66,7 @@ pub enum Stage {
     Open,
     Sealed(UnixMillis),
     Damaged,
+    Kept,
 }
 
 /// The files of one ingest.
@@ -72,6 +74,7 @@ pub enum Stage {
 pub struct Found {
     pub segments: BTreeMap<SegmentId, Stage>,
     pub plans: Vec<UnixMillis>,
+    pub damaged: Vec<SegmentId>,
 }
 
 pub struct Files {
@@ -89,6 +92,7 @@ impl Files {
             Stage::Open => format!("{id}.open"),
             Stage::Sealed(revision) => format!("{id}.sealed-{}", revision.0),
             Stage::Damaged => format!("{id}.damaged"),
+            Stage::Kept => format!("{id}.kept"),
         })
     }
 
@@ -109,8 +113,11 @@ impl Files {
                 all.entry(id.ingest).or_default().segments.insert(id, stage);
             } else if let Some((id, revision)) = stem.parse().ok().zip(revision("plan-")) {
                 all.entry(IngestId(id)).or_default().plans.push(revision);
+            } else if let Some(id) = SegmentId::parse(stem).filter(|_| ending == "damaged") {
+                all.entry(id.ingest).or_default().damaged.push(id);
             }
         }
+        all.retain(|_, found| !found.segments.is_empty() || !found.plans.is_empty());
         Ok(all)
     }
 
@@ -151,10 +158,14 @@ impl Files {
     }
 
     /// Cuts off what a crash has left after the last whole frame of an open segment. Returns its new length.
+    /// A rest that may have acknowledged frames stays, so that the delivery treats the segment as damaged.
     pub fn mend(&self, id: SegmentId) -> io::Result<u64> {
         let file = self.open(id, Stage::Open)?;
         let bytes = read_all(&*file)?;
         let intact = frame::intact(&bytes);
+        if frame::may_have_frame(&bytes[intact..]) {
+            return Ok(bytes.len() as u64);
+        }
         if intact < bytes.len() {
             let (segment, bytes) = (id, bytes.len() - intact);
             tracing::info!(%segment, bytes, "a crash has interrupted a write to the log of an ingest; its rest is cut off");
@@ -175,7 +186,19 @@ impl Files {
         sealed
     }
 
-    pub fn rename(&self, id: SegmentId, from: Stage, to: Stage) -> io::Result<()> {
+    /// Keeps a file for the operator, durably. An empty file stands for one that is missing.
+    pub fn set_aside(&self, id: SegmentId, from: Stage, to: Stage) -> io::Result<()> {
+        match self.rename(id, from, to) {
+            // After a failed sync, the file has its new name already.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.open(id, to).or_else(|_| self.disk.create(&self.path(id, to)))?;
+            }
+            renamed => renamed?,
+        }
+        self.disk.sync_dir(&self.folder)
+    }
+
+    fn rename(&self, id: SegmentId, from: Stage, to: Stage) -> io::Result<()> {
         self.disk.rename(&self.path(id, from), &self.path(id, to))
     }
 

@@ -1,7 +1,7 @@
 //! The logs of a node: one for each ingest for which it has accepted something.
 //!
 //! Each log has a thread that writes (`writer`) and a task that delivers (`delivery`). They meet in `state`. `files`
-//! has the names on the disk, and `copies` what the node keeps for other nodes.
+//! has the names on the disk, `copies` what the node keeps for other nodes, and `share` the limits of an account.
 //!
 //! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
 
@@ -9,6 +9,7 @@ mod copies;
 mod delivery;
 mod files;
 mod one;
+mod share;
 mod state;
 mod writer;
 
@@ -29,13 +30,15 @@ use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use self::delivery::Share;
 use self::files::Files;
 pub use self::one::{Log, Refused, Request};
+use self::share::Share;
 use crate::store::Store;
 
 /// Segments that a node converts at a time, of all accounts together. One account has one turn at most.
 const CONVERSIONS: usize = 3;
+/// Bytes of the bodies of requests in memory, of all accounts together.
+const BODY_BYTES: usize = 512 << 20;
 /// How often a stopping node looks whether all is delivered.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -86,6 +89,7 @@ struct Shared {
     parts: Parts,
     files: Files,
     conversions: Semaphore,
+    body_bytes: Semaphore,
     accounts: Mutex<BTreeMap<Option<AccountId>, Arc<Share>>>,
 }
 
@@ -100,8 +104,8 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let shared =
-            Arc::new(Shared { parts, files, conversions: Semaphore::new(CONVERSIONS), accounts: Mutex::default() });
+        let (conversions, body_bytes) = (Semaphore::new(CONVERSIONS), Semaphore::new(BODY_BYTES));
+        let shared = Arc::new(Shared { parts, files, conversions, body_bytes, accounts: Mutex::default() });
         let mut all = BTreeMap::new();
         let resume = |(id, found)| match Log::resume(&shared, id, found) {
             Ok(log) => _ = all.insert(id, log),
@@ -125,7 +129,7 @@ impl Logs {
         if let Some(log) = all.get(&id) {
             return Some(log.clone());
         }
-        let started = Log::start(&self.shared, self.shared.parts.node.ingest(id)?, state::State::default());
+        let started = Log::new(&self.shared, self.shared.parts.node.ingest(id)?, state::State::default()).start();
         let log =
             started.inspect_err(|error| tracing::error!(%error, "no thread starts for the log of an ingest")).ok()?;
         all.insert(id, log.clone());
@@ -151,10 +155,22 @@ impl Logs {
 
     /// Appends frames to this node's copy of a segment of `from`. Returns when they are on the disk.
     ///
+    /// A request without frames says that `from` is sure of only `offset` bytes of a segment that it has delivered. A
+    /// longer copy is then kept for the operator.
+    ///
     /// # Errors
     /// Why they may not be there.
     pub async fn copy(&self, from: NodeId, request: CopyRequest) -> io::Result<()> {
         let name = request.segment.unwrap_or_default();
+        if request.frames.is_empty() {
+            let Some(log) = self.known().into_iter().find(|log| log.id.0 == name.ingest) else { return Ok(()) };
+            return self
+                .shared
+                .parts
+                .runtime
+                .spawn_blocking(move || copies::keep(&log, from, name, request.offset))
+                .await?;
+        }
         let log = self.of(IngestId(name.ingest)).ok_or_else(|| io::Error::other("it does not know the ingest"))?;
         let append = move || copies::append(&log, from, name, request.offset, &request.frames);
         self.shared.parts.runtime.spawn_blocking(append).await?

@@ -10,20 +10,21 @@ use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, oneshot};
 
 use super::files::{Found, SegmentId, Stage};
+use super::share::Share;
 use super::state::{Entry, Sealed, State};
 use super::{Shared, copies, delivery, writer};
 use crate::frame::Frames;
 
 /// Bytes of one ingest's requests that a node holds in memory. Further requests are refused.
 const MAX_REQUEST_BYTES: usize = 64 << 20;
-/// No segment begins unless this much of the disk stays free after it, bytes. The Raft logs need the same disk.
+/// Nothing is written unless this much of the disk stays free, bytes. The Raft logs need the same disk.
 const RESERVED_BYTES: u64 = 128 << 20;
 
 /// The log of one ingest on this node.
 pub struct Log {
     pub(super) id: IngestId,
     pub(super) shared: Arc<Shared>,
-    pub(super) share: Arc<delivery::Share>,
+    pub(super) share: Arc<Share>,
     pub(super) state: Mutex<State>,
     /// The newest record that this node has seen.
     record: Mutex<Arc<Ingest>>,
@@ -46,14 +47,14 @@ pub enum Refused {
     #[error("the log of the ingest is full on this node")]
     Full,
     /// Too many requests wait for the disk.
-    #[error("too many requests of the ingest are in progress on this node")]
+    #[error("too many requests are in progress on this node")]
     Busy,
     /// The write failed.
     #[error("this node could not store the request")]
     Failed,
 }
 
-/// The body of a request while it arrives. It counts towards the memory of its ingest.
+/// The body of a request while it arrives. It counts towards the memory of its ingest, its account and its node.
 pub struct Request {
     body: Vec<u8>,
     memory: Memory,
@@ -65,12 +66,13 @@ struct Memory {
 }
 
 impl Log {
-    pub(super) fn start(shared: &Arc<Shared>, record: Arc<Ingest>, state: State) -> io::Result<Arc<Self>> {
+    pub(super) fn new(shared: &Arc<Shared>, record: Arc<Ingest>, state: State) -> Arc<Self> {
         let account = shared.parts.node.account(&record);
+        let new_share = || Arc::new(Share::new(shared.parts.backlog_bytes));
         let log = Arc::new(Self {
             id: record.id,
             shared: shared.clone(),
-            share: shared.accounts.lock().entry(account).or_default().clone(),
+            share: shared.accounts.lock().entry(account).or_insert_with(new_share).clone(),
             state: Mutex::new(state),
             record: Mutex::new(record),
             to_write: Condvar::new(),
@@ -79,10 +81,16 @@ impl Log {
             planning: Mutex::new(()),
             copying: Mutex::new(()),
         });
-        let written = log.clone();
+        log.share.join(&log);
+        log
+    }
+
+    /// Starts its writer and its delivery.
+    pub(super) fn start(self: Arc<Self>) -> io::Result<Arc<Self>> {
+        let written = self.clone();
         std::thread::Builder::new().name("ingest-log".into()).spawn(move || writer::run(&written))?;
-        shared.parts.runtime.spawn(delivery::run(log.clone()));
-        Ok(log)
+        self.shared.parts.runtime.spawn(delivery::run(self.clone()));
+        Ok(self)
     }
 
     /// Starts a log with the files of earlier runs.
@@ -99,20 +107,21 @@ impl Log {
         let record = parts.node.ingest(id).or_else(|| state.plans.values().next_back().cloned());
         let record =
             record.ok_or_else(|| io::Error::other("the ingest was deleted, and its settings are not saved"))?;
-        let mut unsealed = Vec::new();
+        state.doubted = found.damaged.into_iter().filter(|id| id.node == parts.life.node).map(|id| (id, 0)).collect();
+        let log = Self::new(shared, record.clone(), state);
+        // All are queued in the order of their markers before the delivery starts.
         for (id, stage) in found.segments {
             let bytes = files.open(id, stage)?.len()?;
             match stage {
-                Stage::Sealed(revision) => {
+                Stage::Sealed(revision) => log.update(|state| {
                     let plan = state.plans.get(&revision).unwrap_or(&record).clone();
                     state.inherit(inherited(shared, id, stage, bytes, plan));
-                }
-                _ if id.node == parts.life.node => unsealed.push(id),
-                _ => _ = state.copies.insert(id, bytes),
+                }),
+                _ if id.node == parts.life.node => log.adopt(id),
+                _ => log.update(|state| state.set_copy(id, Some(bytes))),
             }
         }
-        let log = Self::start(shared, record, state)?;
-        unsealed.into_iter().for_each(|id| log.adopt(id));
+        let log = log.start()?;
         log.refresh();
         Ok(log)
     }
@@ -126,7 +135,11 @@ impl Log {
         });
         let plan = self.plan_to_seal();
         let sealed = inherited(&self.shared, id, files.seal(id, &plan), bytes, plan);
-        self.state.lock().inherit(sealed);
+        self.update(|state| {
+            // The data folder may be an older copy.
+            state.doubted.extend(sealed.is_copied.then_some((id, bytes)));
+            state.inherit(sealed);
+        });
         self.to_deliver.notify_one();
     }
 
@@ -167,7 +180,11 @@ impl Log {
 
     /// Whether callers should send nothing for now.
     pub fn is_full(&self) -> bool {
-        self.state.lock().is_full(self.shared.parts.backlog_bytes)
+        self.lacks_room(&self.state.lock())
+    }
+
+    fn lacks_room(&self, state: &State) -> bool {
+        state.is_full(self.shared.parts.backlog_bytes) || self.share.is_full()
     }
 
     /// Calls `then` once the log is not full, or closed.
@@ -175,15 +192,24 @@ impl Log {
         self.update(|state| state.await_room.push(then));
     }
 
-    /// Changes the state, and tells those who wait for room if there is some now.
+    /// Changes the state, charges the account for its bytes, and tells those who wait for room if there is some now.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        let has_room = state.is_closed || !state.is_full(self.shared.parts.backlog_bytes);
+        let bytes = state.counted.backlog_bytes + state.counted.copied_bytes;
+        let frees_account = self.share.charge(std::mem::replace(&mut state.charged, bytes), bytes);
+        let has_room = state.is_closed || !self.lacks_room(&state);
         let waiting = if has_room { std::mem::take(&mut state.await_room) } else { Vec::new() };
         drop(state);
         waiting.into_iter().for_each(|then| then());
+        if frees_account {
+            self.share.logs().iter().for_each(|log| log.wake());
+        }
         result
+    }
+
+    fn wake(&self) {
+        self.update(|_| ());
     }
 
     /// The current record of the ingest, or its last one if it was deleted.
@@ -213,23 +239,37 @@ impl Log {
 
     /// Checks that the disk has room for a new segment, and saves what its delivery needs.
     pub(super) fn prepare_segment(&self) -> io::Result<()> {
-        if self.shared.parts.node.free_bytes() < RESERVED_BYTES + self.record().settings.seal_bytes {
-            let why = format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20);
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
-        }
+        self.check_room(self.record().settings.seal_bytes)?;
         self.plan().map(drop)
+    }
+
+    /// Checks that the disk and the account have room for `bytes`.
+    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let why = if self.shared.parts.node.free_bytes() < RESERVED_BYTES + bytes {
+            format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20)
+        } else if self.share.is_overfull() {
+            "the account's ingests have too much on the disk".to_owned()
+        } else {
+            return Ok(());
+        };
+        Err(io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
     /// The metadata has changed.
     pub(super) fn refresh(self: &Arc<Self>) {
         let parts = &self.shared.parts;
-        self.record();
+        let revision = self.record().modified_on;
         if parts.node.ingest(self.id).is_none() {
             self.close();
         }
         let state = self.state.lock();
         // The seal age may be shorter now.
         self.to_write.notify_one();
+        // If the ingest is deleted, the next start knows only the destination that is saved.
+        if state.plans.last_key_value().is_some_and(|(saved, _)| *saved < revision) {
+            let log = self.clone();
+            parts.runtime.spawn_blocking(move || log.plan_to_seal());
+        }
         if state.copies.keys().any(|id| parts.node.was_removed(id.node)) {
             let log = self.clone();
             parts.runtime.spawn_blocking(move || copies::take_over(&log));
@@ -252,8 +292,8 @@ impl Log {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        let parts = &self.shared.parts;
-        self.state.lock().progress(parts.clock.now(), parts.backlog_bytes)
+        let state = self.state.lock();
+        state.progress(self.shared.parts.clock.now(), self.lacks_room(&state))
     }
 }
 
@@ -266,14 +306,19 @@ impl Request {
     /// Adds a part of the body.
     ///
     /// # Errors
-    /// The ingest's requests have too much memory.
+    /// The requests of the ingest, the account or the node have too much memory.
     pub fn extend(&mut self, part: &[u8]) -> Result<(), Refused> {
         let Memory { log, bytes } = &mut self.memory;
         let mut state = log.state.lock();
-        if state.request_bytes + part.len() > MAX_REQUEST_BYTES {
+        let fits = state.request_bytes + part.len() <= MAX_REQUEST_BYTES;
+        let taken = [&log.share.body_bytes, &log.shared.body_bytes].map(|of| of.try_acquire_many(part.len() as u32));
+        let (true, [Ok(of_account), Ok(of_node)]) = (fits, taken) else {
             drop(state);
             return Err(log.refuse(Refused::Busy));
-        }
+        };
+        // `Memory` gives them back.
+        of_account.forget();
+        of_node.forget();
         state.request_bytes += part.len();
         *bytes += part.len();
         drop(state);
@@ -303,5 +348,7 @@ impl Request {
 impl Drop for Memory {
     fn drop(&mut self) {
         self.log.state.lock().request_bytes -= self.bytes;
+        self.log.share.body_bytes.add_permits(self.bytes);
+        self.log.shared.body_bytes.add_permits(self.bytes);
     }
 }

@@ -1,17 +1,18 @@
 //! What the writer, the delivery and the callers of one log share. It does no I/O.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::Ingest;
 use rookery_proto::ingest::Progress;
 
 use super::files::{SegmentId, Stage};
 
 /// A log with this many sealed segments is full, however small they are.
-const MAX_SEALED: usize = 100_000;
+pub const MAX_SEALED: usize = 100_000;
 
 /// Frames that wait for the writer.
 pub struct Entry {
@@ -49,9 +50,15 @@ pub struct State {
     pub sealed: VecDeque<Sealed>,
     /// The segments of other nodes, with their lengths.
     pub copies: BTreeMap<SegmentId, u64>,
+    /// Own segments whose copy may have more frames, with the bytes that this node is sure of.
+    pub doubted: BTreeMap<SegmentId, u64>,
+    /// The nodes that know of each of these.
+    pub told: BTreeSet<(SegmentId, NodeId)>,
+    /// The bytes on the disk that its account knows of.
+    pub charged: u64,
     /// The records of the ingest that are on the disk, by revision.
     pub plans: BTreeMap<UnixMillis, Arc<Ingest>>,
-    /// The counters, and `backlog_bytes`.
+    /// The counters, `backlog_bytes` and `copied_bytes`.
     pub counted: Progress,
     /// The writer pauses after a failure.
     pub is_failing: bool,
@@ -76,6 +83,19 @@ impl State {
         self.sealed.push_back(sealed);
     }
 
+    /// Notes the length of a copy. `None`: it is no copy any more.
+    pub fn set_copy(&mut self, id: SegmentId, bytes: Option<u64>) {
+        self.counted.copied_bytes -= self.copies.remove(&id).unwrap_or(0);
+        self.counted.copied_bytes += bytes.unwrap_or(0);
+        self.copies.extend(bytes.map(|bytes| (id, bytes)));
+    }
+
+    /// What `node` must learn before it may remove its copies up to `through`.
+    pub fn doubts_for(&self, node: NodeId, through: SegmentId) -> Vec<(SegmentId, u64)> {
+        let all = self.doubted.range(..=through).map(|(id, bytes)| (*id, *bytes));
+        all.filter(|(id, _)| !self.told.contains(&(*id, node))).collect()
+    }
+
     /// Whether nothing is left to deliver, and nothing can come.
     pub fn is_done(&self) -> bool {
         self.writer_has_ended && self.sealed.is_empty() && self.copies.is_empty()
@@ -91,12 +111,11 @@ impl State {
         std::mem::replace(&mut self.plans, kept).into_keys().collect()
     }
 
-    pub fn progress(&self, now: Moment, backlog_bytes: u64) -> Progress {
+    pub fn progress(&self, now: Moment, full: bool) -> Progress {
         let oldest = self.sealed.front().map(|sealed| sealed.since).into_iter().chain(self.open_since).min();
         Progress {
             lag_ms: oldest.map_or(0, |since| now.since(since).as_millis() as u64),
-            full: self.is_full(backlog_bytes),
-            copied_bytes: self.copies.values().sum(),
+            full,
             error: self.write_error.as_ref().or(self.delivery_error.as_ref()).cloned().unwrap_or_default(),
             ..self.counted.clone()
         }

@@ -14,7 +14,7 @@ use rookery_cluster::names::named;
 use rookery_proto::ingest::CopyRequest;
 
 use super::files::{SegmentId, Stage};
-use super::state::{Entry, Sealed};
+use super::state::{Entry, MAX_SEALED, Sealed};
 use super::{Log, Parts};
 use crate::frame;
 
@@ -118,6 +118,7 @@ impl Writer<'_> {
         let open = self.open.insert(open);
         let room = settings.seal_bytes.saturating_sub(open.bytes).clamp(1, WRITE_BYTES);
         let (frames, count) = first_frames(&self.entries, room as usize);
+        self.log.check_room(frames.len() as u64).map_err(Failure::Disk)?;
         let copying = open.holder.map(|holder| {
             let request = CopyRequest { segment: Some(open.id.name()), offset: open.bytes, frames: frames.clone() };
             (holder, self.parts.runtime.spawn(self.parts.node.copy(holder, request)))
@@ -128,12 +129,12 @@ impl Writer<'_> {
             copied.map_err(|why| Failure::Copy(holder, why))?;
         }
         open.bytes += frames.len() as u64;
-        let mut state = self.log.state.lock();
-        (state.open_since, state.write_error) = (Some(open.since), None);
-        state.counted.accepted_frames += count;
-        state.counted.accepted_bytes += frames.len() as u64;
-        state.counted.backlog_bytes += frames.len() as u64;
-        drop(state);
+        self.log.update(|state| {
+            (state.open_since, state.write_error) = (Some(open.since), None);
+            state.counted.accepted_frames += count;
+            state.counted.accepted_bytes += frames.len() as u64;
+            state.counted.backlog_bytes += frames.len() as u64;
+        });
         self.confirm(frames.len());
         Ok(())
     }
@@ -152,6 +153,10 @@ impl Writer<'_> {
 
     fn begin(&mut self, settings: &IngestSettings) -> Result<Open, Failure> {
         let holder = settings.replicated.then(|| self.holder().ok_or(Failure::Alone)).transpose()?;
+        // Each failed copy may leave an empty segment, although the log is full.
+        if self.log.state.lock().sealed.len() >= 2 * MAX_SEALED {
+            return Err(Failure::Disk(io::Error::other("too many segments wait")));
+        }
         self.log.prepare_segment().map_err(Failure::Disk)?;
         let (id, file) = (self.next, self.log.shared.files.create(self.next).map_err(Failure::Disk)?);
         self.next.number += 1;
@@ -166,7 +171,8 @@ impl Writer<'_> {
     fn seal(&mut self) {
         let Some(Open { id, bytes, since, holder, .. }) = self.open.take() else { return };
         let files = &self.log.shared.files;
-        if bytes == 0 {
+        // Its holder may have frames that go into the next segment. Only a marker keeps it from delivering them too.
+        if bytes == 0 && holder.is_none() {
             // If it stays, the next start finds nothing to deliver in it.
             let _ = files.remove(id, Stage::Open);
             return;

@@ -4,11 +4,13 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use super::json::{Document, Step};
-use super::{Type, Value};
+use super::{Budget, Type, Value};
 use crate::record::Record;
 
 /// Longest pattern of `like`, bytes. A match may take as many steps as the product of both lengths.
 pub const MAX_PATTERN_BYTES: usize = 256;
+/// What each expression takes of the budget, besides the bytes that it reads and makes.
+const STEPS: usize = 8;
 
 #[derive(Debug)]
 pub enum Expr {
@@ -78,7 +80,8 @@ impl Function {
 impl Expr {
     /// Its value, or why it has none.
     pub fn value<'a>(&'a self, record: &Record<'a>, json: &Document<'a>) -> Result<Value<'a>, String> {
-        Ok(match self {
+        json.budget.spend(STEPS)?;
+        let value = match self {
             Self::Path(path) => json.value(path)?,
             Self::Meta(Meta::Topic) => record.topic.map_or(Value::Null, |topic| Value::Text(topic.into())),
             Self::Meta(Meta::Time) => Value::Integer(i64::try_from(record.time.0).unwrap_or(i64::MAX)),
@@ -86,7 +89,12 @@ impl Expr {
             Self::Literal(Value::Text(text)) => Value::Text(Cow::Borrowed(text)),
             Self::Literal(value) => value.clone(),
             Self::Call(function, arguments) => call(*function, arguments, record, json)?.unwrap_or(Value::Null),
-        })
+        };
+        // A path has paid for its text already.
+        if let (Value::Text(text), false) = (&value, matches!(self, Self::Path(_))) {
+            json.budget.spend(text.len())?;
+        }
+        Ok(value)
     }
 
     /// Its value as a condition; `None`: null.
@@ -113,7 +121,7 @@ fn call<'a>(
             Some((_, pattern)) if pattern.len() > MAX_PATTERN_BYTES => {
                 return Err(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
             }
-            both => both.map(|(text, pattern)| Value::Boolean(like(&text, &pattern))),
+            both => both.map(|(text, pattern)| like(&text, &pattern, json.budget)).transpose()?.map(Value::Boolean),
         },
         Function::Date => Some(value(0)?.cast(Type::Date)?),
         Function::Compare(holds) => match (value(0)?, value(1)?) {
@@ -177,24 +185,25 @@ fn part(text: &str, separator: &str, n: i64) -> String {
 }
 
 /// Whether `pattern` matches all of `text`: `%` stands for any characters, `_` for one.
-fn like(text: &str, pattern: &str) -> bool {
+fn like(text: &str, pattern: &str, budget: &Budget) -> Result<bool, String> {
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
     // Where to go on if the last `%` has to take one more character.
     let mut retry = None;
     loop {
+        budget.spend(1)?;
         let wanted = pattern.next();
         if wanted == Some('%') {
             retry = Some((text.clone(), pattern.clone()));
             continue;
         }
         match (wanted, text.next(), &mut retry) {
-            (None, None, _) => return true,
+            (None, None, _) => return Ok(true),
             (Some(wanted), Some(found), _) if wanted == '_' || wanted == found => {}
             (_, Some(_), Some((rest, after))) => {
                 rest.next();
                 (text, pattern) = (rest.clone(), after.clone());
             }
-            _ => return false,
+            _ => return Ok(false),
         }
     }
 }

@@ -8,7 +8,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::Value;
+use super::{Budget, Value};
 use crate::record::Record;
 
 /// Most steps in a path. Each step reads its part of the record again.
@@ -51,12 +51,14 @@ pub struct Document<'a> {
     root: Option<&'a str>,
     /// Most paths begin with one of these, so they are read only once.
     members: OnceCell<Members<'a>>,
+    /// Pays for all work on the record.
+    pub budget: &'a Budget,
 }
 
 impl<'a> Document<'a> {
-    pub fn of(record: &Record<'a>) -> Self {
+    pub fn of(record: &Record<'a>, budget: &'a Budget) -> Self {
         let root = record.is_json.then(|| str::from_utf8(record.payload).ok()).flatten();
-        Self { root: root.map(str::trim_ascii), members: OnceCell::new() }
+        Self { root: root.map(str::trim_ascii), members: OnceCell::new(), budget }
     }
 
     pub fn root(&self) -> Result<&'a str, String> {
@@ -66,15 +68,26 @@ impl<'a> Document<'a> {
     /// The value at `path`; null if there is none.
     pub fn value(&self, path: &[Step]) -> Result<Value<'a>, String> {
         let root = self.root()?;
-        let (first, rest) = match path {
-            [Step::Member(name), rest @ ..] => (self.members.get_or_init(|| Members::of(root)).get(name), rest),
+        let (mut found, rest) = match path {
+            [Step::Member(name), rest @ ..] => {
+                let members = self.members.get_or_init(|| Members::of(root));
+                self.budget.spend(members.0.len())?;
+                (members.get(name), rest)
+            }
             _ => (Some(root), path),
         };
-        let follow = |json: Option<&'a str>, step: &Step| match step {
-            Step::Member(name) => Members::of(json?).get(name),
-            Step::Item(at) => Some(serde_json::from_str::<Vec<&RawValue>>(json?).ok()?.get(*at)?.get()),
-        };
-        rest.iter().fold(first, follow).map_or(Ok(Value::Null), value)
+        for step in rest {
+            let Some(json) = found else { break };
+            self.budget.spend(json.len())?;
+            found = match step {
+                Step::Member(name) => Members::of(json).get(name),
+                Step::Item(at) => {
+                    serde_json::from_str::<Vec<&RawValue>>(json).ok().and_then(|items| Some(items.get(*at)?.get()))
+                }
+            };
+        }
+        self.budget.spend(found.map_or(0, str::len))?;
+        found.map_or(Ok(Value::Null), value)
     }
 }
 

@@ -9,6 +9,8 @@ use super::Value;
 
 /// How deeply lists and mappings may be nested.
 const MAX_DEPTH: usize = 48;
+/// Longest path of keys, bytes. Each node has a copy of its path. That of the deepest expression is shorter.
+const MAX_KEY_BYTES: usize = 320;
 
 /// A mistake in the definition of a view.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +77,7 @@ fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, dep
     let refuse = |line, key: &str, problem: &str| Err(ViewError { line, key: key.into(), problem: problem.into() });
     let content = match first {
         _ if depth > MAX_DEPTH => return refuse(line, &key, "this is nested too deeply"),
+        _ if key.len() > MAX_KEY_BYTES => return refuse(line, "", "a key is too long"),
         Event::Scalar(text, style, _, None) => {
             Content::Scalar { text: text.into_owned(), is_quoted: style != ScalarStyle::Plain }
         }

@@ -5,14 +5,14 @@ use std::sync::mpsc;
 
 use rookery_cluster::disk::{Disk as _, MemDisk};
 use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::{IngestView, ViewVersion};
+use rookery_cluster::metadata::{Destination, IngestView, ViewVersion};
 use rookery_ingest::frame::{Frames, MAX_BODY_BYTES};
 use rookery_ingest::log::Refused;
 
 use crate::views::definition;
 use crate::world::{FOLDER, Run, World, until};
 
-fn files(disk: &MemDisk) -> Vec<String> {
+pub fn files(disk: &MemDisk) -> Vec<String> {
     disk.list(Path::new(FOLDER)).unwrap_or_default()
 }
 
@@ -179,4 +179,82 @@ fn copies_go_after_the_delivery_or_take_the_place_of_a_lost_node() {
     world.change(|facts| _ = facts.removed.insert(NodeId(1)));
     third.until(|it| it.delivered_segments == 1);
     assert_eq!(world.delivered(), ["1", "2"]);
+}
+
+fn file_ending(disk: &MemDisk, ending: &str) -> Option<std::path::PathBuf> {
+    files(disk).iter().find(|name| name.contains(ending)).map(|name| Path::new(FOLDER).join(name))
+}
+
+#[test]
+fn damage_in_an_open_segment_is_not_taken_for_an_interrupted_write() {
+    // In the payload of the second frame, and in its length.
+    for offset in [200, 121] {
+        let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
+        world.change(|facts| facts.puts_left = Some(0));
+        let run = world.start(1, &disk);
+        assert_eq!(publish(&run, &numbers(3)).recv(), Ok(true));
+        let disk = copy_of(&disk);
+        run.stop();
+        assert!(disk.flip(&file_ending(&disk, ".open").unwrap(), offset, 1));
+        world.change(|facts| facts.puts_left = None);
+        world.start(1, &disk).stop();
+        assert_eq!(world.delivered(), ["0"]);
+        assert_eq!(disk.content(&file_ending(&disk, ".damaged").expect("is kept")).unwrap().len(), 360);
+    }
+}
+
+#[test]
+fn a_segment_that_could_not_be_renamed_keeps_its_place() {
+    let (world, disk) = (World::new(|it| it.seal_bytes = 100), MemDisk::new(1));
+    world.change(|facts| facts.puts_left = Some(0));
+    let run = world.start(1, &disk);
+    assert_eq!(publish(&run, &numbers(2)).recv(), Ok(true));
+    run.stop();
+    let first = file_ending(&disk, "-0.sealed").unwrap();
+    disk.rename(&first, &first.with_extension("open")).unwrap();
+    // Both segments, and one marker.
+    world.change(|facts| facts.puts_left = Some(3));
+    world.start(1, &disk).stop();
+    let markers: Vec<_> = world.keys().into_iter().filter(|key| key.contains("/commits/")).collect();
+    assert!(matches!(&markers[..], [only] if only.ends_with("seg-00000000.json")), "{markers:?}");
+}
+
+#[test]
+fn a_change_is_saved_for_the_backlog_although_nothing_more_is_sent() {
+    let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
+    let run = world.start(1, &disk);
+    assert_eq!(run.post("1"), Ok(()));
+    world.edit(|it| it.settings.destination = Destination::Folder("elsewhere".into()));
+    until(|| file_ending(&disk, ".plan-2").is_some());
+}
+
+#[test]
+fn the_copy_of_a_damaged_segment_is_kept_although_its_holder_was_down() {
+    let (world, disks) = (World::new(|it| it.replicated = true), [1, 2].map(MemDisk::new));
+    let (first, second) = (world.start(1, &disks[0]), world.start(2, &disks[1]));
+    assert_eq!(publish(&first, &numbers(2)).recv(), Ok(true));
+    second.stop();
+    assert!(disks[0].flip(&file_ending(&disks[0], ".open").unwrap(), 200, 1));
+    first.stop();
+    world.edit(|it| it.settings.seal_bytes = 100);
+    let (first, second) = (world.start(1, &disks[0]), world.start(2, &disks[1]));
+    assert_eq!(first.post("later"), Ok(()));
+    second.until(|it| it.copied_bytes == 0 && it.backlog_bytes == 0);
+    assert_eq!(world.delivered(), ["0", "later"]);
+    assert_eq!(disks[1].content(&file_ending(&disks[1], ".kept").expect("is kept")).unwrap().len(), 240);
+}
+
+#[test]
+fn the_copy_of_a_first_write_that_failed_is_not_delivered_too() {
+    let (world, disks) = (World::new(|it| it.replicated = true), [1, 2, 3].map(MemDisk::new));
+    let [first, second, _third] = [0, 1, 2].map(|at| world.start(at as u64 + 1, &disks[at]));
+    world.change(|facts| (facts.puts_left, facts.mute) = (Some(0), [NodeId(2)].into()));
+    assert_eq!(first.post("1"), Ok(()));
+    second.stop();
+    first.stop();
+    world.change(|facts| facts.puts_left = None);
+    world.start(1, &disks[0]).stop();
+    world.change(|facts| _ = facts.removed.insert(NodeId(1)));
+    world.start(2, &disks[1]).until(|it| it.copied_bytes == 0 && it.backlog_bytes == 0);
+    assert_eq!(world.delivered(), ["1"]);
 }

@@ -2,5 +2,6 @@
 
 mod faults;
 mod formats;
+mod limits;
 mod views;
 mod world;

@@ -35,6 +35,7 @@ fn a_mistake_is_named_with_its_line_and_its_key() {
         (definition("{lit: 1}", "date", "").replace("name: v", "name: ../v"), "line 1: name: a view's name".into()),
         (definition("{lit: 1}", "'date", ""), format!("line 6: {column}.type: this is not YAML")),
         ("[".repeat(100) + &"]".repeat(100), "line 1: [0][0]".into()),
+        ("k".repeat(400) + ": [1, 2]", "line 1: a key is too long".into()),
         (String::new(), "line 1: the file has no view".into()),
     ] {
         let error = View::parse(&text).expect_err(&text).to_string();
@@ -91,6 +92,30 @@ fn partitions_are_bounded_and_stay_in_their_folder() {
     {
         assert!(objects.iter().any(|object| object.key == format!("b/{key}")), "{key}");
     }
+}
+
+/// A view with `count` equal columns.
+fn wide(count: usize, expr: &str) -> View {
+    let columns: String = (0..count).map(|n| format!("    - {{name: c{n}, expr: {expr}, type: varchar}}\n")).collect();
+    View::parse(&definition("{lit: 1}", "integer", &columns)).expect("is valid")
+}
+
+#[test]
+fn a_row_is_refused_before_it_takes_much_memory() {
+    let trial = try_view(&wide(200, "{json_path: $}"), &segment(&[json!("x".repeat(1 << 20)).to_string(), "1".into()]));
+    let dead = &trial.dead_letters[0];
+    assert_eq!((&dead["column"], &dead["error"]), (&json!("c16"), &json!("the row has more than 16 MiB")));
+    assert_eq!(trial.rows.len(), 1);
+}
+
+#[test]
+fn the_steps_of_a_view_are_bounded_by_the_size_of_the_segment() {
+    let like = format!("{{fn: like, args: [{{json_path: $}}, {{lit: '%{}b'}}]}}", "a".repeat(250));
+    let records = ["1".into(), json!("a".repeat(2000)).to_string(), "2".into()];
+    assert_eq!(try_view(&wide(2, &like), &segment(&records)).rows.len(), 3);
+    let trial = try_view(&wide(40, &like), &segment(&records));
+    assert_eq!((trial.rows.len(), trial.dead_letters.len()), (1, 2));
+    assert_eq!(trial.dead_letters[1]["error"], "the view takes too many steps for this segment");
 }
 
 /// The definition of `like`, without regard to speed.

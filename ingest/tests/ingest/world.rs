@@ -26,6 +26,12 @@ pub const FOLDER: &str = "/data/ingest";
 #[derive(Default)]
 pub struct Facts {
     pub ingest: Option<Arc<Ingest>>,
+    /// These IDs are further ingests like it, in the same account.
+    pub more: BTreeSet<IngestId>,
+    /// Whether the disks have no room for ingests.
+    pub is_crowded: bool,
+    /// Uploads that have begun and not ended, and the most that they have been.
+    pub uploads: (usize, usize),
     /// How many more objects the destination takes. `None`: all.
     pub puts_left: Option<u64>,
     pub removed: BTreeSet<NodeId>,
@@ -40,6 +46,8 @@ pub struct World {
     pub facts: Arc<Mutex<Facts>>,
     /// While a test holds it, no segment can begin, as with a disk that hangs.
     pub disk_works: Arc<Mutex<()>>,
+    /// While a test holds it, no upload ends.
+    pub store_works: Arc<tokio::sync::Mutex<()>>,
     destination: Arc<tempfile::TempDir>,
 }
 
@@ -70,6 +78,7 @@ impl World {
         Self {
             facts: Arc::new(Mutex::new(facts)),
             disk_works: Arc::default(),
+            store_works: Arc::default(),
             destination: Arc::new(tempfile::tempdir().expect("a folder")),
         }
     }
@@ -128,7 +137,8 @@ impl World {
             let marker: Value = serde_json::from_slice(&read(&key)).expect("JSON");
             let keys = marker["artifacts"].as_array().expect("a list").iter().filter_map(|it| it["key"].as_str());
             let keys: Vec<String> = keys.map(str::to_owned).collect();
-            let segment = Segment::read(zstd::decode_all(&read(&keys[0])[..]).expect("zstd").into());
+            let frames = keys.first().map(|key| zstd::decode_all(&read(key)[..]).expect("zstd"));
+            let segment = Segment::read(frames.unwrap_or_default().into());
             assert_eq!(marker["frames"], segment.frames().count());
             payloads.extend(segment.records().map(|record| String::from_utf8_lossy(record.payload).trim().to_owned()));
             listed.extend(keys.into_iter().chain([key]));
@@ -140,12 +150,20 @@ impl World {
 
 impl Run {
     pub fn log(&self) -> Arc<Log> {
-        self.logs.of(ID).expect("is open")
+        self.log_of(ID)
+    }
+
+    pub fn log_of(&self, id: IngestId) -> Arc<Log> {
+        self.logs.of(id).expect("is open")
     }
 
     /// Sends a request with 100 bytes.
     pub fn post(&self, text: &str) -> Result<(), Refused> {
-        let mut request = self.log().request()?;
+        self.post_to(ID, text)
+    }
+
+    pub fn post_to(&self, id: IngestId, text: &str) -> Result<(), Refused> {
+        let mut request = self.log_of(id).request()?;
         request.extend(format!("{text:100}").as_bytes())?;
         self.runtime.block_on(request.commit())
     }
@@ -182,8 +200,10 @@ impl Seen {
 }
 
 impl Node for Seen {
-    fn ingest(&self, _: IngestId) -> Option<Arc<Ingest>> {
-        self.world.facts.lock().ingest.clone()
+    fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>> {
+        let facts = self.world.facts.lock();
+        let first = facts.ingest.as_deref().filter(|_| id == ID || facts.more.contains(&id))?;
+        Some(Arc::new(Ingest { id, ..first.clone() }))
     }
 
     fn account(&self, _: &Ingest) -> Option<AccountId> {
@@ -196,7 +216,7 @@ impl Node for Seen {
 
     fn free_bytes(&self) -> u64 {
         drop(self.world.disk_works.lock());
-        u64::MAX
+        if self.world.facts.lock().is_crowded { 1 << 20 } else { u64::MAX }
     }
 
     fn others(&self) -> Vec<NodeId> {
@@ -224,6 +244,14 @@ impl Node for Seen {
 impl Store for World {
     fn put(&self, object: Object) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
+            let count = |change: fn(usize) -> usize| {
+                let (now, most) = &mut self.facts.lock().uploads;
+                *now = change(*now);
+                *most = (*most).max(*now);
+            };
+            count(|now| now + 1);
+            drop(self.store_works.lock().await);
+            count(|now| now - 1);
             if let Some(left) = &mut self.facts.lock().puts_left {
                 *left = left.checked_sub(1).ok_or("the destination is down")?;
             }

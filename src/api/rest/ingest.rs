@@ -166,6 +166,8 @@ async fn exchange(service: &Service, body: Body) -> Result<Value, Refusal> {
 
 async fn set_view(service: &Service, parts: &Parts, body: Body) -> Result<Value, Refusal> {
     let body = super::read(body, super::MAX_BODY_BYTES, BODY_DEADLINE).await?;
+    // Nothing is parsed for a stranger.
+    service.on_own_ingest(key(parts)?, IngestAction::Describe)?;
     let text = String::from_utf8(body.into()).map_err(|_| ApiError::invalid("the definition is not UTF-8"))?;
     run(service, parts, IngestAction::set_view(text)?).await
 }

@@ -15,6 +15,8 @@ use crate::mqtt::session::Ending;
 const CLAIM_GRACE: Duration = Duration::from_secs(2);
 /// How long a client without a keep-alive may be unreachable, if its tenant's settings do not limit the keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);
+/// How much longer than its keep-alive a client may seem silent while the log of its ingest is full, which may be for days.
+const LOG_GRACE: Duration = Duration::from_secs(300);
 
 /// How a dead client is found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +71,9 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
     // While nothing is read from a client, its pings may be waiting in the socket.
     if conn.wants_read(serving) && client.session().silent_too_long(now) {
         return Some(Ending::with(ReasonCode::KEEP_ALIVE_TIMEOUT, "keep alive timeout"));
+    }
+    if client.awaits_log && client.session().silent_too_long(Moment(now.0.saturating_sub(LOG_GRACE))) {
+        return Some(Ending::with(ReasonCode::SERVER_BUSY, "the log of the ingest is full"));
     }
     // Nothing is read from clients until this node knows the subscriptions of all live nodes (R11). That may never
     // happen if one of them cannot be reached.

@@ -60,6 +60,24 @@ fn a_full_or_slow_log_pauses_only_its_own_publishers_and_drops_nothing() {
 }
 
 #[test]
+fn a_connection_does_not_wait_for_a_full_log_for_ever() {
+    let mut w = World::new();
+    let admitted = Admitted { ingest: Some(INGEST), ..World::admitted("d") };
+    let (d, nonce) = w.claiming_as(admitted, Connect { keep_alive: 10, ..Connect::new(Version::V5, "d") });
+    w.grant("d", nonce, 1);
+    w.sent(d, Version::V5);
+    w.publish(d, "a", None);
+    let (token, _) = batch(&mut w);
+    logged(&mut w, token, Logged::Full);
+    w.publish(d, "a", None);
+    for (seconds, expected) in [(300, vec![]), (20, vec![disconnect(ReasonCode::SERVER_BUSY)])] {
+        w.now = w.now + Duration::from_secs(seconds);
+        w.step(Input::Tick);
+        assert_eq!(w.sent(d, Version::V5), expected);
+    }
+}
+
+#[test]
 fn the_log_gets_what_the_hook_has_passed() {
     let mut w = World::new();
     let d = device(&mut w, Settings { hook: Some(Arc::default()), ..Settings::default() });
