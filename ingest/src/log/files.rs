@@ -117,7 +117,6 @@ impl Files {
                 all.entry(id.ingest).or_default().damaged.push(id);
             }
         }
-        all.retain(|_, found| !found.segments.is_empty() || !found.plans.is_empty());
         Ok(all)
     }
 

@@ -30,7 +30,7 @@ use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
-use self::files::Files;
+use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
 use self::share::Share;
 use crate::store::Store;
@@ -113,8 +113,12 @@ impl Logs {
                 tracing::error!(ingest = %id, %error, "the log of an ingest is not delivered until this node starts again; its files stay")
             }
         };
+        // Damaged files of a deleted ingest need no log.
+        let needs_log = |(id, found): &(IngestId, Found)| {
+            !found.segments.is_empty() || !found.plans.is_empty() || shared.parts.node.ingest(*id).is_some()
+        };
         match shared.files.list() {
-            Ok(found) => found.into_iter().for_each(resume),
+            Ok(found) => found.into_iter().filter(needs_log).for_each(resume),
             Err(error) => {
                 tracing::error!(%error, "the logs of ingests cannot be listed, and are not delivered until this node starts again")
             }
