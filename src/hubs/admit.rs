@@ -49,11 +49,15 @@ pub fn endpoint(state: &State, node: NodeId, broker: BrokerId, domain: &str) -> 
 }
 
 impl Hubs {
+    /// The name of the namespace, if `host` has the form of a broker's host name.
+    fn namespace_in(&self, host: &str) -> Option<String> {
+        let host = host_of(host).trim_end_matches('.').to_ascii_lowercase();
+        Some(host.strip_suffix(&self.parts.domain)?.strip_suffix('.')?.split_once('.')?.1.to_owned())
+    }
+
     /// The hubs that a request may mean. A host name of a broker limits them to its namespace.
     fn candidates(&self, state: &State, name: &str, host: &str) -> Result<Vec<Arc<Hub>>, Barred> {
-        let host = host_of(host).trim_end_matches('.').to_ascii_lowercase();
-        let labels = host.strip_suffix(&self.parts.domain).and_then(|labels| labels.strip_suffix('.'));
-        let namespace = labels.and_then(|labels| state.find_namespace(labels.split_once('.')?.1));
+        let namespace = self.namespace_in(host).and_then(|name| state.find_namespace(&name));
         let is_meant = |hub: &&Arc<Hub>| {
             namespace.is_none_or(|meant| state.broker(hub.broker).is_some_and(|it| it.namespace == meant.id))
         };
@@ -96,12 +100,14 @@ impl Hubs {
         self.find_by_key(name, host, |key| signed.as_ref().map_err(Clone::clone)?.verify(key, now, host, path))
     }
 
-    /// The hub of a client without a token, if it admits such clients. The oldest hub of a name counts, so that no other
-    /// tenant can draw its clients away.
+    /// The hub of a client without a token, if it admits such clients. No key tells which tenant the client means, so
+    /// there must be no doubt.
     pub(super) fn anonymous(&self, name: &str, host: &str) -> Option<Pass> {
         let state = self.state();
-        let candidates = self.candidates(&state, name, host).ok()?.into_iter();
-        let hub = candidates.min_by_key(|hub| state.broker(hub.broker).map(|broker| broker.created_on))?;
+        if self.namespace_in(host).is_some_and(|name| state.find_namespace(&name).is_none()) {
+            return None;
+        }
+        let [hub] = <[_; 1]>::try_from(self.candidates(&state, name, host).ok()?).ok()?;
         hub.anonymous.then(|| Pass { hub, key: None, claims: Claims::default() })
     }
 

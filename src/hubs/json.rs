@@ -193,6 +193,9 @@ async fn resume(
     let mut legacy = match (report.legacy, report.failure) {
         (Some(legacy), _) => legacy,
         (None, Some(why)) => return Some((socket, code::TRY_AGAIN, why)),
+        (None, None) if report.found => {
+            return Some((socket, code::TRY_AGAIN, "the connection cannot move to this node now".to_owned()));
+        }
         (None, None) => return Some((socket, code::POLICY, "the connection has ended".to_owned())),
     };
     let roles = std::mem::take(&mut legacy.profile.role_names);

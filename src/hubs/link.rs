@@ -91,6 +91,8 @@ pub(super) enum News {
 #[derive(Clone, Copy)]
 pub(super) struct Wants {
     pub frames: bool,
+    /// Frames, even if there is no room for a request.
+    pub ahead: bool,
     pub packets: bool,
 }
 
@@ -202,7 +204,7 @@ impl Link {
     }
 
     fn poll_client(&mut self, cx: &mut Context<'_>, wants: Wants) -> Poll<News> {
-        if !wants.frames || !self.has_room() {
+        if !(wants.ahead || wants.frames && self.has_room()) {
             return Poll::Pending;
         }
         self.socket.poll_frame(cx).map(|frame| frame.map_or_else(News::Broken, News::Frame))

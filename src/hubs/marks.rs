@@ -1,14 +1,18 @@
 //! What Web PubSub says about a message, and MQTT has no field for. It travels in user properties, which the clients of
 //! a hub neither see nor can set. PURE.
 
-use rookery_broker::mqtt::codec::{MessageProperties, Publish, PublishRef, QoS, UserProperties};
+use bytes::{Bytes, BytesMut};
+use rookery_broker::mqtt::codec::{
+    MAX_PACKET, MessageProperties, Packet, Publish, PublishRef, QoS, Sender, UserProperties, Version, decode_publish,
+    encode, split,
+};
 use rookery_webpubsub::data::Data;
 
 /// What the names of these properties begin with.
 const PREFIX: &str = "$wps-";
 /// The user who sent the message.
 pub const FROM: &str = "$wps-from";
-/// The only user who may get it. A session may outlive what is known of its user.
+/// The only user, or session without a user, that may get it. A session may outlive what is known of its user.
 pub const TO: &str = "$wps-to";
 /// The connection that does not get it.
 pub const NOT_TO: &str = "$wps-not-to";
@@ -55,4 +59,13 @@ pub fn publish(topic: &str, data: Data, ttl: Option<u32>, marks: Marks<'_>, qos:
     let mut properties = MessageProperties { content_type, message_expiry: ttl, ..MessageProperties::default() };
     Marks { metadata: metadata.as_deref(), ..marks }.put(&mut properties.user_properties);
     Publish { topic: topic.to_owned(), qos, properties, payload: data.bytes, ..Publish::default() }
+}
+
+/// A copy of an encoded PUBLISH that has the mark [`TO`].
+pub fn only_for(packet: &[u8], addressee: String) -> Option<Bytes> {
+    let (frame, mut copy) = (split(packet, MAX_PACKET).ok()??, BytesMut::new());
+    let mut publish =
+        Publish::from(decode_publish(Version::V5, Sender::Server, frame.first_byte, frame.body(packet)).ok()?);
+    publish.properties.user_properties.push((TO.to_owned(), addressee));
+    encode(&Packet::Publish(Box::new(publish)), Version::V5, &mut copy).ok().map(|_| copy.freeze())
 }

@@ -31,6 +31,8 @@ pub(super) struct Member {
     pub worker: Arc<Mailbox>,
     /// The highest QoS of messages from the server.
     pub qos: u8,
+    /// When the connection began, in milliseconds.
+    pub since: u64,
     pub profile: Mutex<Profile>,
     pub commands: mpsc::Sender<Command>,
 }
@@ -54,12 +56,20 @@ pub(super) enum Command {
 /// The newer connection of a client.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Successor {
-    /// It has a new MQTT session.
-    Fresh,
-    /// It continues the MQTT session, if that belongs to this user.
-    Resumes(Option<String>),
+    /// It has had a new MQTT session since this time, in milliseconds.
+    Fresh(u64),
+    /// It continues the MQTT session, if that has the same user, and both or neither came with a token.
+    Resumes { user: Option<String>, has_token: bool },
     /// It continues a reliable JSON connection.
     Recovers,
+}
+
+impl Successor {
+    /// Whether it follows a connection that began at `since`. Nobody waits for the news of a new session, so the client
+    /// may have connected once more before it arrives.
+    pub fn follows(&self, since: u64) -> bool {
+        !matches!(self, Self::Fresh(began) if *began < since)
+    }
 }
 
 /// What a connection leaves to its successor.
@@ -171,7 +181,8 @@ impl Seat {
     /// Adds a connection. It replaces an older one with its ID.
     pub fn take(hubs: &Arc<Hubs>, key: (BrokerId, ClientId), worker: Arc<Mailbox>, qos: u8, profile: Profile) -> Self {
         let ((broker, id), (commands, inbox)) = (key, mpsc::channel(COMMANDS));
-        let member = Arc::new(Member { broker, id, worker, qos, profile: Mutex::new(profile), commands });
+        let since = hubs.parts.clock.wall().0;
+        let member = Arc::new(Member { broker, id, worker, qos, since, profile: Mutex::new(profile), commands });
         let hub = {
             let mut all = hubs.members.0.lock();
             if !all.contains_key(&broker) {
@@ -227,5 +238,16 @@ impl Drop for Seat {
     fn drop(&mut self) {
         self.leave();
         self.keep(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Successor;
+
+    #[test]
+    fn late_news_of_a_new_session_spares_a_newer_connection() {
+        assert_eq!([9, 10, 11].map(|since| Successor::Fresh(10).follows(since)), [true, true, false]);
+        assert!(Successor::Recovers.follows(u64::MAX));
     }
 }

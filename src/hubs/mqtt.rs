@@ -3,6 +3,7 @@
 mod away;
 mod relay;
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
 use rookery_webpubsub::roles::Permission;
+use rookery_webpubsub::token::is_unsigned_token;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
@@ -144,7 +146,8 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
         connack
     };
     let (version, is_old) = (connect.version, connect.version == Version::V311);
-    if id.starts_with('$') || is_connection_id(&id) || is_old && connect.client_id.is_empty() && !connect.clean_start {
+    let is_reserved = id.starts_with('$') || is_connection_id(&id) || is_unsigned_token(&id);
+    if is_reserved || is_old && connect.client_id.is_empty() && !connect.clean_start {
         let why = "the client ID is reserved, or is empty without Clean Session";
         return Err(refuse("request", Refused::with(ReasonCode::CLIENT_ID_INVALID, why)));
     }
@@ -188,8 +191,7 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     let is_new = earlier.is_none();
     profile.session = Some(new_id());
     if let Some(earlier) = earlier {
-        let state = profile.state.or(earlier.state);
-        profile = Profile { role_names: profile.role_names, roles: profile.roles, state, ..earlier };
+        profile = profile.continuing(earlier, &groups);
     }
     let marked = profile.user.as_ref().map_or(0, |user| user.len() + marks::FROM.len() + 8);
     connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(marked) as u32);
@@ -197,11 +199,17 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     let seat = Seat::take(hubs, (by.broker, by.client.clone()), worker, QoS::AtLeastOnce as u8, profile);
     let mut link = Link::new(seat, pipe, source);
     if connack.session_present {
-        reconcile(&mut link, is_new).await;
+        reconcile(&mut link, is_new.then_some(&groups[..])).await;
     }
     let (tell, joined) = oneshot::channel();
     if is_new {
-        link.join(groups, Asker::order(Some(tell)));
+        link.join(groups.clone(), Asker::order(Some(tell)));
+        // Messages that have waited in the session come before the SUBACK.
+        for group in groups.iter().filter(|_| connack.session_present) {
+            if !link.seat.profile.lock().groups.contains_key(group) {
+                link.seat.set_group(group, Some(link.seat.qos));
+            }
+        }
         link.events.push(Event::connected());
     }
     Ok(Admission { link, by, version, connack, most, expiry, publishes, joined })
@@ -236,27 +244,33 @@ async fn open(
     let (messages, broker, id) = (&hubs.parts.messages, by.broker, by.client.to_string());
     let opened = Pipe::open(messages, by, arrival.from, connect.clone()).await?;
     if !opened.connack.session_present {
-        let order = Order::Yield(id, Successor::Fresh);
+        let order = Order::Yield(id, Successor::Fresh(hubs.parts.clock.wall().0));
         if !hubs.here(broker, &order).await.found && !connect.client_id.is_empty() {
             hubs.announce(broker, order);
         }
         return Ok((opened, None));
     }
-    let report = hubs.everywhere(broker, Order::Yield(id, Successor::Resumes(profile.user.clone()))).await;
-    if report.found && report.legacy.is_none() {
-        let fresh = Pipe::open(messages, by, arrival.from, Connect { clean_start: true, ..connect });
+    let successor = Successor::Resumes { user: profile.user.clone(), has_token: profile.has_token };
+    let report = hubs.everywhere(broker, Order::Yield(id, successor)).await;
+    if report.legacy.is_none() && (report.found || report.failure.is_some()) {
         let mut pipe = opened.pipe;
         // Without a DISCONNECT, the will would be published.
         pipe.send_bytes(&[0xe0, 0]);
         pipe.finish().await;
-        return Ok((fresh.await?, None));
+        if !report.found {
+            let why = "a node that may know the user of this session does not answer";
+            return Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, why));
+        }
+        return Ok((Pipe::open(messages, by, arrival.from, Connect { clean_start: true, ..connect }).await?, None));
     }
     Ok((opened, report.legacy.map(|legacy| legacy.profile)))
 }
 
 /// Makes the subscriptions of a continued session agree with its groups, which the REST API may have changed meanwhile.
-/// If nothing is known of the session (`is_new`), it keeps the subscriptions that its roles allow.
-async fn reconcile(link: &mut Link, is_new: bool) {
+/// If nothing is known of the session, it has `first` groups. It keeps these, and the subscriptions that its roles allow.
+async fn reconcile(link: &mut Link, first: Option<&[String]>) {
+    let (is_new, first): (_, BTreeSet<&str>) =
+        (first.is_some(), first.into_iter().flatten().map(String::as_str).collect());
     let found = ask_worker(&link.seat, ClientsAsked::Describe((link.seat.broker, link.seat.id.clone()))).await;
     let subscriptions = found.into_iter().flat_map(|found| found.clients).flat_map(|client| client.subscriptions);
     let (profile, mut ended) = (link.seat.profile.lock().clone(), Vec::new());
@@ -264,6 +278,7 @@ async fn reconcile(link: &mut Link, is_new: bool) {
     for (filter, options) in subscriptions {
         let stays = match group_in(&filter) {
             Some(group) if !is_new => missing.remove(&*group).is_some(),
+            Some(group) if first.contains(&*group) => true,
             _ => may_subscribe(&profile, &filter),
         };
         match stays {

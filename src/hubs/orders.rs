@@ -18,9 +18,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::Hubs;
 use super::members::{Command, Legacy, Member, Reply, Successor};
 use super::records::{REFUSALS, Refusal};
+use super::{Hubs, marks};
 
 /// Most bytes of large orders on their way to other nodes. They share a connection with leases and claims, which must not
 /// wait behind them for long (R18).
@@ -38,6 +38,8 @@ const REPORT: Duration = CARRY_OUT.saturating_add(Duration::from_secs(1));
 const LEGACY: Duration = Duration::from_secs(3);
 /// Connections of one node that carry out one order at a time.
 const AT_ONCE: usize = 1024;
+/// If a filter chooses at most so many connections of a node, each MQTT session gets a copy that names its addressee.
+const PRIVATE: usize = 32;
 
 /// Append-only: nodes of different versions read it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -203,7 +205,7 @@ impl Hubs {
             members
         };
         match order {
-            Order::Send(to, packet) => send(broker, &selected(to), &to.scope, packet).await,
+            Order::Send(to, packet) => send(broker, &selected(to), to, packet).await,
             Order::Close(which, why) => command(selected(which), |reply| Command::Close(why.clone(), reply)).await,
             Order::Join(which, groups) => command(selected(which), |reply| Command::Join(groups.clone(), reply)).await,
             Order::Leave(which, groups) => {
@@ -223,7 +225,8 @@ impl Hubs {
                 Report { found: allow.is_some() || profile.may(*permission, group), failure, ..Report::default() }
             }
             Order::Yield(id, successor) => {
-                let Some(member) = self.members.one(broker, id) else { return Report::default() };
+                let member = self.members.one(broker, id).filter(|member| successor.follows(member.since));
+                let Some(member) = member else { return Report::default() };
                 let (tell, told) = oneshot::channel();
                 // If the connection has just ended, the command is dropped with `tell`.
                 let _ = member.commands.send(Command::Yield(successor.clone(), tell)).await;
@@ -234,18 +237,29 @@ impl Hubs {
     }
 }
 
-async fn send(broker: BrokerId, members: &[Arc<Member>], scope: &Scope, packet: &Bytes) -> Report {
-    let mut workers: Vec<(&Arc<Mailbox>, Vec<_>)> = Vec::new();
+async fn send(broker: BrokerId, members: &[Arc<Member>], which: &Selection, packet: &Bytes) -> Report {
+    let (scope, mut workers, mut own) = (&which.scope, Vec::<(&Arc<Mailbox>, Vec<_>)>::new(), Vec::new());
+    let is_private = match scope {
+        Scope::Connection(_) => true,
+        // The message names its user already.
+        Scope::User(_) => false,
+        Scope::Hub | Scope::Group(_) => which.filter.is_some() && members.len() <= PRIVATE,
+    };
     for member in members {
         let of_group =
             if let Scope::Group(group) = scope { member.profile.lock().groups.get(group).copied() } else { None };
         let to = (member.id.clone(), QoS::from_u8(of_group.unwrap_or(member.qos)).unwrap_or_default());
+        let addressee = is_private.then(|| member.profile.lock().addressee().map(str::to_owned)).flatten();
+        if let Some(packet) = addressee.and_then(|addressee| marks::only_for(packet, addressee)) {
+            own.push(address(&member.worker, broker, vec![to], packet));
+            continue;
+        }
         match workers.iter_mut().find(|(worker, _)| Arc::ptr_eq(worker, &member.worker)) {
             Some((_, all)) => all.push(to),
             None => workers.push((&member.worker, vec![to])),
         }
     }
-    let sent = workers.into_iter().map(|(worker, to)| address(worker, broker, to, packet.clone()));
+    let sent = workers.into_iter().map(|(worker, to)| address(worker, broker, to, packet.clone())).chain(own);
     let failure = futures_util::future::join_all(sent).await.contains(&false).then(|| "a node is stopping".to_owned());
     Report { found: !members.is_empty(), failure, ..Report::default() }
 }

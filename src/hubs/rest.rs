@@ -25,7 +25,7 @@ use super::admit::Pass;
 use super::marks::{self, Marks};
 use super::orders::{Order, Report};
 use super::records::Counter;
-use super::serve::{Response, Visitor, bearer, hub_name, response, text};
+use super::serve::{Response, Visitor, bearer, hub_name, last, refusal, response, text};
 use crate::messages::{Published, Refused, Room};
 
 /// How long a body may take to arrive.
@@ -57,9 +57,12 @@ impl Hubs {
     ) -> Result<Response, Problem> {
         if path == "health" {
             let serves = self.parts.messages.gate().worker(BrokerId(0), &PUBLISHER.into()).is_some();
-            return Ok(response(if serves { 200 } else { 503 }, None));
+            return Ok(last(response(if serves { 200 } else { 503 }, None)));
         }
-        let answer = self.read_call(request, by, path).await;
+        let (has_token, answer) = match self.admit_call(&request, by, path) {
+            Ok((pass, path)) => (true, self.read_call(request, by, &pass, path).await),
+            Err(problem) => (false, Err(problem)),
+        };
         let outcome = match answer.as_ref().map_err(|problem| problem.status) {
             Ok(_) => "done",
             Err(401) => "token",
@@ -67,14 +70,29 @@ impl Hubs {
             Err(_) => "invalid",
         };
         self.records.count(Counter::Requests, outcome);
-        answer
+        answer.or_else(|problem| if has_token { Ok(refusal(&problem)) } else { Err(problem) })
     }
 
-    async fn read_call(&self, request: Request<Incoming>, by: &Visitor, path: &str) -> Result<Response, Problem> {
+    /// Checks the token. Also returns the path behind the hub's name.
+    fn admit_call<'a>(
+        &self,
+        request: &Request<Incoming>,
+        by: &Visitor,
+        path: &'a str,
+    ) -> Result<(Pass, &'a str), Problem> {
         let path = path.strip_prefix("hubs/").ok_or_else(|| Problem::new(404, "the REST API is below /api/hubs/"))?;
         let (name, path) = path.split_once('/').unwrap_or((path, ""));
-        let pass = self.verify(&hub_name(name)?, &by.host, request.uri().path(), bearer(&request));
-        let pass = pass.map_err(|barred| Problem::new(401, barred.why))?;
+        let pass = self.verify(&hub_name(name)?, &by.host, request.uri().path(), bearer(request));
+        Ok((pass.map_err(|barred| Problem::new(401, barred.why))?, path))
+    }
+
+    async fn read_call(
+        &self,
+        request: Request<Incoming>,
+        by: &Visitor,
+        pass: &Pass,
+        path: &str,
+    ) -> Result<Response, Problem> {
         let (head, body) = request.into_parts();
         let (head, mut room) = (Request::from_parts(head, ()), self.parts.messages.room());
         let late = |_| Err(Problem::new(408, "the body has not arrived in time"));
@@ -83,7 +101,7 @@ impl Hubs {
         let (method, content_type) = (head.method().as_str(), text(&head, header::CONTENT_TYPE));
         let request =
             rest::Request { method, path, query: &by.query, content_type, metadata: metadata_of(headers), body };
-        self.call(&pass, by, request.call()?).await
+        self.call(pass, by, request.call()?).await
     }
 
     async fn call(&self, pass: &Pass, by: &Visitor, call: Call) -> Result<Response, Problem> {

@@ -21,7 +21,7 @@ use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, is_group, is_hub};
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
 use rookery_webpubsub::token::{MAX_TOKEN_BYTES, client_path};
-use rookery_webpubsub::url::{Query, decoded};
+use rookery_webpubsub::url::{Query, decoded, is_authority};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
 use super::admit::Pass;
@@ -94,13 +94,18 @@ pub(super) fn response(status: u16, body: Option<String>) -> Response {
     response
 }
 
-fn refusal(problem: &Problem) -> Response {
+pub(super) fn refusal(problem: &Problem) -> Response {
     let mut response = response(problem.status, Some(problem.body()));
     response.headers_mut().insert("x-ms-error-code", HeaderValue::from_static(problem.code()));
     if problem.status == 401 {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
+    response
+}
+
+/// Makes an answer the last one of its connection. Only a valid token lets a connection stay.
+pub(super) fn last(mut response: Response) -> Response {
+    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }
 
@@ -117,7 +122,7 @@ impl Hubs {
             let (hubs, tls) = (self.clone(), tls.clone());
             async move {
                 let answer = Box::pin(hubs.answer_request(request, from, tls)).await;
-                Ok::<_, Infallible>(answer.unwrap_or_else(|problem| refusal(&problem)))
+                Ok::<_, Infallible>(answer.unwrap_or_else(|problem| last(refusal(&problem))))
             }
         });
         let mut server = http1::Builder::new();
@@ -134,6 +139,10 @@ impl Hubs {
         tls: Option<Vec<Bytes>>,
     ) -> Result<Response, Problem> {
         let (host, uri) = (text(&request, header::HOST).unwrap_or_default().to_owned(), request.uri().clone());
+        // It becomes a part of tokens and links.
+        if !is_authority(&host) {
+            return Err(Problem::new(400, "the header Host has a host and perhaps a port, and nothing else"));
+        }
         let (scheme, query) =
             (if tls.is_some() { "https" } else { "http" }, Query::parse(uri.query().unwrap_or_default()));
         let (visitor, path) = (
@@ -245,7 +254,7 @@ impl Arrival {
         } else if identity.groups.len() > FIRST_GROUPS || !identity.groups.iter().all(|group| is_group(group)) {
             format!("a connection begins with at most {FIRST_GROUPS} groups, and {GROUP_RULE}")
         } else {
-            profile.user = identity.user;
+            (profile.user, profile.has_token) = (identity.user, self.pass.key.is_some());
             profile.set_roles(identity.roles);
             return Ok(Welcome { profile, groups: identity.groups, verdict });
         };

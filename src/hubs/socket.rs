@@ -27,7 +27,7 @@ const GOODBYE: Duration = Duration::from_secs(2);
 /// Longest reason in a close frame, bytes (RFC 6455 §5.5).
 const REASON_BYTES: usize = 123;
 /// What a waiting frame costs besides its content, bytes.
-const FRAME_BYTES: usize = 64;
+pub(super) const FRAME_BYTES: usize = 64;
 /// What a frame of an MQTT client may have besides one packet of the largest size, bytes.
 const SMALL_PACKETS: usize = 64 << 10;
 

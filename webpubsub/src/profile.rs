@@ -12,6 +12,8 @@ use crate::roles::{Grants, Permission, Roles};
 pub struct Profile {
     /// Its user. It never changes.
     pub user: Option<String>,
+    /// Whether it came with a token.
+    pub has_token: bool,
     /// Its roles as they were given.
     pub role_names: Vec<String>,
     /// The same, parsed.
@@ -38,6 +40,25 @@ impl Profile {
     /// Whether it may do this with `group`. `None`: with every group.
     pub fn may(&self, permission: Permission, group: Option<&str>) -> bool {
         self.roles.allow(&self.grants, permission, group)
+    }
+
+    /// Whom a message for this MQTT session alone names: its user, or else the session.
+    pub fn addressee(&self) -> Option<&str> {
+        self.session.as_deref().map(|session| self.user.as_deref().unwrap_or(session))
+    }
+
+    /// The profile of a new connection that continues the session `earlier`. Without a user ID it may be another
+    /// client's, so it gets no right, no state and no group that its roles or its `first` groups do not give it.
+    #[must_use]
+    pub fn continuing(self, mut earlier: Self, first: &[String]) -> Self {
+        if self.user.is_none() {
+            let first: BTreeSet<&String> = first.iter().collect();
+            earlier
+                .groups
+                .retain(|group, _| first.contains(group) || self.may(Permission::JoinLeaveGroup, Some(group)));
+            (earlier.grants, earlier.state) = (Grants::default(), None);
+        }
+        Self { role_names: self.role_names, roles: self.roles, state: self.state.or(earlier.state), ..earlier }
     }
 }
 

@@ -234,3 +234,48 @@ proptest! {
         prop_assert_eq!(known, ids.into_iter().collect());
     }
 }
+
+#[test]
+fn no_client_id_is_a_token_without_its_signature() {
+    use base64::Engine as _;
+    let encode = |text: &[u8]| base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(text);
+    // The last three are no JSON objects to a strict parser.
+    let headers: [&[u8]; 5] = [
+        br#"{"alg":"HS256"}"#,
+        b" \n{\"alg\":\"HS256\"}",
+        br#"["HS256"]"#,
+        br#"{"alg":"HS256","x":1e999}"#,
+        br#"{"alg":"HS256","x":"\ud800"}"#,
+    ];
+    for id in headers.iter().flat_map(|header| ["", "=="].map(|padding| format!("{}{padding}.e30", encode(header)))) {
+        assert!(Signed::parse(&format!("{id}.AAAA")).is_ok() && token::is_unsigned_token(&id), "{id}");
+    }
+    assert!(token::is_unsigned_token("\0recovery 7"));
+    for id in ["sensor.1", "eyes.left", "10.0.0.1", ".", "eyJhbGciOiJIUzI1NiJ9"] {
+        assert!(!token::is_unsigned_token(id), "{id}");
+    }
+}
+
+#[test]
+fn a_host_has_no_path() {
+    for good in ["h", "a-b_c.example.:443", "127.0.0.1:80", "[::1]", "[::1]:80", ""] {
+        assert!(crate::url::is_authority(good), "{good}");
+    }
+    for bad in ["h:1/api/hubs/chat/%3Asend?", "h/api?:1", "h#", "u@h", "h:1:2", "[/api?]", "[::1]/a", "h:x]"] {
+        assert!(!crate::url::is_authority(bad), "{bad}");
+    }
+}
+
+#[test]
+fn only_a_user_inherits_the_rights_of_a_session() {
+    for (user, groups) in [(Some("ann"), &["allowed", "first", "private"][..]), (None, &["allowed", "first"])] {
+        let new = Profile { user: user.map(str::to_owned), ..with_roles(&["joinLeaveGroup.allowed"]) };
+        let mut earlier = Profile { state: Some("state".into()), session: Some("s".into()), ..new.clone() };
+        earlier.groups = ["allowed", "first", "private"].map(|group| (group.to_owned(), 1)).into();
+        assert!(earlier.grants.set(JoinLeaveGroup, None, true));
+        let now = new.continuing(earlier, &["first".to_owned()]);
+        assert_eq!(now.groups.keys().collect::<Vec<_>>(), groups);
+        assert_eq!([now.may(JoinLeaveGroup, None), now.state.is_some()], [user.is_some(); 2]);
+        assert_eq!(now.addressee(), user.or(Some("s")));
+    }
+}

@@ -66,15 +66,10 @@ impl<'a> Signed<'a> {
     /// # Errors
     /// It is none, or has another algorithm.
     pub fn parse(token: &'a str) -> Result<Self, BadToken> {
-        #[derive(Deserialize)]
-        struct Header {
-            alg: String,
-        }
         let parse = || {
             let (message, signature) = token.rsplit_once('.').filter(|_| token.len() <= MAX_TOKEN_BYTES)?;
             let (header, claims) = message.split_once('.')?;
-            let header: Header = serde_json::from_slice(&decode(header)?).ok()?;
-            (header.alg == "HS256").then_some(Self { message, claims, signature: decode(signature)? })
+            (algorithm(header)? == "HS256").then_some(Self { message, claims, signature: decode(signature)? })
         };
         parse().ok_or(BadToken::Malformed)
     }
@@ -102,6 +97,21 @@ impl<'a> Signed<'a> {
 
 fn decode(text: &str) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
+}
+
+/// What the first part of a token names.
+fn algorithm(header: &str) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Header {
+        alg: String,
+    }
+    serde_json::from_slice::<Header>(&decode(header)?).ok().map(|header| header.alg)
+}
+
+/// Whether the signature of this connection ID would complete a token. `ce-signature` shows that signature, so no client
+/// may choose such an ID.
+pub fn is_unsigned_token(id: &str) -> bool {
+    id.contains('\0') || id.split_once('.').is_some_and(|(header, _)| algorithm(header).is_some())
 }
 
 fn is_for(audience: &str, host: &str, path: &str) -> bool {

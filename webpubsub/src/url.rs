@@ -1,6 +1,7 @@
 //! The parts of URLs.
 
 use std::borrow::Cow;
+use std::net::Ipv6Addr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
@@ -54,4 +55,14 @@ pub fn host_of(authority: &str) -> &str {
         Some((host, port)) if !port.ends_with(']') => host,
         _ => authority,
     }
+}
+
+/// Whether the text is a host with or without a port, and nothing else.
+pub fn is_authority(text: &str) -> bool {
+    let host = host_of(text);
+    let is_host = match host.strip_prefix('[').and_then(|inner| inner.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+    };
+    is_host && text[host.len()..].bytes().skip(1).all(|byte| byte.is_ascii_digit())
 }

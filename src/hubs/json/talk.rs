@@ -1,14 +1,14 @@
 //! The task of a JSON connection or a simple one.
 
+mod ending;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_broker::core::Settings;
-use rookery_broker::mqtt::codec::{
-    Ack, Disconnect, Packet, PacketId, QoS, ReasonCode, Sender, Version, decode_publish,
-};
+use rookery_broker::mqtt::codec::{Ack, Packet, PacketId, QoS, ReasonCode, Sender, Version, decode_publish};
 use rookery_webpubsub::data::{Checked, Data, Kind, Metadata, metadata_of};
 use rookery_webpubsub::events::Event;
 use rookery_webpubsub::json::{self, Failure, PONG, Request};
@@ -18,14 +18,14 @@ use rookery_webpubsub::roles::Permission;
 use tokio::sync::oneshot;
 use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
+use self::ending::{End, end};
 use super::Dialect;
 use crate::hubs::handlers::{Answer, is_success};
 use crate::hubs::link::{Asker, Link, News, Wants, next_id};
 use crate::hubs::marks::{self, Marks};
-use crate::hubs::members::{Command, Legacy, Reply, Successor};
+use crate::hubs::members::{Command, Legacy, Successor};
 use crate::hubs::pipe::Raw;
-use crate::hubs::records::Counter;
-use crate::hubs::socket::{Broken, Socket, WebSocket, code};
+use crate::hubs::socket::{Broken, FRAME_BYTES, Socket, WebSocket, code};
 
 /// How long a new connection waits for its first groups and its socket.
 const START: Duration = Duration::from_secs(15);
@@ -38,20 +38,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 const MOVED_BYTES: usize = 4 << 20;
 /// Most publishes that wait for the worker's answer, unless the broker allows fewer.
 const PUBLISHES: usize = 1024;
-
-/// Why the connection ends.
-struct End {
-    code: u16,
-    reason: String,
-    /// The label of the counter.
-    cause: &'static str,
-    /// Of the command that closes it.
-    reply: Option<Reply>,
-}
-
-fn end(code: u16, cause: &'static str, reason: impl ToString) -> End {
-    End { code, reason: reason.to_string(), cause, reply: None }
-}
+/// Most bytes of requests that are held to find a `sequenceAck` behind them; the last one may exceed it.
+const HELD_BYTES: usize = 16 << 20;
 
 pub(super) struct Talk {
     link: Link,
@@ -64,6 +52,11 @@ pub(super) struct Talk {
     unacknowledged: Unacknowledged,
     /// Whether further messages wait until the client acknowledges.
     is_full: bool,
+    /// Requests that came before their turn, the oldest first. While messages wait, the worker's answers wait behind them.
+    held: VecDeque<Bytes>,
+    held_bytes: usize,
+    /// Whether there is room for more of them.
+    may_hold: bool,
     done: Done,
     /// The `ackId`s of the requests that are being carried out.
     doing: BTreeSet<u64>,
@@ -94,6 +87,9 @@ impl Talk {
             has_begun: socket.is_some(),
             unacknowledged,
             is_full: false,
+            held: VecDeque::new(),
+            held_bytes: 0,
+            may_hold: true,
             done,
             doing: BTreeSet::new(),
             publishes: BTreeMap::new(),
@@ -115,23 +111,52 @@ impl Talk {
     }
 
     pub async fn run(mut self) {
-        let most = PUBLISHES.min(self.settings.receive_maximum.into());
         let end = loop {
-            let frames = self.publishes.len() < most && self.successor.is_none();
-            let news = self.link.next(Wants { frames, packets: !self.is_full }).await;
-            let is_late = matches!(news, News::Late);
-            if let Err(end) = self.attend(news) {
+            let (frames, ahead) = (self.takes_requests(), self.is_full && self.may_hold && self.successor.is_none());
+            let news = self.link.next(Wants { frames, ahead, packets: !self.is_full }).await;
+            if let Err(end) = self.attend(news).and_then(|()| self.catch_up()) {
                 break end;
             }
-            if let Some(successor) = self.successor.take_if(|_| is_late || self.doing.is_empty()) {
+            if let Some(successor) = self.successor.take_if(|_| self.doing.is_empty()) {
                 return Box::pin(self.hand_over(successor)).await;
             }
         };
         Box::pin(self.close(end)).await;
     }
 
+    fn takes_requests(&self) -> bool {
+        self.publishes.len() < PUBLISHES.min(self.settings.receive_maximum.into()) && self.successor.is_none()
+    }
+
+    /// Keeps a frame for later, unless it is an acknowledgement.
+    fn hold(&mut self, frame: Message) -> Result<(), End> {
+        if frame.to_text().is_ok_and(|text| matches!(json::read(text), Ok((Request::SequenceAck(_), _)))) {
+            return self.on_frame(frame);
+        }
+        self.held_bytes += frame.len() + FRAME_BYTES;
+        // The frame shares a buffer, which may be much larger.
+        self.held.push_back(Bytes::copy_from_slice(&frame.into_data()));
+        self.weigh();
+        Ok(())
+    }
+
+    /// Carries out held requests, as far as there is room.
+    fn catch_up(&mut self) -> Result<(), End> {
+        while !self.held.is_empty() && self.takes_requests() && self.link.has_room() {
+            let frame = self.held.pop_front().unwrap_or_default();
+            self.held_bytes -= frame.len() + FRAME_BYTES;
+            if self.held.is_empty() {
+                self.held.shrink_to_fit();
+            }
+            self.weigh();
+            self.on_frame(Message::Binary(frame))?;
+        }
+        Ok(())
+    }
+
     fn attend(&mut self, news: News) -> Result<(), End> {
         match news {
+            News::Frame(frame) if self.is_full || !self.held.is_empty() => return self.hold(frame),
             News::Frame(frame) => return self.on_frame(frame),
             News::Publish(raw) => self.on_publish(&raw),
             News::Answer(answer) => return self.on_answer(answer),
@@ -165,7 +190,11 @@ impl Talk {
                 self.successor = Some(successor);
                 self.link.wait(Some(SETTLE));
             }
-            News::Late if self.successor.is_some() => {}
+            // The other node would carry out a request again whose outcome is open. The client tries once more.
+            News::Late if self.successor.is_some() => {
+                self.successor = None;
+                self.watch();
+            }
             News::Late if self.is_full => {
                 return Err(end(code::POLICY, "full", "the client has too many unacknowledged messages"));
             }
@@ -191,9 +220,11 @@ impl Talk {
         }
     }
 
-    /// The unacknowledged messages have changed.
+    /// The unacknowledged messages or the held requests have changed.
     fn weigh(&mut self) {
-        let is_full = !self.link.seat.keep(self.unacknowledged.bytes()) || self.unacknowledged.is_full();
+        let fits = self.link.seat.keep(self.unacknowledged.bytes() + self.held_bytes);
+        self.may_hold = fits && self.held_bytes < HELD_BYTES;
+        let is_full = !fits || self.unacknowledged.is_full();
         if is_full != std::mem::replace(&mut self.is_full, is_full) {
             self.watch();
         }
@@ -385,39 +416,6 @@ impl Talk {
                 self.link.socket.push(Message::Binary(Bytes::copy_from_slice(bytes)));
             }
         }
-    }
-
-    /// Leaves the MQTT session to another node. Messages that this task has not taken come again there.
-    async fn hand_over(self, successor: oneshot::Sender<Legacy>) {
-        let Self { link: Link { mut seat, mut pipe, mut events, .. }, key, unacknowledged, done, .. } = self;
-        let _ = pipe.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
-        pipe.finish().await;
-        let profile = seat.profile.lock().clone();
-        if successor.send(Legacy { profile, key, unacknowledged, done }).is_err() {
-            events.push(Event::disconnected("the connection could not move to another node", None));
-        }
-        seat.leave();
-        events.finish().await;
-    }
-
-    async fn close(mut self, end: End) {
-        self.link.seat.leave();
-        self.unacknowledged = Unacknowledged::default();
-        self.link.seat.keep(0);
-        self.link.seat.hubs.records.count(Counter::Ended, end.cause);
-        if self.is_json() && end.cause != "client" {
-            self.say(json::disconnected(&end.reason));
-        }
-        let (End { code, reason, reply, .. }, has_begun) = (end, self.has_begun);
-        let Link { seat: _seat, mut pipe, socket, mut events, .. } = self.link;
-        let mut goodbye = Disconnect::new(ReasonCode::NORMAL_DISCONNECTION);
-        goodbye.properties.session_expiry = Some(0);
-        let _ = pipe.send(&Packet::Disconnect(goodbye));
-        drop(reply);
-        if has_begun {
-            events.push(Event::disconnected(&reason, None));
-        }
-        tokio::join!(pipe.finish(), socket.close(code, &reason), events.finish());
     }
 }
 

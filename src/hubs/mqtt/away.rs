@@ -37,7 +37,7 @@ impl Fate {
     /// Answers a newer connection of the client.
     pub fn of(seat: &Seat, successor: &Successor, reply: oneshot::Sender<Legacy>) -> Self {
         let profile = seat.profile.lock().clone();
-        let is_same = matches!(successor, Successor::Resumes(user) if *user == profile.user);
+        let is_same = matches!(successor, Successor::Resumes { user, has_token } if (user, *has_token) == (&profile.user, profile.has_token));
         if is_same && reply.send(Legacy { profile, ..Legacy::default() }).is_ok() {
             Self::Continued
         } else {

@@ -123,7 +123,7 @@ impl Relay {
                 Ok(needs_more) => needs_more,
                 Err(end) => break end,
             };
-            let news = self.link.next(Wants { frames, packets: true }).await;
+            let news = self.link.next(Wants { frames, ahead: false, packets: true }).await;
             if let Err(end) = self.attend(news) {
                 break end;
             }
@@ -305,6 +305,7 @@ impl Relay {
         }
         let reply = |succeeded, status: u16, content_type: Option<&str>, mut user_properties: Vec<_>, payload| {
             user_properties.push(("azure-status-code".to_owned(), status.to_string()));
+            Marks { to: self.link.seat.profile.lock().addressee(), ..Marks::default() }.put(&mut user_properties);
             let (content_type, correlation_data) = (content_type.map(str::to_owned), correlation_data.clone());
             let properties = MessageProperties { content_type, correlation_data, user_properties, ..<_>::default() };
             let topic = format!("{topic}/{}", if succeeded { "succeeded" } else { "failed" });
@@ -354,11 +355,8 @@ impl Relay {
 
     fn may_receive(&self, topic: &str, marks: Marks<'_>) -> bool {
         let profile = self.link.seat.profile.lock();
-        match group_in(topic) {
-            Some(group) => {
-                profile.groups.contains_key(&*group) || profile.may(Permission::JoinLeaveGroup, Some(&group))
-            }
-            None => marks.to.is_none() || marks.to == self.user.as_deref(),
-        }
+        let may_read =
+            |group: &str| profile.groups.contains_key(group) || profile.may(Permission::JoinLeaveGroup, Some(group));
+        (marks.to.is_none() || marks.to == profile.addressee()) && group_in(topic).is_none_or(|group| may_read(&group))
     }
 }

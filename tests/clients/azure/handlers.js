@@ -4,7 +4,7 @@ const { X509Certificate, createHmac } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { test } = require("node:test");
 const express = require("express");
-const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket } = require("./support.js");
+const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket, until } = require("./support.js");
 
 /** A hub whose handler puts each event into an inbox. The test answers user events. */
 async function handled(t, name) {
@@ -70,6 +70,21 @@ test("events are signed, numbered, retried, and sent only to who agrees", async 
   assert.deepEqual(mqtt, { initiatedByClient: true, disconnectPacket: { code: 0, userProperties: null } });
 });
 
+test("a reliable connection does not move while a request is open", async (t) => {
+  const made = await handled(t, "moving");
+  const ws = await made.json(1, {}, RELIABLE);
+  const query = `awps_connection_id=${ws.id}&awps_reconnection_token=${ws.hello.reconnectionToken}`;
+  const back = () => socket(t, `ws://${node(2).ws}/client/hubs/moving?${query}`, RELIABLE);
+  const request = { type: "event", event: "e", data: 1, ackId: 1 };
+  ws.say(request);
+  const [, , open] = await made.next("connect", "connected", "e");
+  const refused = await back();
+  assert.equal(await Promise.race([refused.closed.then(([code]) => code), refused.frames.next()]), 1013);
+  open.response.end();
+  assert.equal((await ws.frames.next()).success, true);
+  assert.equal(await (await back()).ask(request), "Duplicate");
+});
+
 test("the connect handler gets a client's certificate", async (t) => {
   const made = await handled(t, "certified");
   await rookery("hub", "update", "certified", "--anonymous", "true", "--client-certificates", "true");
@@ -106,10 +121,28 @@ test("a node that stops says so, and the others go on", async (t) => {
   await made.next("connect", "connected");
   const staying = await made.json(2);
   await made.next("connect", "connected");
+  // The hub forgets the users of these sessions.
+  const { device, service } = await hub(t, "forgotten");
+  const kept = (clientId) => ({ clientId, clean: false, properties: { sessionExpiryInterval: 600 } });
+  const claims = (userId) => ({ userId, roles: [], groups: ["lobby"] });
+  for (const id of ["a", "b"]) {
+    await (await device(3, claims("ann"), kept(id))).endAsync();
+    await service(3).sendToConnection(id, 1);
+  }
+  await service(3).sendToAll(2, { filter: "userId eq 'ann'" });
+  await service(3).group("lobby").sendToAll(3);
   process.kill(node(3).pid, "SIGTERM");
   assert.equal((await leaving.closed)[0], 1001);
   await made.service(1).sendToAll("still here");
   assert.equal((await staying.frames.next()).data, "still here");
   assert.equal((await made.next("disconnected"))[0].headers["ce-connectionid"], leaving.id);
   assert.equal(await made.service(1).connectionExists(leaving.id), false);
+  await until(async () => !(await service(1).userExists("ann")));
+  for (const [id, user, texts] of [["a", "ann", "1234"], ["b", "eve", "34"]]) {
+    const client = await device(1, claims(user), kept(id));
+    await service(2).sendToConnection(id, 4);
+    let got = "";
+    while (!got.endsWith("4")) got += (await client.messages.next()).text;
+    assert.deepEqual([client.connack.sessionPresent, got], [true, texts]);
+  }
 });

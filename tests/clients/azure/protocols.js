@@ -2,6 +2,7 @@
 const assert = require("node:assert/strict");
 const { once } = require("node:events");
 const { readFileSync } = require("node:fs");
+const http = require("node:http");
 const net = require("node:net");
 const { test } = require("node:test");
 const { WebPubSubClient } = require("@azure/web-pubsub-client");
@@ -37,6 +38,7 @@ test("MQTT clients have their roles, and all of MQTT", async (t) => {
   assert.equal((await some.dismissed).reasonCode, 135);
   await assert.rejects(device(1, { roles: [] }, { will: { topic: "a", payload: "" } }), { code: 135 });
   await assert.rejects(device(1, {}, { clientId: reader.id }), { code: 133 });
+  await assert.rejects(device(1, {}, { clientId: "eyJhbGciOiJIUzI1NiJ9.e30" }), { code: 133 }, "ce-signature would complete this token");
 
   const [base, token] = (await url(2, { clientProtocol: "mqtt" })).split("?access_token=");
   await connect(t, base, { wsOptions: { headers: { Authorization: `Bearer ${token}` } } });
@@ -69,6 +71,36 @@ test("an MQTT session moves with its client, and not to another user", async (t)
   await service(1).closeConnection("d1", { reason: "enough" });
   assert.deepEqual(await other.dismissed.then((it) => [it.reasonCode, it.properties.reasonString]), [0x98, "enough"]);
   assert.equal((await device(1, { userId: "eve" }, kept)).connack.sessionPresent, false);
+});
+
+test("a session without a user ID gives its rights to nobody", async (t) => {
+  const { device, service } = await hub(t, "nameless", "--anonymous");
+  const kept = { clientId: "d", clean: false, properties: { sessionExpiryInterval: 600 } };
+  await (await device(1, { roles: [], groups: ["private", "open"] }, kept)).endAsync();
+  await service(1).grantPermission("d", "sendToGroup");
+  for (const group of ["private", "open"]) await service(1).group(group).sendToAll(1);
+  await service(1).sendToConnection("d", 2);
+  const next = await device(2, { roles: [], groups: ["open"] }, kept);
+  for (const topic of ["open", "$webpubsub/server/messages"]) assert.equal((await next.messages.next()).topic, topic);
+  await assert.rejects(next.publishAsync("a", "no", { qos: 1 }), { code: 135 });
+  assert.equal((await connect(t, `ws://${node(3).ws}/clients/mqtt/hubs/nameless`, kept)).connack.sessionPresent, false);
+});
+
+test("only a token lets an HTTP connection stay, and Host has no path", async (t) => {
+  const [address, port] = node(1).ws.split(":");
+  for (const [path, host, status] of [["/api/health", "h", 200], ["/api/other", "h", 404], ["/api/health", "h:1/api/hubs/a/%3Asend?", 400]]) {
+    const [answer] = await once(http.get({ host: address, port, path, headers: { host, connection: "keep-alive" } }), "response");
+    assert.deepEqual([answer.resume().statusCode, answer.headers.connection], [status, "close"]);
+  }
+});
+
+test("a reliable client may send a burst to its own group", async (t) => {
+  const ws = await (await hub(t, "burst")).json(1, { groups: ["g"] }, RELIABLE);
+  for (let n = 1; n <= 3000; n++) ws.say({ type: "sendToGroup", group: "g", data: n });
+  for (let n = 1; n <= 3000; n++) {
+    assert.equal((await ws.frames.next()).data, n);
+    if (n % 1000 === 0) ws.say({ type: "sequenceAck", sequenceId: n });
+  }
 });
 
 test("JSON clients and simple clients", async (t) => {
@@ -178,6 +210,13 @@ test("hubs are managed, and their keys admit only to them", async (t) => {
   await made.service(1, changed.connection_string).sendToAll("own");
   assert.equal(await secondary.frames.next(), '"own"');
   await assert.rejects(rookery("hub", "describe", "keys"), /several namespaces/);
+  const visit = (name, host) => socket(t, `ws://${node(1).ws}/client/hubs/${name}`, [], { headers: { host } });
+  await rookery("hub", "create", "open", "--namespace", "others", "--anonymous");
+  await visit("open", "balancer");
+  await assert.rejects(visit("open", "open.unknown.rookery.localhost"), { status: 401 });
+  await rookery("hub", "create", "open", "--namespace", dev.namespace);
+  await assert.rejects(visit("open", "balancer"), { status: 401 });
+  await visit("open", "open.others.rookery.localhost");
 
   const headers = { Authorization: `Bearer ${readFileSync(dev.api_token_file, "utf8").trim()}` };
   const base = `http://${node(2).rest}/client/v4/accounts/${dev.account}/pubsub/namespaces/${dev.namespace}/hubs`;
