@@ -31,5 +31,6 @@ pub mod retained;
 pub mod rng;
 pub mod saved;
 pub mod sessions;
+pub mod small_map;
 pub mod swim;
 pub mod topics;

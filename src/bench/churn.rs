@@ -115,8 +115,7 @@ fn connect_until(
         }
         let end = Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION));
         link.send(&end).map_err(|_| link.closed(None))?;
-        // Lets the server close first. Then the server's side has the TIME_WAIT, as with real clients.
-        while link.receive().is_ok() {}
+        link.await_close();
     }
     Ok(histogram)
 }

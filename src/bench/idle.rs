@@ -4,7 +4,6 @@
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use rookery_broker::mqtt::codec::{Disconnect, Packet, QoS, ReasonCode};
 use rookery_cluster::clock::{Clock, SystemClock};
 
 use super::options::BenchOptions;
@@ -15,8 +14,21 @@ use super::{BenchError, Credentials};
 
 /// The default of `--clients`.
 const CLIENTS: usize = 5_000;
-/// Clients that connect and subscribe at the same time: fewer than any server's backlog of connections.
-const TOGETHER: usize = 100;
+
+/// The memory of the server's processes before a run.
+pub(super) struct Memory(Vec<u64>);
+
+impl Memory {
+    pub(super) fn before(options: &BenchOptions) -> Result<Self, BenchError> {
+        memory(&options.pid).map(Self)
+    }
+
+    /// Waits for `--seconds`, and measures again. The run has made `count` connections, filters or sessions.
+    pub(super) fn after(self, options: &BenchOptions, count: u64) -> Result<Held, BenchError> {
+        std::thread::sleep(Duration::from_secs_f64(options.seconds));
+        Ok(Held { count, before: self.0, after: memory(&options.pid)? })
+    }
+}
 
 /// Runs the scenario. The latency is that of connecting and subscribing, for each group of clients that does it at the
 /// same time.
@@ -27,27 +39,25 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
     let topic = |n: usize| vec![format!("bench/{}/{n}", std::process::id())];
     let topics: Vec<_> = (0..who.len()).map(topic).collect();
     let topics: Vec<_> = topics.iter().map(Vec::as_slice).collect();
-    let qos = QoS::from_u8(options.qos).unwrap_or(QoS::AtMostOnce);
 
-    let before = memory(&options.pid)?;
+    let before = Memory::before(options)?;
     let mut timing = Timing::start(&options.pid)?;
     let mut latency = Latency::histogram();
     let mut links = Vec::with_capacity(who.len());
-    for (who, topics) in who.chunks(TOGETHER).zip(topics.chunks(TOGETHER)) {
+    for (who, topics) in who.chunks(options.together).zip(topics.chunks(options.together)) {
         let began = SystemClock.now();
         let mut batch = setup::connect_all(who, options.version())?;
-        setup::subscribe_all(&mut batch, topics, qos)?;
+        setup::subscribe_all(&mut batch, topics, options.quality())?;
         latency.saturating_record_n(SystemClock.now().since(began).as_micros() as u64, batch.len() as u64);
         links.extend(batch.into_iter().map(|(link, _)| link));
     }
     timing.stop(links.len() as u64)?;
-    std::thread::sleep(Duration::from_secs_f64(options.seconds));
-    let after = memory(&options.pid)?;
+    let held = before.after(options, links.len() as u64)?;
 
     let mut report = Report::new(options, timing, Latency::of(&latency));
-    report.held = Some(Held { connections: links.len() as u64, before, after });
+    report.held = Some(held);
     report.failed = links.iter().filter(|link| !is_open(link)).count() as u64;
-    links.iter_mut().for_each(end);
+    links.iter_mut().for_each(Link::leave);
     Ok(report)
 }
 
@@ -55,10 +65,4 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
 fn is_open(link: &Link) -> bool {
     let silent = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
     link.stream.set_nonblocking(true).is_ok() && link.stream.peek(&mut [0]).is_err_and(silent)
-}
-
-/// Sends a DISCONNECT.
-fn end(link: &mut Link) {
-    // The run is over, so it does not matter whether the server reads it.
-    let _ = link.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
 }

@@ -125,7 +125,8 @@ impl Load {
             scratch: vec![0; SCRATCH_BYTES.max(2 * (options.payload + BURST_BYTES))],
             start,
             window: options.window,
-            rate: (options.scenario == Scenario::Latency).then_some(options.rate.unwrap_or(RATE)),
+            rate: matches!(options.scenario, Scenario::Latency | Scenario::Fleet)
+                .then_some(options.rate.unwrap_or(RATE)),
             paced: 0,
             pids: options.pid.clone(),
             warmup: Duration::from_secs_f64(options.warmup),

@@ -11,6 +11,7 @@ mod churn;
 mod conn;
 mod credentials;
 mod error;
+mod filters;
 mod flow;
 mod idle;
 mod load;
@@ -18,6 +19,7 @@ mod options;
 mod plan;
 mod process;
 mod report;
+mod sessions;
 mod setup;
 mod takeover;
 mod wild;
@@ -39,11 +41,15 @@ pub fn run(options: &BenchOptions) -> Result<Report, BenchError> {
         Scenario::Takeover => takeover::run(options),
         Scenario::Admin => admin::run(options),
         Scenario::Idle => idle::run(options),
+        Scenario::Filters => filters::run(options),
+        Scenario::Sessions => sessions::run(options),
+        Scenario::Storm => sessions::storm(options),
         Scenario::Fanout
         | Scenario::Fanin
         | Scenario::Pairs
         | Scenario::Wild
         | Scenario::Shared
-        | Scenario::Latency => load::run(options),
+        | Scenario::Latency
+        | Scenario::Fleet => load::run(options),
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use rookery_broker::mqtt::codec::Version;
+use rookery_broker::mqtt::codec::{QoS, Version};
 
 use super::{BenchError, wild};
 
@@ -28,15 +28,24 @@ pub struct BenchOptions {
     /// With several servers: both clients of a pair use the same one.
     #[arg(long)]
     pub local: bool,
-    /// Publishers (fanin, pairs, latency: 50; wild, shared: 10).
+    /// Publishers (fanin, pairs, latency: 50; wild, shared: 10; fleet: 500).
     #[arg(long)]
     pub pubs: Option<usize>,
     /// Subscribers (fanout: 100; wild: 500, or a multiple of it; shared: 10).
     #[arg(long)]
     pub subs: Option<usize>,
-    /// Clients (connect: 50, takeover: 1, idle: 5000, admin: 64).
+    /// Clients (connect: 50, takeover: 1, idle: 5000, admin: 64, filters: 100), or clients at one time (sessions, storm: 30).
     #[arg(long)]
     pub clients: Option<usize>,
+    /// How many filters (filters: 100000), or sessions (sessions, storm: 10000).
+    #[arg(long)]
+    pub count: Option<usize>,
+    /// Clients that connect and subscribe at the same time (idle).
+    #[arg(long, default_value_t = 100)]
+    pub together: usize,
+    /// Each filter ends with a wildcard level (filters).
+    #[arg(long)]
+    pub wildcard: bool,
     /// Quality of service for publishing and subscribing.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
@@ -49,13 +58,13 @@ pub struct BenchOptions {
     /// Size of a message in bytes, at least 20.
     #[arg(long, default_value_t = 64)]
     pub payload: usize,
-    /// Seconds to measure. For idle: how long the connections are held before the memory is measured.
+    /// Seconds to measure. For idle, filters and sessions: the pause before the memory is measured.
     #[arg(long, default_value_t = 3.0)]
     pub seconds: f64,
     /// Seconds of load before the measurement.
     #[arg(long, default_value_t = 1.0)]
     pub warmup: f64,
-    /// Messages per second of all publishers together (latency: 1000), or takeovers per second of each client
+    /// Messages per second of all publishers together (latency, fleet: 1000), or takeovers per second of each client
     /// (takeover: 8).
     #[arg(long)]
     pub rate: Option<f64>,
@@ -111,6 +120,14 @@ pub enum Scenario {
     Latency,
     /// Callers that write through the administration API.
     Admin,
+    /// Many filters that differ in a device's name; measures the memory of each server.
+    Filters,
+    /// Clients that connect, subscribe, and leave a session behind.
+    Sessions,
+    /// Clients with sessions that all come back at once.
+    Storm,
+    /// Like latency, with many pairs that each send little.
+    Fleet,
 }
 
 impl BenchOptions {
@@ -129,9 +146,9 @@ impl BenchOptions {
         if self.rate.is_some_and(|rate| !(rate > 0.0 && rate <= 1e7)) {
             return bad("--rate must be above 0 and at most 10000000");
         }
-        let counts = [self.pubs, self.subs, self.clients];
+        let counts = [self.pubs, self.subs, self.clients, self.count, Some(self.together)];
         if counts.contains(&Some(0)) || self.window == 0 || self.inflight == 0 {
-            return bad("--pubs, --subs, --clients, --window and --inflight must be at least 1");
+            return bad("--pubs, --subs, --clients, --count, --together, --window and --inflight must be at least 1");
         }
         if self.inflight > 65_535 {
             return bad("--inflight must be at most 65535, the number of packet identifiers");
@@ -141,15 +158,19 @@ impl BenchOptions {
                 "wild: --subs must be a multiple of 500, because each group of 500 gets five copies of every message",
             );
         }
-        if self.scenario == Scenario::Idle && self.pid.is_empty() {
-            return bad("idle: --pid is required, because this scenario measures the server's memory");
+        if matches!(self.scenario, Scenario::Idle | Scenario::Filters) && self.pid.is_empty() {
+            return bad("--pid is required, because this scenario measures the server's memory");
         }
         Ok(())
     }
 
     /// The number of publishers.
     pub(super) fn publishers(&self) -> usize {
-        self.pubs.unwrap_or(if matches!(self.scenario, Scenario::Wild | Scenario::Shared) { 10 } else { 50 })
+        self.pubs.unwrap_or(match self.scenario {
+            Scenario::Wild | Scenario::Shared => 10,
+            Scenario::Fleet => 500,
+            _ => 50,
+        })
     }
 
     /// The number of subscribers, if it does not follow from the number of publishers.
@@ -164,6 +185,10 @@ impl BenchOptions {
     /// The servers as `host:port`.
     pub(super) fn servers(&self) -> Vec<String> {
         if self.hosts.is_empty() { vec![format!("{}:{}", self.host, self.port)] } else { self.hosts.clone() }
+    }
+
+    pub(super) fn quality(&self) -> QoS {
+        QoS::from_u8(self.qos).unwrap_or(QoS::AtMostOnce)
     }
 
     pub(super) fn version(&self) -> Version {

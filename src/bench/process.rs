@@ -21,14 +21,13 @@ pub(super) fn own_cpu_seconds() -> f64 {
     cpu_of(std::process::id()).unwrap_or(0.0)
 }
 
-/// Resident memory of all these processes together, bytes.
-pub(super) fn memory(pids: &[u32]) -> Result<u64, BenchError> {
-    let mut sum = 0;
-    for &pid in pids {
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
-        sum += field(&status.map_err(|error| BenchError::Process { pid, error })?, "VmRSS:");
-    }
-    Ok(sum)
+/// Resident memory of each of these processes, bytes.
+pub(super) fn memory(pids: &[u32]) -> Result<Vec<u64>, BenchError> {
+    let of = |&pid: &u32| match std::fs::read_to_string(format!("/proc/{pid}/status")) {
+        Ok(status) => Ok(field(&status, "VmRSS:")),
+        Err(error) => Err(BenchError::Process { pid, error }),
+    };
+    pids.iter().map(of).collect()
 }
 
 /// Highest resident memory of each process since its start, summed, bytes.

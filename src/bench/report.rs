@@ -33,25 +33,31 @@ pub struct Report {
     pub failed: u64,
     /// For takeovers: how the old connections ended.
     pub told: Option<Told>,
-    /// For idle connections: the server's memory.
+    /// For idle connections, filters and sessions: the server's memory.
     pub held: Option<Held>,
 }
 
-/// Resident memory of the server with and without idle connections, bytes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Resident memory of the server's processes with and without some connections, filters or sessions, bytes.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// How many connections were opened.
-    pub connections: u64,
-    /// Memory before the first connection.
-    pub before: u64,
-    /// Memory with all connections.
-    pub after: u64,
+    /// How many there are.
+    pub count: u64,
+    /// The memory of each process before the first one.
+    pub before: Vec<u64>,
+    /// The memory of each process with all of them.
+    pub after: Vec<u64>,
 }
 
 impl Held {
-    /// Memory per connection. Negative if the server freed more than the connections needed.
-    pub fn bytes_per_connection(&self) -> f64 {
-        (self.after as f64 - self.before as f64) / self.connections as f64
+    /// What one of them takes in each process. Negative if the process freed more than they needed.
+    pub fn bytes_by_process(&self) -> Vec<f64> {
+        let grown = |(before, after): (&u64, &u64)| (*after as f64 - *before as f64) / self.count as f64;
+        self.before.iter().zip(&self.after).map(grown).collect()
+    }
+
+    /// What one of them takes in all processes together.
+    pub fn bytes_each(&self) -> f64 {
+        self.bytes_by_process().iter().sum()
     }
 }
 
@@ -130,6 +136,14 @@ impl Latency {
         Histogram::new_with_max(LONGEST_MICROS, 3).expect("bounds that the library takes")
     }
 
+    /// Does something, and records how long it took.
+    pub(super) fn time<T>(histogram: &mut Histogram<u64>, work: impl FnOnce() -> T) -> T {
+        let began = SystemClock.now();
+        let result = work();
+        histogram.saturating_record(SystemClock.now().since(began).as_micros() as u64);
+        result
+    }
+
     pub(super) fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         Self { p50: at(0.5), p99: at(0.99), p999: at(0.999), max: histogram.max() }
@@ -187,10 +201,11 @@ impl Report {
                        "closed_silently": told.silently, "still_open": told.open}),
             );
         }
-        if let (Some(held), Some(object)) = (self.held, value.as_object_mut()) {
+        if let (Some(held), Some(object)) = (&self.held, value.as_object_mut()) {
             object.insert(
                 "rss_bytes".into(),
-                json!({"before": held.before, "after": held.after, "per_connection": held.bytes_per_connection()}),
+                json!({"before": held.before.iter().sum::<u64>(), "after": held.after.iter().sum::<u64>(),
+                       format!("per_{}", self.unit()): held.bytes_each(), "by_process": held.bytes_by_process()}),
             );
         }
         value
@@ -227,8 +242,13 @@ impl Report {
             cells.push(("silent", told.silently.to_string()));
             cells.push(("open", told.open.to_string()));
         }
-        if let Some(held) = self.held {
-            cells.push(("rss/connection", format!("{:.0} B", held.bytes_per_connection())));
+        let memory = format!("rss/{}", self.unit());
+        if let Some(held) = &self.held {
+            let each = match self.scenario {
+                Scenario::Idle => vec![held.bytes_each()],
+                _ => held.bytes_by_process(),
+            };
+            cells.push((&memory, each.iter().map(|bytes| format!("{bytes:.0} B")).collect::<Vec<_>>().join(", ")));
         }
         let widths: Vec<usize> = cells.iter().map(|(head, cell)| head.len().max(cell.chars().count())).collect();
         let line = |texts: Vec<&str>| {
@@ -237,6 +257,15 @@ impl Report {
         let heads = line(cells.iter().map(|(head, _)| *head).collect());
         let row = line(cells.iter().map(|(_, cell)| cell.as_str()).collect());
         format!("{heads}\n{row}")
+    }
+
+    /// What the memory is measured for.
+    fn unit(&self) -> &'static str {
+        match self.scenario {
+            Scenario::Filters => "filter",
+            Scenario::Sessions => "session",
+            _ => "connection",
+        }
     }
 
     fn name(&self) -> &'static str {
@@ -251,6 +280,10 @@ impl Report {
             Scenario::Idle => "idle",
             Scenario::Latency => "latency",
             Scenario::Admin => "admin",
+            Scenario::Filters => "filters",
+            Scenario::Sessions => "sessions",
+            Scenario::Storm => "storm",
+            Scenario::Fleet => "fleet",
         }
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{
-    Connack, Connect, MAX_PACKET, Packet, PacketId, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version,
-    decode, encode, split,
+    Connack, Connect, Disconnect, MAX_PACKET, Packet, PacketId, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter,
+    Version, decode, encode, split,
 };
 
 use super::{BenchError, Credential};
@@ -17,6 +17,9 @@ use super::{BenchError, Credential};
 const ANSWER: Duration = Duration::from_secs(30);
 /// Longer than any run, so that the clients need no pings.
 const KEEP_ALIVE_SECONDS: u16 = 3600;
+
+/// How long a session outlives its connection with MQTT 5.
+const SESSION_SECONDS: u32 = 3600;
 
 /// A connection with a blocking socket.
 pub(super) struct Link {
@@ -30,22 +33,32 @@ pub(super) struct Link {
 impl Link {
     /// Connects the socket and sends CONNECT.
     pub(super) fn open(server: &str, who: &Credential, version: Version) -> Result<Self, BenchError> {
+        Self::dial(server, who, Connect::new(version, who.client_id.clone()))
+    }
+
+    /// As [`Link::open`], with a session that outlives the connection.
+    pub(super) fn resume(server: &str, who: &Credential, version: Version) -> Result<Self, BenchError> {
+        let mut connect = Connect { clean_start: false, ..Connect::new(version, who.client_id.clone()) };
+        connect.properties.session_expiry = (version == Version::V5).then_some(SESSION_SECONDS);
+        Self::dial(server, who, connect)
+    }
+
+    fn dial(server: &str, who: &Credential, connect: Connect) -> Result<Self, BenchError> {
         let refuse = |error| BenchError::Connect { server: server.to_owned(), error };
         let addresses = server.to_socket_addrs().map_err(refuse)?;
         let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address");
         for address in addresses {
             match TcpStream::connect(address) {
-                Ok(stream) => return Self::greet(stream, server, who, version).map_err(refuse),
+                Ok(stream) => return Self::greet(stream, server, who, connect).map_err(refuse),
                 Err(error) => last = error,
             }
         }
         Err(refuse(last))
     }
 
-    fn greet(stream: TcpStream, server: &str, who: &Credential, version: Version) -> std::io::Result<Self> {
+    fn greet(stream: TcpStream, server: &str, who: &Credential, mut connect: Connect) -> std::io::Result<Self> {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(ANSWER))?;
-        let mut connect = Connect::new(version, who.client_id.clone());
         connect.keep_alive = KEEP_ALIVE_SECONDS;
         if let Some(token) = &who.token {
             connect.user_name = Some(who.client_id.clone());
@@ -55,7 +68,7 @@ impl Link {
             stream,
             server: server.to_owned(),
             client_id: who.client_id.clone(),
-            version,
+            version: connect.version,
             input: BytesMut::new(),
         };
         link.send(&Packet::Connect(Box::new(connect)))?;
@@ -88,6 +101,16 @@ impl Link {
             },
             other => Err(self.misplaced(&other)),
         }
+    }
+
+    /// Sends DISCONNECT. It does not matter whether the server reads it.
+    pub(super) fn leave(&mut self) {
+        let _ = self.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
+    }
+
+    /// Lets the server close first. Then the server's side has the TIME_WAIT, as with real clients.
+    pub(super) fn await_close(&mut self) {
+        while self.receive().is_ok() {}
     }
 
     /// Waits for the next packet. Fails if the server closes the connection or is silent for 30 s.

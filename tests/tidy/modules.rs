@@ -99,6 +99,7 @@ const ROUTES: &str = "broker/src/core/routes";
 const RNG: &str = "cluster/src/rng";
 const SAVED: &str = "cluster/src/saved";
 const SESSIONS: &str = "cluster/src/sessions";
+const SMALL_MAP: &str = "cluster/src/small_map";
 const STATS: &str = "broker/src/core/stats";
 const TENANTS: &str = "broker/src/core/tenants";
 const VIEW: &str = "broker/src/core/view";
@@ -143,11 +144,12 @@ pub const MODULES: &[Module] = &[
     driver(PKI, &["parking_lot", "rcgen", "ring", "rustls", "x509_parser"], &[CLOCK, IDS, RNG]),
     // cluster: the state machines and tables
     pure(DISTANCE, &[], &[CLOCK, IDS]),
-    pure(TOPICS, &[], &[IDS, LIMITS]),
+    pure(SMALL_MAP, &[], &[]),
+    pure(TOPICS, &["hashbrown"], &[IDS, LIMITS, SMALL_MAP]),
     pure("cluster/src/membership", &["foca", "postcard", "rand"], &[CLOCK, DISTANCE, IDS, LIMITS]),
     pure(METADATA, &["imbl", "postcard"], &[CLOCK, CONSENSUS, IDS, LEVEL, LIMITS, TOPICS]),
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
-    pure(SESSIONS, &["imbl", "postcard"], &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, RETAINED]),
+    pure(SESSIONS, &["imbl", "postcard"], &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SMALL_MAP]),
     pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS]),
     pure(RETAINED, &[], &[CLOCK, IDS, LIMITS]),
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
@@ -241,7 +243,20 @@ pub const MODULES: &[Module] = &[
     pure(
         CLIENTS,
         &["slab"],
-        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", KEYS, TENANTS, VIEW],
+        &[
+            CLOCK,
+            HANDLE,
+            IDS,
+            LIMITS,
+            RETAINED,
+            SMALL_MAP,
+            TOPICS,
+            CODEC,
+            "broker/src/mqtt/session",
+            KEYS,
+            TENANTS,
+            VIEW,
+        ],
     ),
     pure(
         "broker/src/core",

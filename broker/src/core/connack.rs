@@ -1,7 +1,5 @@
 //! Sends CONNACK and everything that follows it at once. From then on the client is served.
 
-use std::sync::Arc;
-
 use super::clients::Client;
 use super::read::Fault;
 use super::{ConnKey, Core, Effect};
@@ -40,7 +38,7 @@ impl Core {
     /// delete them.
     fn forget_earlier(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.active(key) else { return };
-        let filters: Vec<Arc<str>> = client.take_filters().into_iter().collect();
+        let filters = client.take_filters();
         // No packet waits for the shard's answer, so any identifier will do.
         self.persist(key, PacketId::MIN, filters, out);
     }

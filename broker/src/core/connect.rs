@@ -150,11 +150,12 @@ impl Core {
             self.refuse_claimed(key, ending, out);
             return false;
         }
-        let Some((connect, admitted)) = self.clients.take_claiming(key) else { return false };
+        let Some((connect, mut admitted)) = self.clients.take_claiming(key) else { return false };
         let session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
         let expiry = connect::session_expiry(&connect, &admitted.settings);
         let tenant = self.tenants.of(admitted.broker);
         self.tenants[tenant].connection_began();
+        admitted.settings = self.tenants[tenant].shared(admitted.settings);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
         let client = Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable));
         self.begin_session(key, connect, client, grant, out);

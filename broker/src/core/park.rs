@@ -33,7 +33,7 @@ impl Core {
         let owed = !client.session().acks.is_empty();
         let key = self.clients.park(self.clock, client);
         if let Some(client) = self.clients.client(key) {
-            self.tenants[tenant].rekey(old, key, client.filters().iter());
+            self.tenants[tenant].rekey(old, key, client.filters());
         }
         self.clients.succeed(old, key, owed);
         self.clients.send_due_acks(key);
@@ -56,7 +56,7 @@ impl Core {
 
     /// Moves the subscriptions and unaccepted publishes of a session from the key `old` to `new`.
     pub(super) fn rekey(&mut self, old: ConnKey, new: ConnKey, client: &Client) {
-        self.tenants[client.tenant()].rekey(old, new, client.filters().iter());
+        self.tenants[client.tenant()].rekey(old, new, client.filters());
         self.clients.succeed(old, new, !client.session().acks.is_empty());
     }
 

@@ -60,7 +60,7 @@ impl Core {
             session_expiry: client.durable().map_or(0, |durable| durable.expiry),
             queued: count(session.queued()),
             unacknowledged: count(session.in_flight()),
-            subscribed: count(client.filters().len()),
+            subscribed: count(client.subscriptions()),
             subscriptions,
         })
     }

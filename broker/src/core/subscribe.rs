@@ -270,7 +270,7 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return };
         let acl = client.admitted().acl.clone();
         let allowed = |filter: &str| validate_filter(filter).is_ok_and(|parsed| acl.may_subscribe(&parsed));
-        let forbidden: Vec<Arc<str>> = client.filters().iter().filter(|filter| !allowed(filter)).cloned().collect();
+        let forbidden: Vec<Arc<str>> = client.filters().filter(|filter| !allowed(filter)).cloned().collect();
         let shares = client.session().shares().into_iter().filter(|share| !allowed(share)).collect();
         // First, so that the client is not a member any more when other members are chosen.
         for filter in &forbidden {

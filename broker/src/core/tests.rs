@@ -18,6 +18,7 @@ use crate::mqtt::codec::{
 
 mod again;
 mod confirm;
+mod costs;
 mod drain;
 mod ends;
 mod events;

@@ -1,6 +1,7 @@
 //! One node's view of the subscription interest in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::barrier::Barriers;
 use super::inbound::Inbound;
@@ -17,12 +18,10 @@ use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
 /// has passed, pass [`Input::Tick`].
 pub struct Hub {
     workers: Workers,
-    /// The workers of this node that have subscribers to each filter.
-    held: BTreeMap<Interest, BTreeSet<WorkerId>>,
+    /// The filters that have subscribers at each worker of this node, by broker. No set or map in it is empty.
+    held: BTreeMap<BrokerId, BTreeMap<WorkerId, BTreeSet<Arc<str>>>>,
     /// The same filters, for snapshots.
     own: Interests,
-    /// Number of filters that each worker has, by broker.
-    serving: BTreeMap<BrokerId, BTreeMap<WorkerId, usize>>,
     peers: BTreeMap<NodeId, Peer>,
     barriers: Barriers,
     /// Whether the live set is known.
@@ -44,7 +43,6 @@ impl Hub {
             workers: Workers::new(workers),
             held: BTreeMap::new(),
             own: Interests::new(),
-            serving: BTreeMap::new(),
             peers: BTreeMap::new(),
             barriers: Barriers::default(),
             informed: false,
@@ -157,13 +155,15 @@ impl Hub {
     }
 
     fn on_subscribe(&mut self, now: Moment, worker: WorkerId, interest: Interest, token: u64, out: &mut Vec<Output>) {
-        let holders = self.held.entry(interest.clone()).or_default();
-        let first = holders.is_empty();
-        if holders.insert(worker) {
-            self.serve(&interest, worker, true, out);
+        let workers = self.held.entry(interest.broker).or_default();
+        let filters = workers.entry(worker).or_default();
+        if filters.insert(interest.filter.clone()) {
+            if filters.len() == 1 {
+                out.push(Output::Serving { broker: interest.broker, workers: workers.keys().copied().collect() });
+            }
             self.workers.change(Holder::Worker(worker), interest.clone(), true);
         }
-        if first {
+        if !self.own.contains(&interest) {
             self.tell_peers(&interest, true);
             self.own.insert(interest);
         }
@@ -173,38 +173,28 @@ impl Hub {
     }
 
     fn on_unsubscribe(&mut self, worker: WorkerId, interest: Interest, out: &mut Vec<Output>) {
-        let Some(holders) = self.held.get_mut(&interest) else { return };
-        if !holders.remove(&worker) {
+        let Some(workers) = self.held.get_mut(&interest.broker) else { return };
+        let Some(filters) = workers.get_mut(&worker) else { return };
+        if !filters.remove(&interest.filter) {
             return;
         }
-        if holders.is_empty() {
-            self.held.remove(&interest);
+        if filters.is_empty() {
+            workers.remove(&worker);
+            out.push(Output::Serving { broker: interest.broker, workers: workers.keys().copied().collect() });
+        }
+        let is_last = !workers.values().any(|filters| filters.contains(&interest.filter));
+        if workers.is_empty() {
+            self.held.remove(&interest.broker);
+        }
+        if is_last {
             self.own.remove(&interest);
             self.tell_peers(&interest, false);
         }
-        self.serve(&interest, worker, false, out);
         self.workers.change(Holder::Worker(worker), interest, false);
     }
 
     fn tell_peers(&mut self, interest: &Interest, wanted: bool) {
         self.peers.values_mut().for_each(|peer| peer.to.change(interest, wanted));
-    }
-
-    /// Counts the worker's filters of the broker. Its first and last filter change where publishes must go.
-    fn serve(&mut self, interest: &Interest, worker: WorkerId, wanted: bool, out: &mut Vec<Output>) {
-        let workers = self.serving.entry(interest.broker).or_default();
-        let count = workers.entry(worker).or_default();
-        *count = if wanted { *count + 1 } else { *count - 1 };
-        let changed = *count == usize::from(wanted);
-        if *count == 0 {
-            workers.remove(&worker);
-        }
-        if changed {
-            out.push(Output::Serving { broker: interest.broker, workers: workers.keys().copied().collect() });
-        }
-        if workers.is_empty() {
-            self.serving.remove(&interest.broker);
-        }
     }
 
     fn settle(&mut self, now: Moment, seen_through: u64, out: &mut Vec<Output>) {

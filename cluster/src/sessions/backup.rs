@@ -234,9 +234,8 @@ impl ShardState {
 
 /// The session's next filters after `after`. `None` after the last one.
 fn some_filters(session: &Session, after: Option<&Arc<str>>) -> Option<Vec<Subscription>> {
-    let from = after.map_or(Bound::Unbounded, Bound::Excluded);
     let (mut filters, mut bytes) = (Vec::new(), 0);
-    for (filter, options) in session.subscriptions.range::<Arc<str>, _>((from, Bound::Unbounded)) {
+    for (filter, options) in session.subscriptions.after(after) {
         bytes += filter.len() + ENTRY_BYTES;
         filters.push((filter.clone(), *options));
         if bytes >= FILTERS_BYTES {

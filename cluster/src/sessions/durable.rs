@@ -2,7 +2,6 @@
 //!
 //! Their queues and in-flight messages are not here, but at the session's home: the worker that served it last.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use super::{ClaimKey, Claimant, Effect, Outcome, RECALL_BYTES, Refusal, ShardLim
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
 use crate::ids::{Epoch, NodeLife, SessionId, WorkerId};
 use crate::level::Level;
+use crate::small_map::SmallMap;
 
 /// A client's session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub(super) struct Session {
     pub(super) id: SessionId,
     /// Filters as the client sent them, with their options. The client's worker enforces the broker's limit on their
     /// number.
-    pub(super) subscriptions: BTreeMap<Arc<str>, u64>,
+    pub(super) subscriptions: SmallMap<Arc<str>, u64>,
     /// The worker that has its queue, as of its last release.
     pub(super) home: Option<Home>,
     /// Session expiry since it last lost its connection, seconds. `None`: it always had one.
@@ -39,8 +39,7 @@ impl Session {
 
     /// The subscriptions after `after`, as many as fit into an answer.
     pub(super) fn page(&self, after: Option<&Arc<str>>) -> Outcome {
-        let from = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let mut rest = self.subscriptions.range::<Arc<str>, _>((from, std::ops::Bound::Unbounded)).peekable();
+        let mut rest = self.subscriptions.after(after).peekable();
         let mut subscriptions: Vec<Subscription> = Vec::new();
         let mut bytes = 0;
         while let Some((filter, options)) = rest.next_if(|_| bytes < RECALL_BYTES) {
@@ -86,7 +85,7 @@ impl ShardState {
         } else if claim.session_expiry > 0 {
             let session = Session {
                 id: SessionId(epoch.0),
-                subscriptions: BTreeMap::new(),
+                subscriptions: SmallMap::default(),
                 home: None,
                 kept_for: None,
                 ends: None,

@@ -52,7 +52,7 @@ impl ShardState {
             Some(session)
                 if !self.is_served(key)
                     && !session.home.is_some_and(lives)
-                    && !ends_with_its_state(session.subscriptions.values().copied()) =>
+                    && !ends_with_its_state(session.subscriptions.iter().map(|(_, options)| *options)) =>
             {
                 self.homeless.insert(key.clone(), (session.id, session.home));
             }

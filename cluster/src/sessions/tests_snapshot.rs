@@ -1,7 +1,5 @@
 //! Snapshots with inconsistent timers, which no shard writes: shard time still passes.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 
 use super::durable::Session;
@@ -95,7 +93,7 @@ fn a_timer_of_no_session_or_will_is_dropped() {
 #[test]
 fn a_queue_of_ends_without_sessions_comes_to_its_end() {
     let session =
-        Session { id: SessionId(1), subscriptions: BTreeMap::new(), home: None, kept_for: None, ends: Some(40) };
+        Session { id: SessionId(1), subscriptions: Default::default(), home: None, kept_for: None, ends: Some(40) };
     let mut state = ShardState { sessions: [(key(), session)].into(), ..ShardState::default() };
     state.ending = [(5, key()), (40, key())].into();
     state.due = [(5, key())].into();

@@ -54,9 +54,13 @@ impl Hasher for Folded {
         self.mix(word(low), word(high) ^ (bytes.len() as u64).rotate_right(8));
     }
 
-    // `str` appends this byte to each hash, to tell ("a", "b") from ("ab", ""). A key here is a single str, and `write`
-    // has mixed in its length.
+    // `str` appends this byte to each hash, to tell ("a", "b") from ("ab", ""). `write` has mixed in the length
+    // already.
     fn write_u8(&mut self, _: u8) {}
+
+    fn write_u64(&mut self, word: u64) {
+        self.mix(word, 0);
+    }
 
     fn finish(&self) -> u64 {
         fold(self.state, self.right)

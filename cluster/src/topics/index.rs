@@ -1,41 +1,48 @@
 //! The index from topic filters to their subscribers.
 
-use std::collections::HashMap;
+mod shapes;
 
-use super::entries::Entries;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+
+use self::shapes::{Pattern, Shapes, hash_of};
 use super::hash::Seeded;
+use crate::small_map::SmallMap;
 
 /// A map (filter, `K`) -> `V` that finds all entries whose filter matches a topic name.
 ///
-/// It is a trie of levels. A look-up takes one or two steps per level for each branch that matches, however many
-/// filters there are, and allocates nothing. Filters (without the `$share` prefix) must have passed
-/// [`validate_filter`](super::validate_filter) and topics [`validate_topic`](super::validate_topic), which bound the
-/// depth.
+/// All filters are in one hash table, which shares their text with the caller. Beside it, the index knows their
+/// *shapes*: which levels are wildcards. A million filters `cmd/DEVICE/+` have one shape. For a given topic, each shape
+/// has only one filter that can match, so a look-up asks the table once for each shape that fits the topic's number of
+/// levels. It allocates nothing.
+///
+/// Filters (without the `$share` prefix) must have passed [`validate_filter`](super::validate_filter), which bounds
+/// their depth.
 #[derive(Debug)]
 pub struct Index<K, V> {
-    root: Node<K, V>,
+    filters: HashTable<Filter<K, V>>,
+    shapes: Shapes,
+    /// How many filters begin with each level that begins with `$`.
+    reserved: BTreeMap<Box<str>, usize>,
     len: usize,
     hasher: Seeded,
 }
 
 #[derive(Debug)]
-struct Node<K, V> {
-    /// Entries of the filter that ends here.
-    exact: Entries<K, V>,
-    /// Entries of the filter that ends here with `/#`.
-    multi: Entries<K, V>,
-    /// The child for the level `+`.
-    single: Option<Box<Node<K, V>>>,
-    /// The other children. They are never iterated while matching, so their order has no effect.
-    children: HashMap<Box<str>, Node<K, V>, Seeded>,
+struct Filter<K, V> {
+    text: Arc<str>,
+    /// Never empty.
+    entries: SmallMap<K, V>,
 }
 
 impl<K: Ord, V> Index<K, V> {
     /// An empty index. `seed` keeps clients from choosing names that collide. It is random, one per process (fixed in
     /// tests).
     pub fn new(seed: u64) -> Self {
-        let hasher = Seeded::new(seed);
-        Self { root: Node::new(hasher), len: 0, hasher }
+        let (filters, shapes, reserved) = Default::default();
+        Self { filters, shapes, reserved, len: 0, hasher: Seeded::new(seed) }
     }
 
     /// Number of (filter, key) entries.
@@ -48,163 +55,86 @@ impl<K: Ord, V> Index<K, V> {
         self.len == 0
     }
 
-    /// Whether some filter begins with this level, which is no wildcard.
+    /// Whether some filter begins with this level, which begins with `$`.
     pub fn has_first_level(&self, level: &str) -> bool {
-        self.root.children.contains_key(level)
+        self.reserved.contains_key(level)
     }
 
     /// Adds or replaces the entry of `key` under `filter`. Gives the old one.
-    pub fn insert(&mut self, filter: &str, key: K, value: V) -> Option<V> {
+    pub fn insert(&mut self, filter: Arc<str>, key: K, value: V) -> Option<V> {
         let hasher = self.hasher;
-        let mut node = &mut self.root;
-        let (path, multi) = split_multi(filter);
-        for level in levels(path) {
-            node = match level {
-                "+" => node.single.get_or_insert_with(|| Box::new(Node::new(hasher))),
-                name => node.children.entry(name.into()).or_insert_with(|| Node::new(hasher)),
-            };
-        }
-        let replaced = node.entries_mut(multi).insert(key, value);
+        let found =
+            self.filters.entry(hash_of(hasher, &filter), |it| it.text == filter, |it| hash_of(hasher, &it.text));
+        let mut found = found.or_insert_with(|| {
+            self.shapes.add(&filter);
+            if let Some(first) = reserved_level(&filter) {
+                *self.reserved.entry(first.into()).or_default() += 1;
+            }
+            Filter { text: filter, entries: SmallMap::default() }
+        });
+        let replaced = found.get_mut().entries.insert(key, value);
         self.len += usize::from(replaced.is_none());
         replaced
     }
 
     /// Removes the entry of `key` under `filter`, and gives it.
     pub fn remove(&mut self, filter: &str, key: &K) -> Option<V> {
-        let (path, multi) = split_multi(filter);
-        let removed = self.root.remove(path, multi, key);
-        self.len -= usize::from(removed.is_some());
-        removed
+        let mut found = self.filters.find_entry(hash_of(self.hasher, filter), |it| *it.text == *filter).ok()?;
+        let (_, removed) = found.get_mut().entries.remove(key)?;
+        self.len -= 1;
+        if found.get().entries.is_empty() {
+            found.remove();
+            self.forget(filter);
+        }
+        Some(removed)
+    }
+
+    /// The last entry of `filter` was removed.
+    fn forget(&mut self, filter: &str) {
+        self.shapes.remove(filter);
+        if let Some(first) = reserved_level(filter)
+            && let Some(count) = self.reserved.get_mut(first)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.reserved.remove(first);
+            }
+        }
+        // An index that once had a million filters does not keep their table for ever.
+        if self.filters.capacity() > 4 * self.filters.len() + 16 {
+            let hasher = self.hasher;
+            self.filters.shrink_to_fit(|it| hash_of(hasher, &it.text));
+        }
     }
 
     /// The value of `key` under exactly `filter`.
     pub fn get(&self, filter: &str, key: &K) -> Option<&V> {
-        let (path, multi) = split_multi(filter);
-        let mut node = &self.root;
-        for level in levels(path) {
-            node = if level == "+" { node.single.as_deref()? } else { node.children.get(level)? };
-        }
-        if multi { node.multi.get(key) } else { node.exact.get(key) }
+        self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter)?.entries.get(key)
     }
 
     /// Calls `visit` for every entry whose filter matches `topic`. Entries under one filter come in the order of their
     /// keys. A key under several matching filters comes once for each.
     pub fn for_each_match(&self, topic: &str, mut visit: impl FnMut(&K, &V)) {
-        // §4.7.2: a leading wildcard does not match a topic that begins with `$`.
-        if topic.starts_with('$') {
-            let (first, rest) = split_level(topic);
-            if let Some(child) = self.root.children.get(first) {
-                child.visit(rest, &mut visit);
+        self.shapes.for_each(self.hasher, topic, &mut |hash, pattern: Pattern| {
+            if let Some(filter) = self.filters.find(hash, |it| pattern.is(&it.text, topic)) {
+                filter.entries.iter().for_each(|(key, value)| visit(key, value));
             }
-        } else {
-            self.root.visit(Some(topic), &mut visit);
-        }
+        });
     }
 
-    /// All filters with at least one entry, sorted.
-    pub fn filters(&self) -> Vec<String> {
-        let mut found = Vec::new();
-        self.root.collect(&mut Vec::new(), &mut found);
+    /// The filters under which `key` has an entry, sorted.
+    pub fn filters_of(&self, key: &K) -> Vec<Arc<str>> {
+        let own = self.filters.iter().filter(|filter| filter.entries.contains_key(key));
+        let mut found: Vec<Arc<str>> = own.map(|filter| filter.text.clone()).collect();
         found.sort_unstable();
         found
     }
 }
 
-impl<K: Ord, V> Node<K, V> {
-    fn new(hasher: Seeded) -> Self {
-        Self {
-            exact: Entries::default(),
-            multi: Entries::default(),
-            single: None,
-            children: HashMap::with_hasher(hasher),
-        }
-    }
-
-    fn entries_mut(&mut self, multi: bool) -> &mut Entries<K, V> {
-        if multi { &mut self.multi } else { &mut self.exact }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.exact.is_empty() && self.multi.is_empty() && self.single.is_none() && self.children.is_empty()
-    }
-
-    fn visit(&self, rest: Option<&str>, visit: &mut impl FnMut(&K, &V)) {
-        // `a/#` matches `a` too, so this comes before the check for the end of the name.
-        self.multi.for_each(visit);
-        let Some(rest) = rest else {
-            self.exact.for_each(visit);
-            return;
-        };
-        let (level, rest) = split_level(rest);
-        if let Some(child) = self.children.get(level) {
-            child.visit(rest, visit);
-        }
-        if let Some(child) = &self.single {
-            child.visit(rest, visit);
-        }
-    }
-
-    fn remove(&mut self, path: Option<&str>, multi: bool, key: &K) -> Option<V> {
-        let Some(path) = path else {
-            return self.entries_mut(multi).remove(key);
-        };
-        let (level, rest) = split_level(path);
-        if level == "+" {
-            let removed = self.single.as_mut()?.remove(rest, multi, key);
-            self.single.take_if(|child| child.is_empty());
-            return removed;
-        }
-        let child = self.children.get_mut(level)?;
-        let removed = child.remove(rest, multi, key);
-        if child.is_empty() {
-            self.children.remove(level);
-            // A level that once had a million children does not keep their table for ever.
-            if self.children.capacity() > 4 * self.children.len() + 16 {
-                self.children.shrink_to_fit();
-            }
-        }
-        removed
-    }
-
-    fn collect<'a>(&'a self, path: &mut Vec<&'a str>, found: &mut Vec<String>) {
-        if !self.exact.is_empty() {
-            found.push(path.join("/"));
-        }
-        if !self.multi.is_empty() {
-            path.push("#");
-            found.push(path.join("/"));
-            path.pop();
-        }
-        let single = self.single.iter().map(|child| ("+", &**child));
-        for (level, child) in single.chain(self.children.iter().map(|(level, child)| (&**level, child))) {
-            path.push(level);
-            child.collect(path, found);
-            path.pop();
-        }
-    }
-}
-
-/// The first level, and the rest.
-fn split_level(path: &str) -> (&str, Option<&str>) {
-    match path.split_once('/') {
-        Some((level, rest)) => (level, Some(rest)),
-        None => (path, None),
-    }
-}
-
-/// The path without a final level `#`, and whether it had one.
-fn split_multi(filter: &str) -> (Option<&str>, bool) {
-    match filter.strip_suffix('#') {
-        Some("") => (None, true),
-        Some(path) => (Some(path.strip_suffix('/').unwrap_or(path)), true),
-        None => (Some(filter), false),
-    }
-}
-
-fn levels(path: Option<&str>) -> impl Iterator<Item = &str> {
-    path.into_iter().flat_map(|path| path.split('/'))
+/// The first level of a filter, if it begins with `$`.
+fn reserved_level(filter: &str) -> Option<&str> {
+    filter.starts_with('$').then(|| filter.split('/').next()).flatten()
 }
 
 #[cfg(test)]
-#[path = "tests.rs"]
 mod tests;

@@ -3,7 +3,6 @@
 
 mod acl;
 mod cover;
-mod entries;
 mod grammar;
 mod hash;
 mod index;

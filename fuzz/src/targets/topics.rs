@@ -14,7 +14,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     let topics: Vec<&str> = texts.iter().copied().filter(|text| validate_topic(text).is_ok()).collect();
     let mut index = Index::new(7);
     for (key, filter) in filters.iter().enumerate() {
-        index.insert(filter.filter, key, key);
+        index.insert(filter.filter.into(), key, key);
     }
     ensure(index.len() == filters.len(), || format!("{} entries of {}", index.len(), filters.len()))?;
     for topic in &topics {
@@ -33,7 +33,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     for (key, filter) in filters.iter().enumerate() {
         ensure(index.remove(filter.filter, &key) == Some(key), || format!("{filter:?} was not in the index"))?;
     }
-    ensure(index.is_empty() && index.filters().is_empty(), || "the index is not empty".to_owned())
+    ensure(index.is_empty() && index.filters_of(&0).is_empty(), || "the index is not empty".to_owned())
 }
 
 /// Checks `covers`: the covering filter must match every topic that the covered filter matches.

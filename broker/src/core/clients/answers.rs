@@ -80,17 +80,22 @@ impl Client {
         let answer = &mut self.answers[at];
         answer.waiting -= 1;
         note(answer);
-        (answer.waiting == 0).then(|| self.answers.swap_remove(at))
+        let due = (answer.waiting == 0).then(|| self.answers.swap_remove(at));
+        if self.answers.is_empty() {
+            // Most clients never subscribe again, so the memory is freed.
+            self.answers = Vec::new();
+        }
+        due
     }
 
     /// Changes of subscriptions were sent to the shard. Nothing is read from the client until the shard has answered.
     pub fn begin_persisting(&mut self, persisting: Persisting) {
-        self.persisting = Some(persisting);
+        self.persisting = Some(Box::new(persisting));
     }
 
     /// The shard has answered for the changes `token`. `None` if they are not the last ones.
     pub fn persisted(&mut self, token: u64) -> Option<Persisting> {
-        self.persisting.take_if(|persisting| persisting.token == token)
+        self.persisting.take_if(|persisting| persisting.token == token).map(|persisting| *persisting)
     }
 
     /// Other nodes were asked for their counts. Nothing is read from the client until they have answered.

@@ -10,6 +10,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{KeptSession, Retained};
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
+use rookery_cluster::small_map::SmallMap;
 
 use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
@@ -46,13 +47,13 @@ pub struct Client {
     epoch: Epoch,
     tenant: TenantIndex,
     /// The filters of its subscriptions, with the `$share` prefix of shared ones.
-    pub(super) filters: BTreeSet<Arc<str>>,
+    pub(super) filters: SmallMap<Arc<str>, ()>,
     /// Its session in the shard, if the shard keeps one.
     durable: Option<Durable>,
     /// SUBACKs and UNSUBACKs that wait.
     pub(super) answers: Vec<Answer>,
     /// Changes of subscriptions that the shard has yet to store.
-    pub(super) persisting: Option<Persisting>,
+    pub(super) persisting: Option<Box<Persisting>>,
     /// A SUBSCRIBE that waits for the other nodes' counts.
     pub(super) counting: Option<Box<Counting>>,
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
@@ -97,7 +98,7 @@ impl Client {
             nonce,
             epoch,
             tenant,
-            filters: BTreeSet::new(),
+            filters: SmallMap::default(),
             durable,
             answers: Vec::new(),
             persisting: None,
@@ -187,29 +188,39 @@ impl Client {
         &mut self.session
     }
 
-    /// The filters of its subscriptions.
-    pub fn filters(&self) -> &BTreeSet<Arc<str>> {
-        &self.filters
+    /// The filters of its subscriptions, sorted.
+    pub fn filters(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.filters.keys()
+    }
+
+    /// How many subscriptions it has.
+    pub fn subscriptions(&self) -> usize {
+        self.filters.len()
+    }
+
+    /// Whether it is subscribed to exactly this filter.
+    pub fn has_filter(&self, filter: &str) -> bool {
+        self.filters.contains_key(filter)
     }
 
     /// Replaces the filters of its subscriptions.
-    pub fn set_filters(&mut self, filters: BTreeSet<Arc<str>>) {
-        self.filters = filters;
+    pub fn set_filters(&mut self, filters: impl Iterator<Item = Arc<str>>) {
+        self.filters = filters.map(|filter| (filter, ())).collect();
     }
 
     /// Removes and returns the filters of its subscriptions.
-    pub fn take_filters(&mut self) -> BTreeSet<Arc<str>> {
-        mem::take(&mut self.filters)
+    pub fn take_filters(&mut self) -> Vec<Arc<str>> {
+        mem::take(&mut self.filters).keys().cloned().collect()
     }
 
     /// Adds a subscription.
     pub fn subscribed(&mut self, filter: Arc<str>) {
-        self.filters.insert(filter);
+        self.filters.insert(filter, ());
     }
 
     /// Removes a subscription; `None` if there was none.
     pub fn unsubscribed(&mut self, filter: &str) -> Option<Arc<str>> {
-        self.filters.take(filter)
+        self.filters.remove(filter).map(|(filter, ())| filter)
     }
 
     /// The remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have
@@ -249,7 +260,7 @@ impl Client {
     /// it.
     pub fn park(&mut self, now: Moment, expiry: Option<u32>) {
         self.session.park();
-        self.reads.park(&mem::take(&mut self.answers), &self.filters);
+        self.reads.park(&mem::take(&mut self.answers), |filter| self.filters.contains_key(filter));
         self.persisting = None;
         let expiry = expiry.filter(|expiry| *expiry != u32::MAX);
         self.parked_until = expiry.map(|expiry| now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE);

@@ -94,7 +94,7 @@ impl Client {
             return Err(ReasonCode::TOPIC_FILTER_INVALID);
         }
         allow::filter(&wanted.filter, &parsed, &self.admitted.settings, &self.admitted.acl)?;
-        let known = self.filters.contains(wanted.filter.as_str());
+        let known = self.has_filter(&wanted.filter);
         if !known && self.filters.len() >= self.admitted.settings.max_subscriptions {
             return Err(ReasonCode::QUOTA_EXCEEDED);
         }

@@ -1,6 +1,6 @@
 //! Retained messages that a client has yet to get for its subscriptions (MQTT 5 §3.3.1.3).
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
@@ -38,9 +38,9 @@ pub struct Reads {
 impl Reads {
     /// The connection is gone, but the session remains. The next connection gets the missing messages, also those for
     /// SUBSCRIBEs without an answer.
-    pub(super) fn park(&mut self, unanswered: &[Answer], subscribed: &BTreeSet<Arc<str>>) {
+    pub(super) fn park(&mut self, unanswered: &[Answer], is_subscribed: impl Fn(&str) -> bool) {
         let asked = unanswered.iter().flat_map(|answer| &answer.reads).map(|(_, filter)| filter);
-        for filter in asked.filter(|filter| subscribed.contains(*filter)) {
+        for filter in asked.filter(|filter| is_subscribed(filter)) {
             self.begin(filter, 0);
         }
         self.seen = Vec::new();
@@ -111,7 +111,8 @@ impl Client {
             _ => drop(self.reads.next.pop_front()),
         }
         if self.reads.next.is_empty() && self.answers.iter().all(|answer| answer.reads.is_empty()) {
-            self.reads.seen = Vec::new();
+            // Most clients never subscribe again, so the memory is freed.
+            self.reads = Reads::default();
         }
     }
 

@@ -158,6 +158,6 @@ impl Core {
         let tenant = &self.tenants[client.tenant()];
         let unread = |filter: &str| if client.is_reading(filter) { Options::UNREAD } else { 0 };
         let options = |filter: &str| Some(tenant.options(key, filter)?.to_bits() | unread(filter));
-        client.filters().iter().filter_map(|filter| Some((filter.clone(), options(filter)?))).collect()
+        client.filters().filter_map(|filter| Some((filter.clone(), options(filter)?))).collect()
     }
 }

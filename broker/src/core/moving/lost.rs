@@ -19,7 +19,7 @@ impl Core {
         }
         let Some((connect, mut client)) = self.clients.take_importing(key).map(Importing::into_parts) else { return };
         tracing::debug!(client = %client.id(), "a session was lost with its node; a new one begins");
-        client.set_filters(subscriptions.iter().map(|(filter, _)| filter.clone()).collect());
+        client.set_filters(subscriptions.iter().map(|(filter, _)| filter.clone()));
         self.activate(key, &connect, client, false, out);
     }
 }

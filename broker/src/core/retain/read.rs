@@ -61,7 +61,7 @@ impl Core {
     /// Whether the client gets retained messages for a requested subscription.
     pub(in crate::core) fn brings_retained(&mut self, key: ConnKey, wanted: &SubscribeFilter) -> bool {
         let Some(client) = self.clients.served(key).filter(|_| self.retention.by.is_some()) else { return false };
-        brings_retained(wanted, client.filters().contains(wanted.filter.as_str()), client.settings())
+        brings_retained(wanted, client.has_filter(&wanted.filter), client.settings())
     }
 
     /// Delivers a page of retained messages for a subscription.

@@ -97,7 +97,7 @@ fn uncount(tenants: &mut Tenants, client: &mut Client, filter: &str) {
 /// Takes the client out of the counts of filters for which the subscription was refused.
 fn uncount_unsubscribed(tenants: &mut Tenants, client: &mut Client, counting: &Counting) {
     for (filter, _) in &counting.counted {
-        if !client.filters().contains(filter) {
+        if !client.has_filter(filter) {
             uncount(tenants, client, filter);
         }
     }

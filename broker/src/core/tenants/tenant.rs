@@ -16,6 +16,7 @@ use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
 use crate::core::keys::{ConnKey, RouteIndex};
 use crate::mqtt::codec::QoS;
+use crate::mqtt::session::Settings;
 use crate::mqtt::session::allow::{EVENTS, is_below};
 
 /// The first level of the topics that report dropped messages.
@@ -84,6 +85,8 @@ pub struct Tenant {
     counts: Counts,
     /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
     strategy: ShareStrategy,
+    /// The settings of the client that connected last.
+    settings: Option<Arc<Settings>>,
 }
 
 impl Tenant {
@@ -105,6 +108,7 @@ impl Tenant {
             account: Account::default(),
             counts,
             strategy: ShareStrategy::default(),
+            settings: None,
         }
     }
 
@@ -127,6 +131,12 @@ impl Tenant {
     /// Whether anybody in the cluster is subscribed to reports of dropped messages.
     pub fn wants_dropped(&self) -> bool {
         self.wants_dropped
+    }
+
+    /// The same settings, in memory that the tenant's clients share.
+    pub fn shared(&mut self, settings: Arc<Settings>) -> Arc<Settings> {
+        let shared = self.settings.take().filter(|known| *known == settings).unwrap_or(settings);
+        self.settings.insert(shared).clone()
     }
 
     /// Changes with every change of the subscriptions.
@@ -194,7 +204,7 @@ impl Tenant {
     /// Adds or replaces a connection's subscription. If other workers and nodes must be told, `new_barrier` identifies
     /// the barrier.
     pub fn subscribe(&mut self, conn: ConnKey, filter: &Arc<str>, options: Options, new_barrier: u64) -> Interest {
-        let replaced = self.index.insert(filter, Subscriber::Connection(conn), options).is_some();
+        let replaced = self.index.insert(filter.clone(), Subscriber::Connection(conn), options).is_some();
         self.changed();
         self.count_held(filter, replaced, new_barrier)
     }
@@ -276,7 +286,7 @@ impl Tenant {
             if let Some(group) = self.groups.find(filter) {
                 self.groups.rename(group, old, new);
             } else if let Some(options) = self.index.remove(filter, &Subscriber::Connection(old)) {
-                self.index.insert(filter, Subscriber::Connection(new), options);
+                self.index.insert(filter.clone(), Subscriber::Connection(new), options);
             }
         }
         self.changed();
@@ -297,7 +307,7 @@ impl Tenant {
             return known;
         }
         let group = self.groups.add(filter.clone());
-        self.index.insert(inner(filter), Subscriber::Group(group), ELSEWHERE);
+        self.index.insert(inner(filter).into(), Subscriber::Group(group), ELSEWHERE);
         self.changed();
         group
     }
@@ -316,20 +326,14 @@ impl Tenant {
             let group = self.group(filter);
             return self.groups.add_route(group, route);
         }
-        self.index.insert(filter, Subscriber::Route(route), ELSEWHERE);
+        self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE);
         self.changed();
     }
 
     /// Removes all interest of the worker or node at the end of `route`. Returns whether it wanted client events.
     pub(super) fn clear_route(&mut self, route: RouteIndex) -> bool {
-        let gone: Vec<String> = self
-            .index
-            .filters()
-            .into_iter()
-            .filter(|filter| self.index.get(filter, &Subscriber::Route(route)).is_some())
-            .collect();
         let mut wanted_events = false;
-        for filter in gone.iter().map(String::as_str).chain(self.groups.on_route(route).iter().map(|text| &**text)) {
+        for filter in self.index.filters_of(&Subscriber::Route(route)).iter().chain(&self.groups.on_route(route)) {
             wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }

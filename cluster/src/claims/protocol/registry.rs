@@ -96,7 +96,8 @@ struct Connection {
 
 #[derive(Debug)]
 enum Claim {
-    Pending(PendingClaim),
+    /// Boxed, because it is large and lasts only a moment.
+    Pending(Box<PendingClaim>),
     Granted(GrantedClaim),
 }
 
@@ -160,7 +161,7 @@ impl Registry {
         }
         let rested = self.resting.take(&key, life);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let claim = PendingClaim::new(now, clean_start, session_expiry, will, watched);
+        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched));
         self.pending.add(broker, nonce, claim.timer());
         self.connections.insert(nonce, Connection { key, by, worker, claim: Claim::Pending(claim), can_rest });
         let propose = self.propose_claim(by);

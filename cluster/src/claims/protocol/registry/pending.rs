@@ -91,7 +91,7 @@ impl Registry {
     /// The claim of `by`, if it is pending.
     pub(super) fn pending_claim(&mut self, by: Claimant) -> Option<&mut PendingClaim> {
         match self.connections.get_mut(&by.nonce)? {
-            Connection { by: it, claim: Claim::Pending(claim), .. } if *it == by => Some(claim),
+            Connection { by: it, claim: Claim::Pending(claim), .. } if *it == by => Some(&mut **claim),
             _ => None,
         }
     }

@@ -2,8 +2,8 @@ use std::collections::BTreeMap;
 
 use proptest::prelude::*;
 
-use super::super::{matches, validate_filter, validate_topic};
 use super::Index;
+use crate::topics::{matches, validate_filter, validate_topic};
 
 fn found(index: &Index<u32, ()>, topic: &str) -> Vec<u32> {
     let mut keys = Vec::new();
@@ -30,13 +30,13 @@ fn naive_matches(filter: &str, topic: &str) -> bool {
 fn entries_come_and_go() {
     let mut index = Index::new(1);
     assert!(index.is_empty());
-    assert_eq!(index.insert("a/+/#", 1, "one"), None);
-    assert_eq!(index.insert("a/+/#", 1, "uno"), Some("one"));
-    assert_eq!(index.insert("a/+/#", 2, "two"), None);
-    assert_eq!(index.insert("#", 1, "all"), None);
-    assert_eq!(index.insert("a//", 3, "three"), None);
+    assert_eq!(index.insert("a/+/#".into(), 1, "one"), None);
+    assert_eq!(index.insert("a/+/#".into(), 1, "uno"), Some("one"));
+    assert_eq!(index.insert("a/+/#".into(), 2, "two"), None);
+    assert_eq!(index.insert("#".into(), 1, "all"), None);
+    assert_eq!(index.insert("a//".into(), 3, "three"), None);
     assert_eq!(index.len(), 4);
-    assert_eq!(index.filters(), ["#", "a/+/#", "a//"]);
+    assert_eq!(index.filters_of(&1), ["#".into(), "a/+/#".into()]);
     assert_eq!(index.get("a/+/#", &1), Some(&"uno"));
     assert_eq!(index.get("a/+", &1), None);
     assert_eq!(index.get("#", &1), Some(&"all"));
@@ -47,14 +47,14 @@ fn entries_come_and_go() {
     assert_eq!(index.remove("#", &1), Some("all"));
     assert_eq!(index.remove("a//", &3), Some("three"));
     assert!(index.is_empty());
-    assert!(index.root.is_empty(), "empty nodes were pruned");
+    assert!(index.shapes.is_empty() && index.filters.is_empty() && index.reserved.is_empty(), "nothing is left");
 }
 
 #[test]
 fn a_key_comes_once_for_each_matching_filter() {
     let mut index = Index::new(1);
     for filter in ["a/b", "a/+", "a/#", "#", "+/b", "a/b/#", "b/#", "a"] {
-        index.insert(filter, 1, ());
+        index.insert(filter.into(), 1, ());
     }
     assert_eq!(found(&index, "a/b"), [1; 6]);
     assert_eq!(found(&index, "a"), [1; 3]);
@@ -64,8 +64,8 @@ fn a_key_comes_once_for_each_matching_filter() {
 #[test]
 fn long_topics_cost_no_stack() {
     let mut index = Index::new(1);
-    index.insert("#", 1, ());
-    index.insert(&"/".repeat(199), 2, ());
+    index.insert("#".into(), 1, ());
+    index.insert("/".repeat(199).into(), 2, ());
     assert_eq!(found(&index, &"/".repeat(65_535)), [1]);
     assert_eq!(found(&index, &"/".repeat(199)), [1, 2]);
 }
@@ -104,15 +104,16 @@ proptest! {
         for (filter, key, add) in steps {
             prop_assert_eq!(validate_filter(&filter).map(|f| f.filter), Ok(&*filter));
             if add {
-                prop_assert_eq!(index.insert(&filter, key, ()), model.insert((filter, key), ()));
+                prop_assert_eq!(index.insert(filter.as_str().into(), key, ()), model.insert((filter, key), ()));
             } else {
                 prop_assert_eq!(index.remove(&filter, &key), model.remove(&(filter, key)));
             }
         }
         prop_assert_eq!(index.len(), model.len());
-        let mut filters: Vec<&str> = model.keys().map(|(filter, _)| &**filter).collect();
-        filters.dedup();
-        prop_assert_eq!(index.filters(), filters);
+        let filters = model.keys().filter(|(_, key)| *key == 0).map(|(filter, _)| filter.as_str().into());
+        prop_assert_eq!(index.filters_of(&0), filters.collect::<Vec<std::sync::Arc<str>>>());
+        let reserved = model.keys().any(|(filter, _)| filter.split('/').next() == Some("$a"));
+        prop_assert_eq!(index.has_first_level("$a"), reserved);
         for topic in topics {
             prop_assert_eq!(validate_topic(&topic), Ok(()));
             let mut expected: Vec<u32> =
@@ -126,6 +127,6 @@ proptest! {
         for (filter, key) in model.keys() {
             index.remove(filter, key);
         }
-        prop_assert!(index.root.is_empty());
+        prop_assert!(index.shapes.is_empty() && index.filters.is_empty() && index.reserved.is_empty());
     }
 }

@@ -1,0 +1,95 @@
+//! Counts the allocations of the hot paths, and the bytes that a worker keeps for one of each thing. The counts are the
+//! same in every run. If a change must raise one, raise its figure here, and say why in the commit.
+
+use allocation_counter::measure;
+
+use super::*;
+
+/// How often each thing is done.
+const TIMES: u64 = 1000;
+
+/// Fails if `counted`, for all [`TIMES`], exceeds `figure` for each by more than 5%. It also fails far below that, so
+/// that a gain is kept.
+#[track_caller]
+fn check(what: &str, counted: u64, figure: f64) {
+    let each = counted as f64 / TIMES as f64;
+    assert!((figure * 0.8 - 0.1..=figure * 1.05 + 0.1).contains(&each), "{what}: {each}, but the figure is {figure}");
+}
+
+fn encoded(packet: &Packet) -> BytesMut {
+    let mut bytes = BytesMut::new();
+    encode(packet, Version::V5, &mut bytes).expect("encodes");
+    bytes
+}
+
+/// Empties a connection's output, as its socket would. Returns whether there was any.
+fn write(w: &mut World, conn: ConnKey) -> bool {
+    let out = w.core.outbound(conn).expect("open");
+    let bytes = out.len();
+    out.advance(bytes);
+    w.core.drained(w.now, conn);
+    bytes > 0
+}
+
+fn message(qos: QoS) -> BytesMut {
+    let (packet_id, payload) = ((qos != QoS::AtMostOnce).then(|| id(1)), vec![0; 64].into());
+    encoded(&Packet::Publish(Box::new(Publish { topic: "t/1".into(), qos, packet_id, payload, ..Publish::default() })))
+}
+
+#[test]
+fn a_message_to_a_subscriber_of_the_same_worker() {
+    for (qos, figure) in [(QoS::AtMostOnce, 0.0), (QoS::AtLeastOnce, 0.0)] {
+        let mut w = World::new();
+        let (s, p) = (w.subscribed("s", "t/+", qos), w.connect(Version::V5, "p").0);
+        let acks: Vec<_> =
+            (1..=TIMES as u16).map(|n| encoded(&Packet::Puback(Ack::new(id(n), ReasonCode::SUCCESS)))).collect();
+        let bytes = message(qos);
+        let counted = measure(|| {
+            for ack in &acks {
+                w.step(Input::Read { conn: p, bytes: &bytes });
+                assert!(write(&mut w, s));
+                if write(&mut w, p) {
+                    w.step(Input::Read { conn: s, bytes: ack });
+                }
+            }
+        });
+        check(&format!("allocations at {qos:?}"), counted.count_total, figure);
+    }
+}
+
+#[test]
+fn a_message_that_goes_to_another_node_by_itself() {
+    let (mut from, mut to) = (World::new(), World::at(2, 0));
+    from.peer_wants("t/+");
+    let (s, p) = (to.subscribed("s", "t/+", QoS::AtMostOnce), from.connect(Version::V5, "p").0);
+    let bytes = message(QoS::AtLeastOnce);
+    let counted = measure(|| {
+        for through in 1..=TIMES {
+            from.step(Input::Read { conn: p, bytes: &bytes });
+            let [Effect::Send { batch, .. }] = &from.flush()[..] else { panic!("one batch") };
+            to.step(Input::Forwarded { origin: 1, via: Via::Worker, runs: &batch.runs });
+            from.step(Input::Accepted { from: PEER, through });
+            assert!(write(&mut to, s) && write(&mut from, p));
+        }
+    });
+    check("allocations", counted.count_total, 10.0);
+}
+
+#[test]
+fn a_client_that_connects_and_subscribes() {
+    let mut w = World::new();
+    let counted = measure(|| {
+        (0..TIMES).for_each(|n| _ = w.subscribed(&format!("dev-{n}"), &format!("cmd/dev-{n}"), QoS::AtLeastOnce))
+    });
+    check("allocations, with those of the test's client", counted.count_total, 66.4);
+    check("bytes", counted.bytes_current.unsigned_abs(), 1748.0);
+}
+
+#[test]
+fn a_filter_of_another_node() {
+    for last in ["", "/+"] {
+        let mut w = World::new();
+        let counted = measure(|| (0..TIMES).for_each(|n| w.peer_wants(&format!("cmd/dev-{n}{last}"))));
+        check("bytes, with the text", counted.bytes_current.unsigned_abs(), 120.0);
+    }
+}

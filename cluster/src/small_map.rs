@@ -1,0 +1,171 @@
+//! PURE. A sorted map for the many places where there is mostly one entry: the subscribers of a filter, or the filters
+//! of a client. A B-tree would take the memory of eleven entries for it.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use serde::ser::SerializeMap;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// A sorted map that allocates nothing for a single entry. It is serialized like a `BTreeMap`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SmallMap<K, V>(Entries<K, V>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Entries<K, V> {
+    None,
+    One(K, V),
+    /// Two or more.
+    #[expect(clippy::box_collection, reason = "the usual map has one entry, and would be larger without the box")]
+    Many(Box<BTreeMap<K, V>>),
+}
+
+impl<K, V> Default for SmallMap<K, V> {
+    fn default() -> Self {
+        Self(Entries::None)
+    }
+}
+
+impl<K: Ord, V> SmallMap<K, V> {
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        match &self.0 {
+            Entries::None => 0,
+            Entries::One(..) => 1,
+            Entries::Many(all) => all.len(),
+        }
+    }
+
+    /// Whether there is no entry.
+    pub fn is_empty(&self) -> bool {
+        matches!(self.0, Entries::None)
+    }
+
+    /// The value of `key`.
+    pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        match &self.0 {
+            Entries::None => None,
+            Entries::One(only, value) => (only.borrow() == key).then_some(value),
+            Entries::Many(all) => all.get(key),
+        }
+    }
+
+    /// Whether `key` has an entry.
+    pub fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.get(key).is_some()
+    }
+
+    /// Returns the value that `key` had before. An equal key that is there already stays.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let (entries, replaced) = match std::mem::take(self).0 {
+            Entries::None => (Entries::One(key, value), None),
+            Entries::One(only, old) if only == key => (Entries::One(only, value), Some(old)),
+            Entries::One(other, its) => (Entries::Many(Box::new(BTreeMap::from([(other, its), (key, value)]))), None),
+            Entries::Many(mut all) => {
+                let replaced = all.insert(key, value);
+                (Entries::Many(all), replaced)
+            }
+        };
+        self.0 = entries;
+        replaced
+    }
+
+    /// Removes the entry of `key`, and returns it.
+    pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<(K, V)>
+    where
+        K: Borrow<Q>,
+    {
+        let (entries, removed) = match std::mem::take(self).0 {
+            Entries::One(only, value) if only.borrow() == key => (Entries::None, Some((only, value))),
+            Entries::Many(mut all) => {
+                let removed = all.remove_entry(key);
+                let last = if all.len() == 1 { all.pop_first() } else { None };
+                (last.map_or(Entries::Many(all), |(key, value)| Entries::One(key, value)), removed)
+            }
+            other => (other, None),
+        };
+        self.0 = entries;
+        removed
+    }
+
+    /// The entries after the key `after`, or all, in the order of their keys.
+    #[inline]
+    pub fn after(&self, after: Option<&K>) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (one, many) = match &self.0 {
+            Entries::None => (None, None),
+            Entries::One(key, value) => (after.is_none_or(|after| key > after).then_some((key, value)), None),
+            Entries::Many(all) => (None, Some(all.range((from, Bound::Unbounded)))),
+        };
+        one.into_iter().chain(many.into_iter().flatten())
+    }
+
+    /// All entries, in the order of their keys.
+    #[inline]
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.after(None)
+    }
+
+    /// All keys, in order.
+    pub fn keys(&self) -> impl Iterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+}
+
+impl<K: Ord, V> FromIterator<(K, V)> for SmallMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
+        let mut map = Self::default();
+        entries.into_iter().for_each(|(key, value)| drop(map.insert(key, value)));
+        map
+    }
+}
+
+impl<K: Ord + Serialize, V: Serialize> Serialize for SmallMap<K, V> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut map = to.serialize_map(Some(self.len()))?;
+        self.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+        map.end()
+    }
+}
+
+impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Ok(BTreeMap::deserialize(from)?.into_iter().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn behaves_like_a_map_and_keeps_a_single_entry_inline(
+            steps in proptest::collection::vec((0u8..4, any::<Option<u8>>()), 0..40),
+        ) {
+            let (mut small, mut map) = (SmallMap::default(), BTreeMap::new());
+            for (key, value) in steps {
+                match value {
+                    Some(value) => prop_assert_eq!(small.insert(key, value), map.insert(key, value)),
+                    None => prop_assert_eq!(small.remove(&key), map.remove_entry(&key)),
+                }
+                prop_assert!(small.iter().eq(&map));
+                prop_assert!(small.after(Some(&key)).eq(map.range(key + 1..)));
+                prop_assert!((0..4).all(|key| small.get(&key) == map.get(&key)));
+                prop_assert_eq!((small.len(), matches!(small.0, Entries::One(..))), (map.len(), map.len() == 1));
+                let bytes = postcard::to_allocvec(&map).unwrap();
+                prop_assert_eq!(&postcard::to_allocvec(&small).unwrap(), &bytes);
+                prop_assert_eq!(&postcard::from_bytes::<SmallMap<u8, u8>>(&bytes).unwrap(), &small);
+            }
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Clients with sessions that outlive their connections: `sessions` makes them, and in `storm` they all come back at
+//! once.
+
+use std::time::Duration;
+
+use hdrhistogram::Histogram;
+use rookery_cluster::clock::{Clock, SystemClock};
+
+use super::churn::join;
+use super::options::BenchOptions;
+use super::report::{Latency, Report, Timing};
+use super::setup::Link;
+use super::{BenchError, Credential, Credentials, idle};
+
+/// The default of `--clients`.
+const TOGETHER: usize = 30;
+/// The default of `--count`.
+const SESSIONS: usize = 10_000;
+
+/// The clients, each with its server.
+fn clients(options: &BenchOptions) -> Result<Vec<(String, Credential)>, BenchError> {
+    let clients = Credentials::load(options.credentials.as_deref())?.take(options.count.unwrap_or(SESSIONS))?;
+    Ok(options.servers().into_iter().cycle().zip(clients).collect())
+}
+
+/// Makes a session with one subscription for each client. Returns how long each took.
+fn make(all: &[(String, Credential)], options: &BenchOptions) -> Result<Histogram<u64>, BenchError> {
+    let one = |(server, who): &(String, Credential)| {
+        let mut link = Link::resume(server, who, options.version())?;
+        link.welcome()?;
+        link.subscribe(&[format!("cmd/{}", who.client_id)], options.quality())?;
+        link.subscribed()?;
+        link.leave();
+        link.await_close();
+        Ok::<_, BenchError>(())
+    };
+    let some = |some: &[(String, Credential)]| {
+        let mut latency = Latency::histogram();
+        some.iter().try_for_each(|client| Latency::time(&mut latency, || one(client)))?;
+        Ok::<_, BenchError>(latency)
+    };
+    std::thread::scope(|scope| {
+        let parts = all.chunks(all.len().div_ceil(options.clients.unwrap_or(TOGETHER)));
+        let threads: Vec<_> = parts.map(|part| scope.spawn(move || some(part))).collect();
+        threads.into_iter().map(join).try_fold(Latency::histogram(), |all, latency| Ok(all + latency?))
+    })
+}
+
+/// Runs `sessions`.
+pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
+    let all = clients(options)?;
+    let before = idle::Memory::before(options)?;
+    let mut timing = Timing::start(&options.pid)?;
+    let latency = make(&all, options)?;
+    timing.stop(all.len() as u64)?;
+    let mut report = Report::new(options, timing, Latency::of(&latency));
+    report.held = Some(before.after(options, all.len() as u64)?);
+    Ok(report)
+}
+
+/// Runs `storm`. Each client returns to the server that it has left. The latency counts from the beginning of the storm.
+/// A client has failed if it is refused, or if its session is gone.
+pub(super) fn storm(options: &BenchOptions) -> Result<Report, BenchError> {
+    let all = clients(options)?;
+    make(&all, options)?;
+    std::thread::sleep(Duration::from_secs_f64(options.warmup));
+    let (mut timing, mut latency, began) = (Timing::start(&options.pid)?, Latency::histogram(), SystemClock.now());
+    let links: Result<Vec<Link>, _> =
+        all.iter().map(|(server, who)| Link::resume(server, who, options.version())).collect();
+    let mut links = links?;
+    for link in &mut links {
+        if link.welcome().is_ok_and(|connack| connack.session_present) {
+            latency.saturating_record(SystemClock.now().since(began).as_micros() as u64);
+        }
+    }
+    timing.stop(latency.len())?;
+    let mut report = Report::new(options, timing, Latency::of(&latency));
+    report.failed = all.len() as u64 - latency.len();
+    links.iter_mut().for_each(Link::leave);
+    Ok(report)
+}
