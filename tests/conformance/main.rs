@@ -1,7 +1,7 @@
 //! Checks each statement of MQTT 5.0 and MQTT 3.1.1 against Rookery. The cases are data files (`cases/README.md`). A
 //! client with its own codec runs them over raw sockets against real processes: over TCP and WebSocket, with packets
 //! sent whole, byte by byte, and several at once. All cases run on one node. Cases with several clients also run on
-//! three nodes, with each client on another one.
+//! three nodes, with each client on another one: in the first of these ways, and with `CONFORMANCE_ALL=1` in all.
 //!
 //! `CONFORMANCE=part-of-a-name` runs only the matching cases. `CONFORMANCE_BLESS=1` writes
 //! docs/reference/conformance.md.
@@ -75,7 +75,9 @@ async fn conformance() {
             continue;
         }
         let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_rookery")), &folder(nodes), nodes).await;
-        let chains: Vec<Chain<'_>> = mine.into_iter().flat_map(chains).collect();
+        // How a client's bytes arrive matters only to its own node.
+        let ways = if nodes == 1 || std::env::var_os("CONFORMANCE_ALL").is_some() { VARIANTS.len() } else { 1 };
+        let chains: Vec<Chain<'_>> = mine.into_iter().flat_map(|case| chains(case, ways)).collect();
         let outcomes: Vec<(&Case, usize, Vec<String>)> = futures_util::stream::iter(chains)
             .map(|chain| run(&stand, chain))
             .buffer_unordered(AT_ONCE)
@@ -113,7 +115,7 @@ async fn other_server() {
     let mut cases: Vec<Case> = cases().into_iter().filter(|case| case.name.contains(&wanted)).collect();
     // With a pending reason, each case runs only once and with a short time limit.
     cases.iter_mut().for_each(|case| case.pending = Some("it is another server".into()));
-    let chains = cases.iter().flat_map(chains);
+    let chains = cases.iter().flat_map(|case| chains(case, VARIANTS.len()));
     let outcomes = futures_util::stream::iter(chains.collect::<Vec<_>>()).map(|chain| run(&stand, chain));
     let outcomes: Vec<_> = outcomes.buffer_unordered(AT_ONCE).collect().await;
     outcomes.iter().flat_map(|(_, _, why)| why).for_each(|why| println!("{why}"));
@@ -133,10 +135,10 @@ struct Chain<'a> {
     plays: Vec<(u8, Variant)>,
 }
 
-/// How a case runs: in each version and each way that it is meant for. Runs may overlap, unless they share a client ID
-/// or the first failure is enough.
-fn chains(case: &Case) -> Vec<Chain<'_>> {
-    let ways = || VARIANTS.iter().filter(|how| is_for(case, how)).copied();
+/// How a case runs: in each version, and in up to `most` of the ways that it is meant for. Runs may overlap, unless they
+/// share a client ID or the first failure is enough.
+fn chains(case: &Case, most: usize) -> Vec<Chain<'_>> {
+    let ways = || VARIANTS.iter().filter(|how| is_for(case, how)).take(most).copied();
     let plays: Vec<(u8, Variant)> =
         case.versions().into_iter().flat_map(|version| ways().map(move |how| (version, how))).collect();
     if case.pending.is_some() || !case.named.is_empty() {
