@@ -54,20 +54,20 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
     let latency = make(&all, options)?;
     timing.stop(all.len() as u64)?;
     let mut report = Report::new(options, timing, Latency::of(&latency));
-    report.held = Some(before.after(options, all.len() as u64)?);
+    report.held = Some(before.after(options, all.len() as u64)?).filter(|_| !options.pid.is_empty());
     Ok(report)
 }
 
-/// Runs `storm`. Each client returns to the server that it has left. The latency counts from the beginning of the storm.
+/// Runs `storm`. Each client returns to the server that it has left. The latency counts from the beginning of the storm,
+/// and answers are read only when all clients have connected.
 /// A client has failed if it is refused, or if its session is gone.
 pub(super) fn storm(options: &BenchOptions) -> Result<Report, BenchError> {
     let all = clients(options)?;
     make(&all, options)?;
     std::thread::sleep(Duration::from_secs_f64(options.warmup));
     let (mut timing, mut latency, began) = (Timing::start(&options.pid)?, Latency::histogram(), SystemClock.now());
-    let links: Result<Vec<Link>, _> =
-        all.iter().map(|(server, who)| Link::resume(server, who, options.version())).collect();
-    let mut links = links?;
+    let connect = |(server, who): &(String, Credential)| Link::resume(server, who, options.version()).ok();
+    let mut links: Vec<Link> = all.iter().filter_map(connect).collect();
     for link in &mut links {
         if link.welcome().is_ok_and(|connack| connack.session_present) {
             latency.saturating_record(SystemClock.now().since(began).as_micros() as u64);

@@ -66,7 +66,7 @@ impl<K: Ord, V> Index<K, V> {
         let found =
             self.filters.entry(hash_of(hasher, &filter), |it| it.text == filter, |it| hash_of(hasher, &it.text));
         let mut found = found.or_insert_with(|| {
-            self.shapes.add(&filter);
+            self.shapes.add(hasher, &filter);
             if let Some(first) = reserved_level(&filter) {
                 *self.reserved.entry(first.into()).or_default() += 1;
             }
@@ -91,7 +91,7 @@ impl<K: Ord, V> Index<K, V> {
 
     /// The last entry of `filter` was removed.
     fn forget(&mut self, filter: &str) {
-        self.shapes.remove(filter);
+        self.shapes.remove(self.hasher, filter);
         if let Some(first) = reserved_level(filter)
             && let Some(count) = self.reserved.get_mut(first)
         {

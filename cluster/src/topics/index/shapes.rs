@@ -1,18 +1,28 @@
 //! The shapes of an index's filters: which of their levels are wildcards.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use crate::topics::{MAX_FILTER_LEVELS, Seeded};
 
-/// A tree with a path for each shape. At each level, a path goes on by a name or by `+`.
+/// The shapes of all filters.
 #[derive(Debug, Default)]
 pub(super) struct Shapes {
+    root: Node,
+    /// How many filters go on after each beginning that ends with `+`, by its hash. A look-up follows only such
+    /// beginnings. Otherwise one client could make thousands of shapes below its own topics, and slow down all others.
+    beginnings: BTreeMap<u64, usize>,
+}
+
+/// A tree with a path for each shape. At each level, a path goes on by a name or by `+`.
+#[derive(Debug, Default)]
+struct Node {
     /// How many filters end here.
     exact: usize,
     /// How many filters end here with `/#`.
     multi: usize,
-    named: Option<Box<Shapes>>,
-    single: Option<Box<Shapes>>,
+    named: Option<Box<Node>>,
+    single: Option<Box<Node>>,
 }
 
 /// One shape. Together with a topic, it spells one filter.
@@ -32,11 +42,14 @@ impl Pattern {
         self
     }
 
+    fn is_single(&self, level: usize) -> bool {
+        self.single[level / 64] >> (level % 64) & 1 == 1
+    }
+
     /// Whether `filter` is the one that has this shape and matches `topic`.
     pub(super) fn is(&self, filter: &str, topic: &str) -> bool {
-        let is_single = |at: usize| self.single[at / 64] >> (at % 64) & 1 == 1;
         let levels = topic.split('/').take(self.levels).enumerate();
-        let spelled = levels.map(|(at, level)| if is_single(at) { "+" } else { level });
+        let spelled = levels.map(|(at, level)| if self.is_single(at) { "+" } else { level });
         filter.split('/').eq(spelled.chain(self.multi.then_some("#")))
     }
 }
@@ -50,9 +63,79 @@ fn extended(hasher: Seeded, hash: u64, level: &str) -> u64 {
     hasher.hash_one((hash, level))
 }
 
+/// The hashes of the filter's beginnings that end with `+` and are followed by a name or another `+`.
+fn beginnings(hasher: Seeded, filter: &str) -> impl Iterator<Item = u64> {
+    let mut hash = 0;
+    filter.split('/').zip(filter.split('/').skip(1)).filter_map(move |(level, next)| {
+        hash = extended(hasher, hash, level);
+        (level == "+" && next != "#").then_some(hash)
+    })
+}
+
 impl Shapes {
     /// Counts a filter.
-    pub(super) fn add(&mut self, filter: &str) {
+    pub(super) fn add(&mut self, hasher: Seeded, filter: &str) {
+        self.root.add(filter);
+        beginnings(hasher, filter).for_each(|hash| *self.beginnings.entry(hash).or_default() += 1);
+    }
+
+    /// Takes back [`Shapes::add`].
+    pub(super) fn remove(&mut self, hasher: Seeded, filter: &str) {
+        self.root.remove(filter.split('/'));
+        for hash in beginnings(hasher, filter) {
+            if let Some(count) = self.beginnings.remove(&hash).filter(|count| *count > 1) {
+                self.beginnings.insert(hash, count - 1);
+            }
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.root.is_empty() && self.beginnings.is_empty()
+    }
+
+    /// Calls `visit` for each shape that can match `topic`, with the hash of the filter that it spells.
+    pub(super) fn for_each(&self, hasher: Seeded, topic: &str, visit: &mut impl FnMut(u64, Pattern)) {
+        self.walk(hasher, &self.root, Some(topic), (0, Pattern::default()), visit);
+    }
+
+    /// `rest`: the levels of the topic that are left. `hash` and `pattern` belong to the levels before them.
+    fn walk(
+        &self,
+        hasher: Seeded,
+        node: &Node,
+        rest: Option<&str>,
+        (hash, pattern): (u64, Pattern),
+        visit: &mut impl FnMut(u64, Pattern),
+    ) {
+        // §4.7.2: a leading wildcard does not match a topic that begins with `$`.
+        let wildcards = pattern.levels > 0 || !rest.is_some_and(|topic| topic.starts_with('$'));
+        // `a/#` matches `a` too, so this comes before the check for the end of the topic.
+        if node.multi > 0 && wildcards {
+            visit(extended(hasher, hash, "#"), Pattern { multi: true, ..pattern });
+        }
+        let Some(rest) = rest else {
+            if node.exact > 0 {
+                visit(hash, pattern);
+            }
+            return;
+        };
+        let after_single = pattern.levels.checked_sub(1).is_some_and(|last| pattern.is_single(last));
+        if pattern.levels == MAX_FILTER_LEVELS || after_single && !self.beginnings.contains_key(&hash) {
+            return;
+        }
+        let (level, rest) = rest.split_once('/').map_or((rest, None), |(level, rest)| (level, Some(rest)));
+        if let Some(child) = &node.named {
+            self.walk(hasher, child, rest, (extended(hasher, hash, level), pattern.and(false)), visit);
+        }
+        if let Some(child) = node.single.as_ref().filter(|_| wildcards) {
+            self.walk(hasher, child, rest, (extended(hasher, hash, "+"), pattern.and(true)), visit);
+        }
+    }
+}
+
+impl Node {
+    fn add(&mut self, filter: &str) {
         let mut node = self;
         for level in filter.split('/') {
             node = match level {
@@ -64,12 +147,7 @@ impl Shapes {
         node.exact += 1;
     }
 
-    /// Takes back [`Shapes::add`].
-    pub(super) fn remove(&mut self, filter: &str) {
-        self.remove_below(filter.split('/'));
-    }
-
-    fn remove_below<'a>(&mut self, mut levels: impl Iterator<Item = &'a str>) {
+    fn remove<'a>(&mut self, mut levels: impl Iterator<Item = &'a str>) {
         let branch = match levels.next() {
             None => return self.exact -= 1,
             Some("#") => return self.multi -= 1,
@@ -77,46 +155,12 @@ impl Shapes {
             Some(_) => &mut self.named,
         };
         if let Some(child) = branch {
-            child.remove_below(levels);
+            child.remove(levels);
         }
         branch.take_if(|child| child.is_empty());
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.exact == 0 && self.multi == 0 && self.named.is_none() && self.single.is_none()
-    }
-
-    /// Calls `visit` for each shape that can match `topic`, with the hash of the filter that it spells.
-    pub(super) fn for_each(&self, hasher: Seeded, topic: &str, visit: &mut impl FnMut(u64, Pattern)) {
-        self.walk(hasher, Some(topic), (0, Pattern::default()), visit);
-    }
-
-    /// `rest`: the levels of the topic that are left. `hash` and `pattern` belong to the levels before them.
-    fn walk(
-        &self,
-        hasher: Seeded,
-        rest: Option<&str>,
-        (hash, pattern): (u64, Pattern),
-        visit: &mut impl FnMut(u64, Pattern),
-    ) {
-        // §4.7.2: a leading wildcard does not match a topic that begins with `$`.
-        let wildcards = pattern.levels > 0 || !rest.is_some_and(|topic| topic.starts_with('$'));
-        // `a/#` matches `a` too, so this comes before the check for the end of the topic.
-        if self.multi > 0 && wildcards {
-            visit(extended(hasher, hash, "#"), Pattern { multi: true, ..pattern });
-        }
-        let Some(rest) = rest else {
-            if self.exact > 0 {
-                visit(hash, pattern);
-            }
-            return;
-        };
-        let (level, rest) = rest.split_once('/').map_or((rest, None), |(level, rest)| (level, Some(rest)));
-        if let Some(child) = &self.named {
-            child.walk(hasher, rest, (extended(hasher, hash, level), pattern.and(false)), visit);
-        }
-        if let Some(child) = self.single.as_ref().filter(|_| wildcards) {
-            child.walk(hasher, rest, (extended(hasher, hash, "+"), pattern.and(true)), visit);
-        }
     }
 }

@@ -70,6 +70,21 @@ fn long_topics_cost_no_stack() {
     assert_eq!(found(&index, &"/".repeat(199)), [1, 2]);
 }
 
+#[test]
+fn p12_the_shapes_of_one_client_cost_the_topics_of_others_little() {
+    let mut index = Index::new(1);
+    for shape in 0..1024 {
+        let levels: Vec<_> = (0..10).map(|bit| if shape >> bit & 1 == 1 { "+" } else { "x" }).collect();
+        index.insert(format!("dev/me/{}", levels.join("/")).into(), shape, ());
+    }
+    let probes = |device: &str| {
+        let mut probes = 0;
+        index.shapes.for_each(index.hasher, &format!("dev/{device}{}", "/x".repeat(10)), &mut |_, _| probes += 1);
+        probes
+    };
+    assert_eq!((probes("me"), probes("other")), (1024, 2));
+}
+
 fn level(wild: bool) -> impl Strategy<Value = &'static str> {
     let names: &[&str] = if wild { &["", "a", "b", "$a", "$", "+", "+"] } else { &["", "a", "b", "$a", "$"] };
     proptest::sample::select(names.to_vec())
