@@ -29,6 +29,7 @@ mod t25_who_is_connected;
 mod t26_logins;
 mod t30_kill_each;
 mod t31_leader_killed;
+mod t31_region_lost;
 mod t32_restart;
 mod t33_removed_node;
 mod t34_every_shard;

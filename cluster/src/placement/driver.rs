@@ -115,7 +115,7 @@ impl Controller {
         if !self.consensus.status(GroupId::METADATA).leads || candidates.is_empty() {
             return;
         }
-        let groups: Vec<_> = plan::replicas(candidates, view.all_replicas(), view.shards()).into_iter().collect();
+        let groups = Vec::from_iter(plan::replicas(candidates, view.all_replicas(), view.shards(), Some(self.node)));
         if groups.is_empty() {
             return;
         }
@@ -140,7 +140,11 @@ impl Controller {
             let planned = view.replicas(group);
             let next = status.leads.then(|| plan::members(group, planned, &members(&status), candidates)).flatten();
             if let Some(next) = next {
-                if self.transfers_first(group, &status, &next) {
+                // An earlier leader has planned this. The next plan has this node as a voter again.
+                let outdated = group == GroupId::METADATA
+                    && !next.voters.contains(&self.node)
+                    && plan::keeps_its_vote(self.node, candidates);
+                if outdated || self.transfers_first(group, &status, &next) {
                     continue;
                 }
                 info!(%group, voters = ?next.voters, learners = ?next.learners, "changing a group's members");
@@ -227,7 +231,8 @@ pub(super) fn candidates(view: &State) -> Vec<Candidate> {
             live: record.lease == Lease::Live,
             leaving: view.is_leaving(record.id),
             voter: record.voter_eligible,
-            zone: format!("{}/{}", record.card.region, record.card.zone),
+            region: record.card.region.clone(),
+            zone: record.card.zone.clone(),
         })
         .collect()
 }

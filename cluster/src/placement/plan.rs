@@ -1,7 +1,10 @@
 //! PURE. Plans which nodes hold which groups. The plan is deterministic, and moves no more groups than necessary.
 
+mod spread;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::spread::Spread;
 use crate::ids::{GroupId, NodeId};
 use crate::limits::SHARD_REPLICAS;
 
@@ -21,7 +24,9 @@ pub struct Candidate {
     pub leaving: bool,
     /// Whether it may vote in the metadata group.
     pub voter: bool,
-    /// Its region and zone. The replicas of a group are spread over zones.
+    /// Its region. The replicas of a group are spread over regions.
+    pub region: String,
+    /// Its zone in that region. The replicas in one region are spread over zones.
     pub zone: String,
 }
 
@@ -34,11 +39,13 @@ pub struct Members {
     pub learners: BTreeSet<NodeId>,
 }
 
-/// Gives the new nodes of each group (0 to `shards`) for which the plan differs from `current`.
+/// Gives the new nodes of each group (0 to `shards`) for which the plan differs from `current`. `leader` leads
+/// the metadata group.
 pub fn replicas(
     candidates: &[Candidate],
     current: &BTreeMap<GroupId, Vec<NodeId>>,
     shards: u32,
+    leader: Option<NodeId>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
     let mut planned = current.clone();
     let staying: Vec<Candidate> = candidates.iter().filter(|s| !s.leaving).cloned().collect();
@@ -46,98 +53,35 @@ pub fn replicas(
     let eligible: Vec<Candidate> = staying.iter().filter(|s| s.voter).cloned().collect();
     let voters = odd(eligible.len().min(META_VOTERS));
     let mut meta = Spread::new(&eligible);
-    meta.refill(planned.entry(GroupId::METADATA).or_default(), voters, &leaving);
+    let nodes = planned.entry(GroupId::METADATA).or_default();
+    meta.refill(nodes, voters, &leaving);
+    if let Some(leader) = leader.filter(|leader| keeps_its_vote(*leader, candidates)) {
+        meta.include(nodes, leader);
+    }
+    meta.move_apart(nodes, leader);
     let replicas = if staying.len() < SHARD_REPLICAS { 1 } else { SHARD_REPLICAS };
     let mut spread = Spread::new(&staying);
     for (_, nodes) in planned.range(GroupId(1)..=GroupId(shards)) {
         spread.count(nodes);
     }
     for group in (1..=shards).map(GroupId) {
-        spread.refill(planned.entry(group).or_default(), replicas, &leaving);
+        let nodes = planned.entry(group).or_default();
+        spread.refill(nodes, replicas, &leaving);
+        spread.move_apart(nodes, None);
     }
     while spread.even_out(&mut planned, shards) {}
     planned.retain(|group, nodes| !nodes.is_empty() && current.get(group) != Some(nodes));
     planned
 }
 
+/// Whether the metadata leader must remain a voter. Its leadership is never transferred, because leases depend on it.
+pub fn keeps_its_vote(leader: NodeId, candidates: &[Candidate]) -> bool {
+    candidates.iter().any(|s| s.node == leader && s.voter && !s.leaving)
+}
+
 /// The largest odd number of voters among `n`, because an even number survives no more failures. 0 of 0.
 fn odd(n: usize) -> usize {
     n.saturating_sub(1) / 2 * 2 + n.min(1)
-}
-
-/// Number of groups on each node.
-struct Spread<'a> {
-    candidates: &'a [Candidate],
-    load: BTreeMap<NodeId, usize>,
-}
-
-impl<'a> Spread<'a> {
-    fn new(candidates: &'a [Candidate]) -> Self {
-        Self { candidates, load: candidates.iter().map(|s| (s.node, 0)).collect() }
-    }
-
-    fn count(&mut self, nodes: &[NodeId]) {
-        for node in nodes {
-            *self.load.entry(*node).or_default() += 1;
-        }
-    }
-
-    fn zone(&self, node: NodeId) -> Option<&'a str> {
-        self.candidates.iter().find(|s| s.node == node).map(|s| s.zone.as_str())
-    }
-
-    /// Number of other nodes of `nodes` in the same zone as `node`.
-    fn in_same_zone(&self, nodes: &[NodeId], node: NodeId) -> usize {
-        nodes.iter().filter(|n| **n != node && self.zone(**n) == self.zone(node)).count()
-    }
-
-    /// Replaces leaving nodes, and adds nodes until there are `wanted`. If there are too few nodes, the group continues
-    /// with fewer. If no node would remain, nothing changes.
-    fn refill(&mut self, nodes: &mut Vec<NodeId>, wanted: usize, leaving: &BTreeSet<NodeId>) {
-        let mut next: Vec<NodeId> = nodes.iter().copied().filter(|n| !leaving.contains(n)).collect();
-        self.fill(&mut next, wanted);
-        if !next.is_empty() {
-            *nodes = next;
-        }
-    }
-
-    /// Adds live nodes until there are `wanted`: first from the zone with the fewest of them, then by load.
-    fn fill(&mut self, nodes: &mut Vec<NodeId>, wanted: usize) {
-        while nodes.len() < wanted {
-            let free = self.candidates.iter().filter(|s| s.live && !nodes.contains(&s.node)).map(|s| s.node);
-            let Some(best) = free.min_by_key(|n| (self.in_same_zone(nodes, *n), self.load[n], *n)) else { return };
-            self.count(&[best]);
-            nodes.push(best);
-        }
-    }
-
-    /// Moves one group from a node to another that has at least two groups fewer. False if no such move is possible.
-    fn even_out(&mut self, planned: &mut BTreeMap<GroupId, Vec<NodeId>>, shards: u32) -> bool {
-        let mut live: Vec<NodeId> = self.candidates.iter().filter(|s| s.live).map(|s| s.node).collect();
-        live.sort_by_key(|n| (self.load[n], *n));
-        for to in &live {
-            for from in live.iter().rev().filter(|from| self.load[from] > self.load[to] + 1) {
-                let fits = |nodes: &&mut Vec<NodeId>| self.may_move(nodes, *from, *to);
-                let mut shards = planned.range_mut(GroupId(1)..=GroupId(shards)).map(|(_, nodes)| nodes);
-                if let Some(nodes) = shards.find(fits) {
-                    nodes.iter_mut().filter(|n| *n == from).for_each(|n| *n = *to);
-                    *self.load.entry(*from).or_default() -= 1;
-                    self.count(&[*to]);
-                    return true;
-                }
-            }
-        }
-        false
-    }
-
-    fn may_move(&self, nodes: &[NodeId], from: NodeId, to: NodeId) -> bool {
-        // A group with one replica has no second copy if the move fails half-way, so it stays.
-        if nodes.len() < 2 || !nodes.contains(&from) || nodes.contains(&to) {
-            return false;
-        }
-        let rest: Vec<NodeId> = nodes.iter().copied().filter(|n| *n != from).collect();
-        self.in_same_zone(&rest, to) <= self.in_same_zone(&rest, from)
-    }
 }
 
 /// The members that a group's leader should change the group to, if they differ from `now`. The voters stay as they are
@@ -179,7 +123,14 @@ mod tests {
     use super::*;
 
     fn candidate(node: u64) -> Candidate {
-        Candidate { node: NodeId(node), live: true, leaving: false, voter: true, zone: String::new() }
+        Candidate {
+            node: NodeId(node),
+            live: true,
+            leaving: false,
+            voter: true,
+            region: String::new(),
+            zone: String::new(),
+        }
     }
 
     fn candidates(n: u64) -> Vec<Candidate> {
@@ -196,10 +147,10 @@ mod tests {
 
     /// Applies the plan, after which there must be nothing left to change.
     fn place(candidates: &[Candidate], current: &mut BTreeMap<GroupId, Vec<NodeId>>, shards: u32) -> usize {
-        let changes = replicas(candidates, current, shards);
+        let changes = replicas(candidates, current, shards, None);
         let count = changes.len();
         current.extend(changes);
-        assert_eq!(replicas(candidates, current, shards), BTreeMap::new(), "the plan must be final");
+        assert_eq!(replicas(candidates, current, shards, None), BTreeMap::new(), "the plan must be final");
         count
     }
 
@@ -295,6 +246,46 @@ mod tests {
         }
     }
 
+    /// Nodes in these regions, each in a zone of its own.
+    fn in_regions(regions: &str) -> Vec<Candidate> {
+        let nodes = (1..).zip(regions.chars());
+        nodes.map(|(n, region)| Candidate { region: region.into(), zone: n.to_string(), ..candidate(n) }).collect()
+    }
+
+    #[test]
+    fn every_group_outlives_a_region_although_the_regions_join_in_turn() {
+        let nodes = in_regions("aaabbbccc");
+        let mut current = BTreeMap::new();
+        for joined in 1..=nodes.len() {
+            place(&nodes[..joined], &mut current, 16);
+        }
+        for (group, planned) in &current {
+            for lost in ["a", "b", "c"] {
+                let left = planned.iter().filter(|n| nodes[n.0 as usize - 1].region != lost).count();
+                assert!(2 * left > planned.len(), "group {group} on {planned:?} without region {lost}");
+            }
+        }
+        assert!(loads(&current).values().all(|load| (5..=6).contains(load)), "{:?}", loads(&current));
+    }
+
+    #[test]
+    fn the_metadata_leader_keeps_its_vote_and_gets_it_back() {
+        let nodes = in_regions("aabc");
+        for (before, leader) in [([1, 2, 3], 1), ([1, 2, 3], 2), ([1, 3, 4], 2)] {
+            let current = BTreeMap::from([(GroupId::METADATA, ids(&before))]);
+            let planned = replicas(&nodes, &current, 1, Some(NodeId(leader)));
+            assert_eq!(BTreeSet::from_iter(planned[&GroupId::METADATA].clone()), set(&[leader, 3, 4]));
+        }
+    }
+
+    #[test]
+    fn a_group_with_a_dead_node_is_not_moved_apart() {
+        let mut nodes = in_regions("aaab");
+        nodes[0].live = false;
+        let current = BTreeMap::from([(GroupId::METADATA, ids(&[1, 2, 3])), (GroupId(1), ids(&[1, 2, 3]))]);
+        assert_eq!(replicas(&nodes, &current, 1, None), BTreeMap::new());
+    }
+
     #[test]
     fn metadata_voters_are_odd_and_eligible() {
         assert_eq!((0..8).map(odd).collect::<Vec<_>>(), vec![0, 1, 1, 3, 3, 5, 5, 7]);
@@ -343,11 +334,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_history_ends_balanced(steps in prop::collection::vec((1..8_u64, any::<bool>(), 0..3_u8), 1..12)) {
+        fn any_history_ends_balanced(steps in prop::collection::vec((1..8_u64, any::<bool>(), 0..6_u8), 1..12)) {
             let mut nodes: BTreeMap<u64, Candidate> = BTreeMap::new();
             let mut current = BTreeMap::new();
             for (node, live, zone) in steps {
-                nodes.insert(node, Candidate { live, zone: zone.to_string(), ..candidate(node) });
+                let (region, zone) = ((zone / 2).to_string(), (zone % 2).to_string());
+                nodes.insert(node, Candidate { live, region, zone, ..candidate(node) });
                 let candidates: Vec<Candidate> = nodes.values().cloned().collect();
                 let before = current.clone();
                 place(&candidates, &mut current, 8);

@@ -19,7 +19,7 @@ pub fn unsettled(node: NodeId, view: &State, status: impl Fn(GroupId) -> GroupSt
         return Some(format!("node {node} is being removed; {} groups still need it", groups.len()));
     }
     let candidates = candidates(view);
-    let open = plan::replicas(&candidates, view.all_replicas(), view.shards()).len();
+    let open = plan::replicas(&candidates, view.all_replicas(), view.shards(), status(GroupId::METADATA).leader).len();
     if open > 0 {
         return Some(format!("{open} groups are yet to be placed"));
     }

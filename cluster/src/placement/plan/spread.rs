@@ -1,0 +1,123 @@
+//! PURE. Chooses the nodes of groups: first as far apart as possible, by region and then by zone, and then by load.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Candidate;
+use crate::ids::{GroupId, NodeId};
+
+/// How many other nodes of a group are in a node's region, and how many in its zone. Less is better.
+type Crowding = (usize, usize);
+
+/// The nodes that may get groups, and the number of groups on each.
+pub(super) struct Spread<'a> {
+    candidates: BTreeMap<NodeId, &'a Candidate>,
+    live: Vec<NodeId>,
+    /// Whether all nodes are in one zone. Then no move takes a group's nodes farther apart.
+    one_zone: bool,
+    load: BTreeMap<NodeId, usize>,
+}
+
+impl<'a> Spread<'a> {
+    pub(super) fn new(candidates: &'a [Candidate]) -> Self {
+        Self {
+            candidates: candidates.iter().map(|s| (s.node, s)).collect(),
+            live: candidates.iter().filter(|s| s.live).map(|s| s.node).collect(),
+            one_zone: candidates.windows(2).all(|two| two[0].region == two[1].region && two[0].zone == two[1].zone),
+            load: candidates.iter().map(|s| (s.node, 0)).collect(),
+        }
+    }
+
+    pub(super) fn count(&mut self, nodes: &[NodeId]) {
+        for node in nodes {
+            *self.load.entry(*node).or_default() += 1;
+        }
+    }
+
+    /// How crowded `node` is among `nodes`, if `without` is not one of them.
+    fn crowding(&self, nodes: &[NodeId], without: NodeId, node: NodeId) -> Crowding {
+        let Some(here) = self.candidates.get(&node) else { return (0, 0) };
+        let others = nodes.iter().filter(|n| **n != without).filter_map(|n| self.candidates.get(n));
+        let near = others.filter(|other| other.region == here.region);
+        near.fold((0, 0), |(region, zone), other| (region + 1, zone + usize::from(other.zone == here.zone)))
+    }
+
+    /// The live node outside of `nodes` that is best in place of `without`.
+    fn best(&self, nodes: &[NodeId], without: Option<NodeId>) -> Option<NodeId> {
+        let free = self.live.iter().copied().filter(|n| !nodes.contains(n));
+        free.min_by_key(|n| (self.crowding(nodes, without.unwrap_or(*n), *n), self.load[n], *n))
+    }
+
+    fn replace(&mut self, nodes: &mut [NodeId], from: NodeId, to: NodeId) {
+        nodes.iter_mut().filter(|n| **n == from).for_each(|n| *n = to);
+        self.load.entry(from).and_modify(|load| *load = load.saturating_sub(1));
+        self.count(&[to]);
+    }
+
+    /// Replaces leaving nodes, and adds live nodes until there are `wanted`. If there are too few nodes, the group
+    /// continues with fewer. If no node would remain, nothing changes.
+    pub(super) fn refill(&mut self, nodes: &mut Vec<NodeId>, wanted: usize, leaving: &BTreeSet<NodeId>) {
+        let mut next: Vec<NodeId> = nodes.iter().copied().filter(|n| !leaving.contains(n)).collect();
+        while next.len() < wanted {
+            let Some(best) = self.best(&next, None) else { break };
+            self.count(&[best]);
+            next.push(best);
+        }
+        if !next.is_empty() {
+            *nodes = next;
+        }
+    }
+
+    /// Makes `node` one of `nodes`, in place of the one that is nearest to it.
+    pub(super) fn include(&mut self, nodes: &mut [NodeId], node: NodeId) {
+        let nearest = nodes.iter().copied().min_by_key(|from| self.crowding(nodes, *from, node));
+        if let Some(from) = nearest.filter(|_| !nodes.contains(&node)) {
+            self.replace(nodes, from, node);
+        }
+    }
+
+    /// Replaces nodes of a group, except `fixed`, as long as that takes them farther apart. Nodes join one by one, so
+    /// a group begins with those of the first region. A group with a dead node stays as it is: if a new node failed
+    /// too, the group could lose its majority.
+    pub(super) fn move_apart(&mut self, nodes: &mut [NodeId], fixed: Option<NodeId>) {
+        if self.one_zone || !nodes.iter().all(|n| self.candidates.get(n).is_some_and(|s| s.live)) {
+            return;
+        }
+        while let Some((from, to)) = self.best_move(nodes, fixed) {
+            self.replace(nodes, from, to);
+        }
+    }
+
+    fn best_move(&self, nodes: &[NodeId], fixed: Option<NodeId>) -> Option<(NodeId, NodeId)> {
+        let moves = nodes.iter().copied().filter(|from| Some(*from) != fixed).filter_map(|from| {
+            let before = Some(self.crowding(nodes, from, from)).filter(|before| *before > (0, 0))?;
+            let to = self.best(nodes, Some(from)).filter(|to| self.crowding(nodes, from, *to) < before)?;
+            Some((before, self.load[&from], from, to))
+        });
+        moves.max().map(|(_, _, from, to)| (from, to))
+    }
+
+    /// Moves one group from a node to another that has at least two groups fewer. False if no such move is possible.
+    pub(super) fn even_out(&mut self, planned: &mut BTreeMap<GroupId, Vec<NodeId>>, shards: u32) -> bool {
+        let mut live = self.live.clone();
+        live.sort_by_key(|n| (self.load[n], *n));
+        for to in &live {
+            for from in live.iter().rev().filter(|from| self.load[from] > self.load[to] + 1) {
+                let fits = |nodes: &&mut Vec<NodeId>| self.may_move(nodes, *from, *to);
+                let mut shards = planned.range_mut(GroupId(1)..=GroupId(shards)).map(|(_, nodes)| nodes);
+                if let Some(nodes) = shards.find(fits) {
+                    self.replace(nodes, *from, *to);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    fn may_move(&self, nodes: &[NodeId], from: NodeId, to: NodeId) -> bool {
+        // A group with one replica has no second copy if the move fails half-way, so it stays.
+        if nodes.len() < 2 || !nodes.contains(&from) || nodes.contains(&to) {
+            return false;
+        }
+        self.crowding(nodes, from, to) <= self.crowding(nodes, from, from)
+    }
+}
