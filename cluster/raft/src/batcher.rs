@@ -1,7 +1,8 @@
 //! Collects the proposals of one group into entries, and brings each entry to the group's leader.
 //!
 //! A lone proposal leaves at once; while entries are in flight the others gather. Entries leave in the order
-//! of the proposals. An entry that was certainly not written is tried again until its callers give up.
+//! of the proposals. An entry that was certainly not written is tried again until its callers give up, and later
+//! entries may overtake it meanwhile. A caller that depends on the order numbers its commands (R13).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};

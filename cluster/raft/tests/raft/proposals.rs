@@ -43,11 +43,13 @@ fn concurrent_proposals_from_all_nodes_are_applied_once_in_one_order() {
 }
 
 #[test]
-fn proposals_of_one_caller_keep_their_order() {
+fn proposals_of_one_caller_keep_their_order_while_the_leader_takes_them() {
     let cluster = Cluster::of(3);
     for node in &cluster.nodes {
         let client = node.id.0;
         node.on(async |groups| {
+            // A new leader refuses entries until a majority has answered it, and those are tried again in any order.
+            groups.propose(GROUP, command(1, client, 200, 0)).await.unwrap();
             let proposals = (0..200).map(|seq| groups.propose(GROUP, command(1, client, seq, 1000)));
             futures_util::future::try_join_all(proposals).await.unwrap();
         });
