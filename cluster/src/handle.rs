@@ -106,8 +106,10 @@ pub enum InterestChange {
     Add { holder: Holder, broker: BrokerId, filter: Arc<str> },
     /// `holder` has none any more.
     Remove { holder: Holder, broker: BrokerId, filter: Arc<str> },
-    /// Forget all interest of `holder`. A snapshot follows in the same list, or the holder is gone.
+    /// Forget all interest of `holder`. Its first snapshot follows in the same list, or the holder is gone.
     Clear { holder: Holder },
+    /// The link from `holder` was interrupted. All its filters follow in the same list, and replace the known ones.
+    Replace { holder: Holder },
 }
 
 /// Publishes of one broker, one after the other in `body`. This crate does not decode them.

@@ -11,13 +11,11 @@ use rookery_cluster::topics::matches;
 
 use super::clients::{Answer, Client};
 use super::keys::TenantIndex;
-use super::tenants::{Figures, Receiver};
+use super::tenants::{Figures, Receiver, SYS};
 use super::{ConnKey, Core, DropReason};
 use crate::mqtt::codec::{PublishProperties, PublishRef, QoS};
 use crate::mqtt::session::{Delivery, Message};
 
-/// The prefix of filters for these topics. (`#` and `+` do not match them.)
-const PREFIX: &str = "$SYS/";
 /// Workers report the figures of a broker until this long after the last request. Several ticks.
 const WATCHED_FOR: Duration = Duration::from_secs(2);
 /// All workers have reported after this time, unless one is stuck.
@@ -114,7 +112,7 @@ impl Core {
     /// SUBACK was sent. The subscriber now gets the current figures, like retained messages.
     pub(super) fn send_first_figures(&mut self, key: ConnKey, answer: &Answer) {
         let now = self.clock;
-        let filters = answer.reads.iter().filter(|(slot, filter)| answer.grants(*slot) && filter.starts_with(PREFIX));
+        let filters = answer.reads.iter().filter(|(slot, filter)| answer.grants(*slot) && filter.starts_with(SYS));
         let fresh: Vec<_> = filters.map(|(_, filter)| (key, filter.clone())).collect();
         let Some(tenant) = self.clients.served(key).map(Client::tenant) else { return };
         if fresh.is_empty() {
@@ -140,7 +138,7 @@ impl Core {
         }
         let (every, mut due, mut schedules) = (bulletin.interval(), Vec::new(), BTreeMap::new());
         // Members of shared subscriptions get no figures.
-        for (index, tenant) in self.tenants.iter().filter(|(_, tenant)| tenant.has_filter_below(PREFIX)) {
+        for (index, tenant) in self.tenants.iter().filter(|(_, tenant)| tenant.wants_figures()) {
             let broker = tenant.broker();
             let mut schedule =
                 self.system.schedules.get(&broker).copied().unwrap_or(Schedule { ready: now, next: now + every });
@@ -238,7 +236,7 @@ fn values(broker: BrokerId, bulletin: &dyn Bulletin) -> Vec<(String, String)> {
         ("nodes/live", facts.live.to_string()),
         ("nodes/total", facts.members.to_string()),
     ];
-    let named = |below: &str, name: &str| format!("{PREFIX}{below}/{name}");
+    let named = |below: &str, name: &str| format!("{SYS}{below}/{name}");
     let mut all: Vec<_> = own.into_iter().map(|(name, value)| (named("broker", name), value)).collect();
     for (reason, n) in counts.dropped {
         all.push((named("broker/publish/messages/dropped", reason.label()), n.to_string()));

@@ -139,7 +139,7 @@ impl Parts {
     pub(super) fn new(message: Message) -> Self {
         let snapshot = matches!(message.content, Content::Snapshot(_));
         let changes: Box<dyn Iterator<Item = _> + Send> = match message.content {
-            Content::Snapshot(all) => Box::new(all.into_iter().map(|interest| (interest, true))),
+            Content::Snapshot(all) => Box::new(all.into_sorted().map(|interest| (interest, true))),
             Content::Changes(changes) => Box::new(changes.into_iter()),
         };
         Self { seq: message.seq, snapshot, changes: changes.peekable(), done: false }
@@ -253,7 +253,7 @@ mod tests {
             (0..20_000).map(|i| Interest { broker: BrokerId(1 << 100 | i), filter: format!("f/{i}").into() }).collect();
         for (content, several) in [
             (Content::Snapshot(all), true),
-            (Content::Snapshot(Interests::new()), false),
+            (Content::Snapshot(Interests::default()), false),
             (Content::Changes([(Interest { broker: BrokerId(3), filter: "a".into() }, false)].into()), false),
         ] {
             let message = Message { seq: 7, content };

@@ -1,7 +1,6 @@
 //! One node's view of the subscription interest in the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use super::barrier::Barriers;
 use super::inbound::Inbound;
@@ -10,7 +9,7 @@ use super::workers::Workers;
 use super::{Input, Interest, Interests, Output, Stats};
 use crate::clock::Moment;
 use crate::handle::Holder;
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
+use crate::ids::{Incarnation, NodeId, NodeLife, WorkerId};
 
 /// The filters that have subscribers, as one node knows them.
 ///
@@ -18,9 +17,6 @@ use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
 /// has passed, pass [`Input::Tick`].
 pub struct Hub {
     workers: Workers,
-    /// The filters that have subscribers at each worker of this node, by broker. No set or map in it is empty.
-    held: BTreeMap<BrokerId, BTreeMap<WorkerId, BTreeSet<Arc<str>>>>,
-    /// The same filters, for snapshots.
     own: Interests,
     peers: BTreeMap<NodeId, Peer>,
     barriers: Barriers,
@@ -41,8 +37,7 @@ impl Hub {
     pub fn new(workers: u16) -> Self {
         Self {
             workers: Workers::new(workers),
-            held: BTreeMap::new(),
-            own: Interests::new(),
+            own: Interests::default(),
             peers: BTreeMap::new(),
             barriers: Barriers::default(),
             informed: false,
@@ -76,12 +71,6 @@ impl Hub {
     /// Counters since the start.
     pub fn stats(&self) -> Stats {
         self.stats
-    }
-
-    /// The filters that have subscribers at `peer`, as last reported. `None` if the peer is not live.
-    #[cfg(test)]
-    pub fn wanted_by(&self, peer: NodeId) -> Option<&Interests> {
-        self.peers.get(&peer).map(|peer| peer.from.wanted())
     }
 
     /// Whether all workers of `peer` have seen a message of this node's current incarnation.
@@ -155,17 +144,14 @@ impl Hub {
     }
 
     fn on_subscribe(&mut self, now: Moment, worker: WorkerId, interest: Interest, token: u64, out: &mut Vec<Output>) {
-        let workers = self.held.entry(interest.broker).or_default();
-        let filters = workers.entry(worker).or_default();
-        if filters.insert(interest.filter.clone()) {
-            if filters.len() == 1 {
-                out.push(Output::Serving { broker: interest.broker, workers: workers.keys().copied().collect() });
-            }
-            self.workers.change(Holder::Worker(worker), interest.clone(), true);
-        }
         if !self.own.contains(&interest) {
             self.tell_peers(&interest, true);
-            self.own.insert(interest);
+        }
+        if let Some(filters) = self.own.insert(worker, interest.clone()) {
+            if filters == 1 {
+                out.push(Output::Serving { broker: interest.broker, workers: self.own.workers(interest.broker) });
+            }
+            self.workers.change(Holder::Worker(worker), interest, true);
         }
         // This also holds if other workers had the filter before: their barriers may not have ended yet.
         let peers = self.peers.iter().map(|(node, peer)| (*node, peer.to.due())).collect();
@@ -173,21 +159,11 @@ impl Hub {
     }
 
     fn on_unsubscribe(&mut self, worker: WorkerId, interest: Interest, out: &mut Vec<Output>) {
-        let Some(workers) = self.held.get_mut(&interest.broker) else { return };
-        let Some(filters) = workers.get_mut(&worker) else { return };
-        if !filters.remove(&interest.filter) {
-            return;
+        let Some(filters) = self.own.remove(worker, &interest) else { return };
+        if filters == 0 {
+            out.push(Output::Serving { broker: interest.broker, workers: self.own.workers(interest.broker) });
         }
-        if filters.is_empty() {
-            workers.remove(&worker);
-            out.push(Output::Serving { broker: interest.broker, workers: workers.keys().copied().collect() });
-        }
-        let is_last = !workers.values().any(|filters| filters.contains(&interest.filter));
-        if workers.is_empty() {
-            self.held.remove(&interest.broker);
-        }
-        if is_last {
-            self.own.remove(&interest);
+        if !self.own.contains(&interest) {
             self.tell_peers(&interest, false);
         }
         self.workers.change(Holder::Worker(worker), interest, false);

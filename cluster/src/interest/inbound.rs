@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use super::workers::Workers;
-use super::{Content, Interest, Interests, Link, Message};
+use super::{Content, Link, Message};
 use crate::handle::Holder;
 use crate::ids::NodeId;
 
@@ -13,7 +13,6 @@ pub(super) struct Inbound {
     /// Whether this link has delivered its snapshot.
     begun: bool,
     last: u64,
-    wanted: Interests,
     /// (token, message): the message is acknowledged after all workers have seen the token.
     waiting: VecDeque<(u64, u64)>,
     /// The token of the first snapshot.
@@ -45,20 +44,23 @@ impl Inbound {
         if self.link != Some(link) {
             return Ok(());
         }
+        let holder = Holder::Peer(peer);
         match message.content {
             Content::Snapshot(all) if !self.begun => {
                 if self.first.is_none() {
                     // All workers must learn about a new peer, even if it has no subscribers yet.
-                    workers.clear(Holder::Peer(peer));
+                    workers.clear(holder);
+                } else {
+                    workers.replace(holder);
                 }
-                self.replace(peer, all, workers);
+                all.into_sorted().for_each(|interest| workers.change(holder, interest, true));
                 self.begun = true;
                 self.last = message.seq;
             }
             _ if self.begun && message.seq <= self.last => {}
             Content::Changes(changes) if self.begun && message.seq == self.last + 1 => {
                 for (interest, wanted) in changes {
-                    self.change(peer, interest, wanted, workers);
+                    workers.change(holder, interest, wanted);
                 }
                 self.last = message.seq;
             }
@@ -88,32 +90,5 @@ impl Inbound {
     /// Whether all workers have applied a snapshot of this peer.
     pub(super) fn complete(&self, seen_through: u64) -> bool {
         self.first.is_some_and(|token| token <= seen_through)
-    }
-
-    #[cfg(test)]
-    pub(super) fn wanted(&self) -> &Interests {
-        &self.wanted
-    }
-
-    /// Tells the workers only what differs, which is little after a short interruption.
-    fn replace(&mut self, peer: NodeId, all: Interests, workers: &mut Workers) {
-        for gone in self.wanted.iter().filter(|old| !all.contains(*old)) {
-            workers.change(Holder::Peer(peer), gone.clone(), false);
-        }
-        for new in all.iter().filter(|new| !self.wanted.contains(*new)) {
-            workers.change(Holder::Peer(peer), new.clone(), true);
-        }
-        self.wanted = all;
-    }
-
-    fn change(&mut self, peer: NodeId, interest: Interest, wanted: bool, workers: &mut Workers) {
-        let changed = if wanted {
-            self.wanted.insert(interest.clone()).is_none()
-        } else {
-            self.wanted.remove(&interest).is_some()
-        };
-        if changed {
-            workers.change(Holder::Peer(peer), interest, wanted);
-        }
     }
 }

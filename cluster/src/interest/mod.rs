@@ -8,6 +8,8 @@
 //! - To each **peer**: messages with this node's filters. Every link begins with a snapshot, and changes follow. The
 //!   peer acknowledges a message when all its workers have applied it.
 //!
+//! The hub keeps only this node's filters. Those of peers pass through it, and only the workers keep them.
+//!
 //! While a few messages are unacknowledged, further changes are collected, and only the last change of each filter is
 //! kept. So the backlog is bounded by the number of filters, and many SUBSCRIBEs cost few messages.
 //!
@@ -18,12 +20,14 @@ mod barrier;
 mod hub;
 mod inbound;
 mod outbound;
+mod own;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use hub::Hub;
+pub use own::Interests;
 
 use crate::handle::InterestChange;
 use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
@@ -40,9 +44,6 @@ pub struct Interest {
     /// A valid filter. A shared subscription keeps its `$share` prefix, because it is a different interest.
     pub filter: Arc<str>,
 }
-
-/// A set of filters. Cloning is cheap, so that a snapshot is taken under a lock and encoded outside of it.
-pub type Interests = imbl::OrdSet<Interest>;
 
 /// The content of a message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -191,11 +191,11 @@ fn a_message_is_acknowledged_when_all_workers_have_seen_it() {
         step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(3, &[("x", false)]) }),
         [Output::Close { peer: P2, link: 1 }]
     );
-    assert_eq!(hub.wanted_by(P2.node).map(|w| w.len()), Some(1));
-    // Only what is new in the next link's snapshot reaches the workers.
+    // The next link's snapshot replaces it, in one list.
     step(&mut hub, Input::Opened { peer: P2, link: 2 });
     let out = step(&mut hub, Input::Received { peer: P2, link: 2, message: snapshot(4, &["x", "y"]) });
-    assert_eq!(out[0], list(W0, 2, &[add(Holder::Peer(P2.node), "y")]));
+    let holder = Holder::Peer(P2.node);
+    assert_eq!(out[0], list(W0, 2, &[InterestChange::Replace { holder }, add(holder, "x"), add(holder, "y")]));
     // Messages of the replaced link are ignored.
     assert_eq!(step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(5, &[("x", false)]) }), []);
 }

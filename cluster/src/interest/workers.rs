@@ -1,6 +1,6 @@
 //! Tells this node's workers about changes of interest, in lists with tokens.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::{IN_FLIGHT, Interest, Output};
@@ -12,8 +12,8 @@ pub(super) struct Workers {
     unseen: Vec<VecDeque<u64>>,
     /// The last token.
     last: u64,
-    /// Content of the next list: first, these holders have lost all interest.
-    cleared: BTreeSet<Holder>,
+    /// Content of the next list: first, a `Clear` or a `Replace` for these holders.
+    cleared: BTreeMap<Holder, InterestChange>,
     /// Then these filters changed. Only the last change of each filter counts.
     changed: BTreeMap<(Holder, Interest), bool>,
 }
@@ -23,7 +23,7 @@ impl Workers {
         Self {
             unseen: (0..count).map(|_| VecDeque::new()).collect(),
             last: 0,
-            cleared: BTreeSet::new(),
+            cleared: BTreeMap::new(),
             changed: BTreeMap::new(),
         }
     }
@@ -47,7 +47,13 @@ impl Workers {
 
     pub(super) fn clear(&mut self, holder: Holder) {
         self.changed.retain(|(of, _), _| *of != holder);
-        self.cleared.insert(holder);
+        self.cleared.insert(holder, InterestChange::Clear { holder });
+    }
+
+    /// The changes that follow are all filters of `holder`.
+    pub(super) fn replace(&mut self, holder: Holder) {
+        self.changed.retain(|(of, _), _| *of != holder);
+        self.cleared.entry(holder).or_insert(InterestChange::Replace { holder });
     }
 
     pub(super) fn seen(&mut self, worker: WorkerId, token: u64) {
@@ -65,8 +71,7 @@ impl Workers {
         self.last += 1;
         let cleared = std::mem::take(&mut self.cleared);
         let changed = std::mem::take(&mut self.changed);
-        let mut list: Vec<(Holder, InterestChange)> =
-            cleared.into_iter().map(|holder| (holder, InterestChange::Clear { holder })).collect();
+        let mut list: Vec<(Holder, InterestChange)> = cleared.into_iter().collect();
         list.extend(changed.into_iter().map(|((holder, interest), wanted)| (holder, change(holder, interest, wanted))));
         let all: Arc<[InterestChange]> = list.iter().map(|(_, change)| change.clone()).collect();
         for (index, tokens) in self.unseen.iter_mut().enumerate() {

@@ -1,5 +1,6 @@
 //! The index from topic filters to their subscribers.
 
+mod fingerprints;
 mod shapes;
 
 use std::collections::BTreeMap;
@@ -7,6 +8,7 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 
+pub use self::fingerprints::Fingerprints;
 use self::shapes::{Pattern, Shapes, hash_of};
 use super::hash::Seeded;
 use crate::small_map::SmallMap;
@@ -110,6 +112,12 @@ impl<K: Ord, V> Index<K, V> {
     /// The value of `key` under exactly `filter`.
     pub fn get(&self, filter: &str, key: &K) -> Option<&V> {
         self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter)?.entries.get(key)
+    }
+
+    /// The keys under exactly `filter`, in order.
+    pub fn keys(&self, filter: &str) -> impl Iterator<Item = &K> {
+        let found = self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter);
+        found.into_iter().flat_map(|found| found.entries.keys())
     }
 
     /// Calls `visit` for every entry whose filter matches `topic`. Entries under one filter come in the order of their

@@ -14,5 +14,5 @@ pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,
 };
 pub use hash::Seeded;
-pub use index::Index;
+pub use index::{Fingerprints, Index};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};

@@ -141,7 +141,7 @@ fn apply(view: &mut BTreeSet<(Holder, Arc<str>)>, change: &InterestChange) {
     match change {
         InterestChange::Add { holder, filter, .. } => drop(view.insert((*holder, Arc::clone(filter)))),
         InterestChange::Remove { holder, filter, .. } => drop(view.remove(&(*holder, Arc::clone(filter)))),
-        InterestChange::Clear { holder } => view.retain(|(of, _)| of != holder),
+        InterestChange::Clear { holder } | InterestChange::Replace { holder } => view.retain(|(of, _)| of != holder),
     }
 }
 

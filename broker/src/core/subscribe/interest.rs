@@ -25,6 +25,10 @@ impl Core {
                     let had_events = self.tenants.clear_route(route);
                     self.events.pause(self.clock, had_events);
                 }
+                InterestChange::Replace { holder } => {
+                    let route = self.routes.to(*holder);
+                    self.tenants.clear_route(route);
+                }
             }
         }
         self.confirm_interest(token, changes, out);

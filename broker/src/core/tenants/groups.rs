@@ -53,6 +53,11 @@ impl Group {
         self.members.get(&conn).copied()
     }
 
+    /// Whether it has members at this worker.
+    pub fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
     /// The members of this worker, in turn order. Without `all`, only the first [`PROBES`].
     pub fn members(&self, all: bool) -> impl Iterator<Item = (ConnKey, Member)> {
         let after = self.last_member.map_or(Bound::Unbounded, Bound::Excluded);

@@ -24,7 +24,7 @@ pub use self::groups::{GroupId, Member};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
-pub use self::tenant::{DROPPED, Interest, Tenant, is_shared};
+pub use self::tenant::{DROPPED, Interest, SYS, Tenant, is_shared};
 use super::keys::{RouteIndex, TenantIndex};
 use crate::mqtt::session::{Settings, Undelivered};
 

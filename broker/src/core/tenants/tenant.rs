@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::topics::{Index, Seeded, ShareStrategy, validate_filter};
+use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
 use super::account::Account;
 use super::groups::{Group, Groups};
@@ -21,6 +21,8 @@ use crate::mqtt::session::allow::{EVENTS, is_below};
 
 /// The first level of the topics that report dropped messages.
 pub const DROPPED: &str = "$dropped";
+/// The beginning of the topics with the node's figures. (`#` and `+` do not match them.)
+pub const SYS: &str = "$SYS/";
 /// Topics whose matches are cached. A full cache is emptied, because active topics return at once.
 const REMEMBERED_TOPICS: usize = 16_384;
 /// Approximate size of the cache, bytes. Without this limit, a client could fill the memory with topics of 64 KiB, or
@@ -29,7 +31,7 @@ const REMEMBERED_BYTES: usize = 16 << 20;
 /// Larger matches are not cached: delivering to so many receivers costs more than finding them.
 const REMEMBERED_MATCH_BYTES: usize = 1 << 20;
 
-/// A subscriber in the index.
+/// A subscriber in the index. Under each filter, connections come first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Subscriber {
     /// A connection of this worker.
@@ -40,14 +42,13 @@ enum Subscriber {
     Group(GroupId),
 }
 
-/// Subscriptions of this worker's own connections to one filter.
-#[derive(Debug, Default)]
-struct Held {
-    subscriptions: u32,
-    /// The open barrier, if some workers or nodes do not know the filter yet.
-    barrier: Option<u64>,
+/// Why some workers or nodes may not know a filter of this worker's clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Untold {
+    /// This barrier is open.
+    Barrier(u64),
     /// The last barrier timed out. The next subscription tells the other workers and nodes again.
-    untold: bool,
+    TimedOut,
 }
 
 /// Whether other workers and nodes must be told of a new subscription.
@@ -66,9 +67,11 @@ pub enum Interest {
 pub struct Tenant {
     broker: BrokerId,
     index: Index<Subscriber, Options>,
+    /// The filters of other workers and nodes, as far as it takes them. The others are in `index`.
+    elsewhere: Fingerprints<RouteIndex>,
     groups: Groups,
-    /// The subscribed filters of this worker's own clients, with the `$share` prefix of shared ones.
-    held: BTreeMap<Arc<str>, Held>,
+    /// By filter, with the `$share` prefix of shared ones.
+    untold: BTreeMap<Arc<str>, Untold>,
     remembered: HashMap<Box<str>, Rc<Matches>, Seeded>,
     remembered_bytes: usize,
     /// Rises with every change of the index. Matches that are cached elsewhere are valid for one generation.
@@ -80,6 +83,8 @@ pub struct Tenant {
     parked: u32,
     /// Subscriptions of connections and sessions.
     subscriptions: u64,
+    /// Those among them whose filter begins with [`SYS`].
+    to_figures: u64,
     pub(super) redelivery: Redelivery,
     pub(super) account: Account,
     counts: Counts,
@@ -95,8 +100,9 @@ impl Tenant {
         Self {
             broker,
             index: Index::new(seed),
+            elsewhere: Fingerprints::new(seed),
             groups: Groups::default(),
-            held: BTreeMap::new(),
+            untold: BTreeMap::new(),
             remembered: HashMap::with_hasher(Seeded::new(seed)),
             remembered_bytes: 0,
             generation: 0,
@@ -104,6 +110,7 @@ impl Tenant {
             connections: 0,
             parked: 0,
             subscriptions: 0,
+            to_figures: 0,
             redelivery: Redelivery::default(),
             account: Account::default(),
             counts,
@@ -119,13 +126,13 @@ impl Tenant {
 
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
-        self.connections == 0 && self.parked == 0 && self.index.is_empty() && self.redelivery.is_empty()
+        let has_filters = !self.index.is_empty() || !self.elsewhere.is_empty();
+        self.connections == 0 && self.parked == 0 && !has_filters && self.redelivery.is_empty()
     }
 
-    /// Whether a client here is subscribed to a filter that begins with `prefix`.
-    pub fn has_filter_below(&self, prefix: &str) -> bool {
-        let from = (std::ops::Bound::Included(prefix), std::ops::Bound::Unbounded);
-        self.held.range::<str, _>(from).next().is_some_and(|(filter, _)| filter.starts_with(prefix))
+    /// Whether a client here is subscribed to a filter that begins with [`SYS`].
+    pub fn wants_figures(&self) -> bool {
+        self.to_figures > 0
     }
 
     /// Whether anybody in the cluster is subscribed to reports of dropped messages.
@@ -182,6 +189,7 @@ impl Tenant {
                 own: None,
             }),
         });
+        self.elsewhere.for_each_match(topic, |route| routes.push(route));
         routes.sort_unstable();
         routes.dedup();
         receivers.sort_by_key(|m| m.conn);
@@ -204,29 +212,40 @@ impl Tenant {
     /// Adds or replaces a connection's subscription. If other workers and nodes must be told, `new_barrier` identifies
     /// the barrier.
     pub fn subscribe(&mut self, conn: ConnKey, filter: &Arc<str>, options: Options, new_barrier: u64) -> Interest {
+        let first = !self.is_held(filter);
         let replaced = self.index.insert(filter.clone(), Subscriber::Connection(conn), options).is_some();
         self.changed();
-        self.count_held(filter, replaced, new_barrier)
+        self.subscribed(filter, first, replaced, new_barrier)
     }
 
     /// As [`Tenant::subscribe`], for a shared subscription. `client`: a hash of the client ID.
     pub fn join(&mut self, conn: ConnKey, client: u64, filter: &Arc<str>, options: Options, barrier: u64) -> Interest {
-        let group = self.group(filter);
+        let (first, group) = (!self.is_held(filter), self.group(filter));
         let replaced = self.groups.join(group, conn, Member { client, options });
-        self.count_held(filter, replaced, barrier)
+        self.subscribed(filter, first, replaced, barrier)
     }
 
-    fn count_held(&mut self, filter: &Arc<str>, replaced: bool, new_barrier: u64) -> Interest {
-        let held = self.held.entry(filter.clone()).or_default();
+    /// Whether a client of this worker is subscribed to exactly this filter.
+    fn is_held(&self, filter: &str) -> bool {
+        match self.groups.find(filter).and_then(|group| self.groups.get(group)) {
+            Some(group) => group.has_members(),
+            None => matches!(self.index.keys(filter).next(), Some(Subscriber::Connection(_))),
+        }
+    }
+
+    fn subscribed(&mut self, filter: &Arc<str>, first: bool, replaced: bool, new_barrier: u64) -> Interest {
         if !replaced {
-            held.subscriptions += 1;
             self.subscriptions += 1;
+            self.to_figures += u64::from(filter.starts_with(SYS));
         }
-        if held.subscriptions == 1 && !replaced || std::mem::take(&mut held.untold) {
-            held.barrier = Some(new_barrier);
-            return Interest::New(new_barrier);
+        match self.untold.get(filter) {
+            None if !first => Interest::Known,
+            Some(Untold::Barrier(open)) => Interest::Pending(*open),
+            None | Some(Untold::TimedOut) => {
+                self.untold.insert(filter.clone(), Untold::Barrier(new_barrier));
+                Interest::New(new_barrier)
+            }
         }
-        held.barrier.map_or(Interest::Known, Interest::Pending)
     }
 
     /// Removes a connection's subscription. Returns whether the subscription existed, and whether it was the filter's
@@ -242,12 +261,11 @@ impl Tenant {
         } else {
             self.changed();
         }
-        let Some(held) = self.held.get_mut(filter) else { return (true, false) };
-        held.subscriptions -= 1;
         self.subscriptions -= 1;
-        let last = held.subscriptions == 0;
+        self.to_figures -= u64::from(filter.starts_with(SYS));
+        let last = !self.is_held(filter);
         if last {
-            self.held.remove(filter);
+            self.untold.remove(filter);
         }
         (true, last)
     }
@@ -295,10 +313,13 @@ impl Tenant {
     /// The barrier `token` of `filter` ended. `seen`: all workers and live nodes know the filter. Returns `false` if
     /// the barrier is outdated, because its subscriptions have ended.
     pub fn barrier_ended(&mut self, filter: &str, token: u64, seen: bool) -> bool {
-        let Some(held) = self.held.get_mut(filter) else { return false };
-        let current = held.barrier.take_if(|barrier| *barrier == token).is_some();
-        held.untold |= current && !seen;
-        current
+        let Some(open) = self.untold.get_mut(filter).filter(|it| **it == Untold::Barrier(token)) else { return false };
+        if seen {
+            self.untold.remove(filter);
+        } else {
+            *open = Untold::TimedOut;
+        }
+        true
     }
 
     /// The group of a shared filter, created if there is none.
@@ -326,7 +347,11 @@ impl Tenant {
             let group = self.group(filter);
             return self.groups.add_route(group, route);
         }
-        self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE);
+        if self.elsewhere.takes(filter) {
+            self.elsewhere.insert(filter, route);
+        } else {
+            self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE);
+        }
         self.changed();
     }
 
@@ -337,6 +362,8 @@ impl Tenant {
             wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }
+        self.elsewhere.clear(route);
+        self.changed();
         wanted_events
     }
 
@@ -346,7 +373,11 @@ impl Tenant {
             self.groups.remove_route(group, route);
             return self.forget_group(group);
         }
-        self.index.remove(filter, &Subscriber::Route(route));
+        if self.elsewhere.takes(filter) {
+            self.elsewhere.remove(filter, route);
+        } else {
+            self.index.remove(filter, &Subscriber::Route(route));
+        }
         self.changed();
     }
 }

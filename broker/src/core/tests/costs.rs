@@ -90,6 +90,6 @@ fn a_filter_of_another_node() {
     for last in ["", "/+"] {
         let mut w = World::new();
         let counted = measure(|| (0..TIMES).for_each(|n| w.peer_wants(&format!("cmd/dev-{n}{last}"))));
-        check("bytes, with the text", counted.bytes_current.unsigned_abs(), 120.0);
+        check("bytes", counted.bytes_current.unsigned_abs(), 39.0);
     }
 }

@@ -204,7 +204,9 @@ impl World {
                 InterestChange::Remove { holder, broker, filter } => {
                     worker.view.remove(&(holder, Interest { broker, filter }));
                 }
-                InterestChange::Clear { holder } => worker.view.retain(|(of, _)| *of != holder),
+                InterestChange::Clear { holder } | InterestChange::Replace { holder } => {
+                    worker.view.retain(|(of, _)| *of != holder)
+                }
             }
         }
         self.input(node, Input::Seen { worker: WorkerId(index), token });
@@ -286,7 +288,6 @@ impl World {
             assert_eq!(me.hub.own(), &own);
             assert!(me.workers.iter().all(|w| w.waiting.is_empty()), "every barrier ended");
             for (_, peer) in self.nodes.iter().filter(|(other, _)| *other != node) {
-                assert_eq!(peer.hub.wanted_by(me.life.node), Some(&own));
                 for worker in &peer.workers {
                     assert_eq!(held(worker, Holder::Peer(me.life.node)), own);
                 }

@@ -59,7 +59,8 @@ pub(super) fn hash_of(hasher: Seeded, filter: &str) -> u64 {
     filter.split('/').fold(0, |hash, level| extended(hasher, hash, level))
 }
 
-fn extended(hasher: Seeded, hash: u64, level: &str) -> u64 {
+/// The hash of a filter with one more level.
+pub(super) fn extended(hasher: Seeded, hash: u64, level: &str) -> u64 {
     hasher.hash_one((hash, level))
 }
 
