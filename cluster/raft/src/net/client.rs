@@ -4,17 +4,19 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, Stream};
 use openraft::EntryPayload;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::SnapshotResponse;
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::raft::{SnapshotResponse, StreamAppendResult};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
 
 use crate::codec::BadBytes;
 use crate::net::link::CallError;
-use crate::net::{snapshot, wire};
+use crate::net::{commits, snapshot, wire};
 use crate::peers::Peers;
 use crate::types::{
     AppendRequest, AppendResponse, Entry, LogId, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest,
@@ -46,6 +48,9 @@ fn shorten(entries: &mut Vec<Entry>, bytes: usize) -> Option<LogId> {
     entries.truncate(keep);
     entries.last().filter(|_| cut).map(|entry| entry.log_id)
 }
+
+type Sent<T> = Result<T, RPCError<Types>>;
+type Answers<'s> = BoxStream<'s, Sent<StreamAppendResult<Types>>>;
 
 /// Makes the clients of one group.
 pub(crate) struct Network {
@@ -83,7 +88,7 @@ impl Client {
         body: Bytes,
         limit: Duration,
         decode: impl FnOnce(&Bytes) -> Result<T, BadBytes>,
-    ) -> Result<T, RPCError<Types>> {
+    ) -> Sent<T> {
         let link = self.peers.link(self.target, Purpose::Raft);
         match link.call(self.group, kind, body, self.lingers).within(limit).await {
             Ok(reply) => decode(&reply).map_err(|e| Unreachable::new(&e).into()),
@@ -103,11 +108,7 @@ impl Client {
 impl RaftNetworkV2<Types> for Client {
     type SnapshotData = Bytes;
 
-    async fn append_entries(
-        &mut self,
-        mut rpc: AppendRequest,
-        option: RPCOption,
-    ) -> Result<AppendResponse, RPCError<Types>> {
+    async fn append_entries(&mut self, mut rpc: AppendRequest, option: RPCOption) -> Sent<AppendResponse> {
         let limit = if rpc.entries.is_empty() { option.soft_ttl() } else { APPEND.max(option.soft_ttl()) };
         let far = self.peers.channels().distance(self.target).is_some_and(|distance| distance.round_trip > FAR);
         let last = if far { shorten(&mut rpc.entries, FAR_BYTES) } else { None };
@@ -120,12 +121,21 @@ impl RaftNetworkV2<Types> for Client {
         })
     }
 
-    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<Types>> {
+    fn stream_append<'s, S>(&'s mut self, requests: S, option: RPCOption) -> BoxFuture<'s, Sent<Answers<'s>>>
+    where
+        S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
+    {
+        // Nodes act on the metadata as soon as they know it. Heartbeats have no entries to wait for.
+        let linger = if self.group == GroupId::METADATA || self.lingers { Duration::ZERO } else { commits::LINGER };
+        stream_append_sequential(self, commits::merged(requests, |request| request.entries.is_empty(), linger), option)
+    }
+
+    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {
         let body = wire::vote_to_bytes(&rpc);
         self.call(CallKind::Vote, body, option.soft_ttl(), wire::vote_reply_from_bytes).await
     }
 
-    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RPCError<Types>> {
+    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {
         let body = wire::vote_to_bytes(&rpc);
         self.call(CallKind::PreVote, body, option.soft_ttl(), wire::vote_reply_from_bytes).await
     }
@@ -146,11 +156,7 @@ impl RaftNetworkV2<Types> for Client {
         }
     }
 
-    async fn transfer_leader(
-        &mut self,
-        rpc: TransferRequest,
-        option: RPCOption,
-    ) -> Result<TransferResponse, RPCError<Types>> {
+    async fn transfer_leader(&mut self, rpc: TransferRequest, option: RPCOption) -> Sent<TransferResponse> {
         let body = wire::transfer_to_bytes(&rpc);
         self.call(CallKind::TransferLeader, body, option.soft_ttl(), wire::transfer_reply_from_bytes).await
     }

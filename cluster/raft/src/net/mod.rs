@@ -2,6 +2,7 @@
 //! answers them ([`service`]); [`client`] is what openraft sees.
 
 pub(crate) mod client;
+mod commits;
 pub(crate) mod link;
 pub(crate) mod service;
 pub(crate) mod snapshot;
