@@ -5,6 +5,7 @@ pub mod core;
 mod mailbox;
 pub mod mqtt;
 mod quota;
+mod rare;
 mod retained;
 mod seats;
 mod serve;

@@ -36,22 +36,27 @@ pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<In
         turn
     })
     .await;
+    // Boxed, so that a connection does not hold the memory for its timers all its life.
+    Box::pin(close(&shared, key, &mut incoming, end)).await;
+}
+
+async fn close(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, end: End) {
     match end {
         End::Closing => {
-            let flush = poll_fn(|cx| write(&shared, key, &mut incoming, cx));
+            let flush = poll_fn(|cx| write(shared, key, incoming, cx));
             // The claim is released even if the flush failed: the next connection has waited long enough.
             let _ = tokio::time::timeout(RELEASE_FLUSH, flush).await;
             shared.flushed(key);
             // After the client's DISCONNECT no output is on its way that closing the socket could cut off.
             let enough = shared.core.borrow().has_left(key) && !incoming.has_goodbye();
             if !enough {
-                let _ = tokio::time::timeout(GOODBYE, goodbye(&shared, &mut incoming)).await;
+                let _ = tokio::time::timeout(GOODBYE, goodbye(shared, incoming)).await;
             }
         }
         End::Offended => {
             // Releases the claim first: nobody has to wait until the client has read the reason.
             shared.forget(key);
-            let _ = tokio::time::timeout(GOODBYE, dismiss(&shared, &mut incoming)).await;
+            let _ = tokio::time::timeout(GOODBYE, dismiss(shared, incoming)).await;
             return;
         }
         End::Gone => {}

@@ -247,6 +247,8 @@ pub struct ClaimRequest {
     pub will: Option<ClaimWill>,
     /// If the shard is to make client events: the description of the connection, encoded by the broker.
     pub watched: Option<Bytes>,
+    /// Whether it may wait up to `limits::CLAIM_TIMEOUT_IN_STORM`. Then the worker must abandon it when nobody waits.
+    pub patient: bool,
 }
 
 /// A will, as CONNECT had it.
@@ -431,7 +433,7 @@ pub enum ClaimEvent {
 pub enum ClaimRefusal {
     /// A newer claim replaced this one while it waited: CONNACK 0x88 (R5).
     Superseded,
-    /// The shard has no quorum, or did not answer within `limits::CLAIM_TIMEOUT`: CONNACK 0x88.
+    /// The shard has no quorum, or did not answer in time (`limits::CLAIM_TIMEOUT`): CONNACK 0x88.
     Unavailable,
     /// This client ID was taken over too often in a short time: CONNACK 0x9F (R5).
     TooFast,

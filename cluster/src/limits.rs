@@ -96,6 +96,8 @@ pub const RELEASE_FLUSH: Duration = Duration::from_millis(200);
 pub const CLAIM_RESEND: Duration = Duration::from_millis(250);
 /// A CONNECT waits this long for its claim, then gets CONNACK 0x88.
 pub const CLAIM_TIMEOUT: Duration = Duration::from_secs(12);
+/// It waits up to this long instead while claims are granted late, as when thousands of clients come at once.
+pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
 /// How long a node may take to fetch a session's state from its home. The CONNECT waits meanwhile.
 pub const SESSION_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of that time in which all nodes must hand over what they still have for the home (R14).

@@ -121,26 +121,27 @@ impl Verifier {
         }
         let hash = sha256(token.as_bytes());
         let known = self.0.cache.lock().get(&hash);
-        let genuine = match known {
-            Some(genuine) => genuine,
-            None => {
-                self.0.misses.fetch_add(1, Ordering::Relaxed);
-                let genuine = Arc::new(check_signature(state, token)?);
-                self.0.cache.lock().insert(hash, genuine.clone());
-                genuine
-            }
-        };
+        let genuine = known.map_or_else(|| self.learn(state, token, hash), Ok)?;
         still_good(&genuine, state, expected, now)
     }
 
-    /// [`Verifier::verify`] for passwords and for tokens with a remembered signature; refuses any other token. Takes a few
-    /// microseconds.
+    /// Checks the signature of a token, and remembers it under `hash`.
+    fn learn(&self, state: &State, token: &str, hash: [u8; 32]) -> Result<Arc<Genuine>, Denied> {
+        self.0.misses.fetch_add(1, Ordering::Relaxed);
+        let genuine = Arc::new(check_signature(state, token)?);
+        self.0.cache.lock().insert(hash, genuine.clone());
+        Ok(genuine)
+    }
+
+    /// [`Verifier::verify`] for passwords and for tokens with a remembered signature, which takes a few microseconds. Any
+    /// other token is refused, unless `may_check` allows to check its signature.
     pub fn recognise(
         &self,
         state: &State,
         expected: Option<BrokerId>,
         token: &str,
         now: UnixMillis,
+        may_check: impl FnOnce() -> bool,
     ) -> Option<Verified> {
         if token.is_empty() || token.len() > MAX_TOKEN_BYTES {
             return None;
@@ -148,7 +149,12 @@ impl Verifier {
         if is_password(token) {
             return passwords::check(state, expected, token, now).ok();
         }
-        let genuine = self.0.cache.lock().get(&sha256(token.as_bytes()))?;
+        let hash = sha256(token.as_bytes());
+        let known = self.0.cache.lock().get(&hash);
+        let Some(genuine) = known else {
+            let genuine = may_check().then(|| self.learn(state, token, hash))?.ok()?;
+            return still_good(&genuine, state, expected, now).ok();
+        };
         let verified = still_good(&genuine, state, expected, now).ok()?;
         self.0.hits.fetch_add(1, Ordering::Relaxed);
         Some(verified)

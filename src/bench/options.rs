@@ -77,7 +77,7 @@ pub struct BenchOptions {
     /// A JSON map from client ID to token. Clients use it in the order of the file. Default: anonymous clients.
     #[arg(long, value_name = "FILE")]
     pub credentials: Option<PathBuf>,
-    /// Use a new client and credential for each connection (connect).
+    /// Use a new client and credential for each connection (connect, storm).
     #[arg(long)]
     pub fresh: bool,
     /// The address of the administration API, http://HOST:PORT. Several addresses share the callers (admin).

@@ -60,16 +60,18 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
 
 /// Runs `storm`. Each client returns to the server that it has left. The latency counts from the beginning of the storm,
 /// and answers are read only when all clients have connected.
-/// A client has failed if it is refused, or if its session is gone.
+/// A client has failed if it is refused, or if its session is gone. With `--fresh` they come for the first time.
 pub(super) fn storm(options: &BenchOptions) -> Result<Report, BenchError> {
     let all = clients(options)?;
-    make(&all, options)?;
+    if !options.fresh {
+        make(&all, options)?;
+    }
     std::thread::sleep(Duration::from_secs_f64(options.warmup));
     let (mut timing, mut latency, began) = (Timing::start(&options.pid)?, Latency::histogram(), SystemClock.now());
     let connect = |(server, who): &(String, Credential)| Link::resume(server, who, options.version()).ok();
     let mut links: Vec<Link> = all.iter().filter_map(connect).collect();
     for link in &mut links {
-        if link.welcome().is_ok_and(|connack| connack.session_present) {
+        if link.welcome().is_ok_and(|connack| connack.session_present || options.fresh) {
             latency.saturating_record(SystemClock.now().since(began).as_micros() as u64);
         }
     }

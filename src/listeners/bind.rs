@@ -7,9 +7,9 @@ use rustix::net::{SocketFlags, acceptfrom_with};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::io::unix::AsyncFd;
 
-/// Connections that the kernel keeps until they are accepted: more than arrive between two turns of the task. (The
-/// kernel's own limit `net.core.somaxconn` may be lower.)
-const BACKLOG: i32 = 1024;
+/// Connections that the kernel keeps until they are accepted: as many as its own limit `net.core.somaxconn` allows.
+/// Beyond that, clients repeat their SYN a second or more later, and lose their place.
+const BACKLOG: i32 = 65_535;
 
 /// Listens at `address`. The current runtime watches only the listening socket: tokio's own listener would also
 /// register each accepted socket, and most leave this runtime at once.

@@ -1,14 +1,16 @@
 //! Checks the tokens that this node has not seen before. The checks run in their order of arrival, on the threads for
-//! handshakes.
+//! handshakes. Only a token that comes alone is checked by its worker.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_broker::core::{AuthRequest, ConnKey};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Mailbox};
+use rookery_cluster::clock::Moment;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::services::NodeServices;
@@ -22,9 +24,12 @@ const BATCH: usize = 16;
 /// How long a task waits for more checks when the queue is empty. A check that finds no task running starts one at
 /// once.
 const WAIT_FOR_MORE: Duration = Duration::from_millis(1);
-/// Most checks in the queue: less than a second's work. Further CONNECTs get 0x89. Each check keeps up to 128 KiB, even
-/// if its client has gone.
-const MAX_CHECKS: usize = 4096;
+/// Most KiB of checks in the queue. Further CONNECTs get 0x89. A usual check counts as one, so this is about two seconds'
+/// work. A check stays in the queue even if its client has gone.
+const QUEUE_KIB: usize = 65_536;
+/// A worker checks a token itself if this node has seen no new one for this long. Waking two threads would cost more than
+/// the check. So checks take at most about a tenth of one worker's time.
+const QUIET: Duration = Duration::from_micros(500);
 
 /// The queue of token checks.
 pub(super) struct Checks {
@@ -36,6 +41,8 @@ pub(super) struct Checks {
 struct Queue {
     waiting: VecDeque<Check>,
     tasks: usize,
+    /// [`QUIET`] after the last token that this node had not seen before.
+    busy_until: Moment,
 }
 
 pub(super) struct Check {
@@ -51,11 +58,26 @@ pub(super) struct Check {
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { queue: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_CHECKS)) }
+        Self { queue: Mutex::default(), permits: Arc::new(Semaphore::new(QUEUE_KIB)) }
     }
 }
 
 impl Checks {
+    /// A new token has come. Returns whether its worker may check it at once.
+    pub(super) fn comes_alone(&self, now: Moment) -> bool {
+        let mut queue = self.queue.lock();
+        std::mem::replace(&mut queue.busy_until, now + QUIET) <= now && queue.tasks == 0
+    }
+
+    /// Takes room in the queue for `request`, if there is enough.
+    fn room(&self, request: &AuthRequest) -> Option<OwnedSemaphorePermit> {
+        let AuthRequest { server_name, client_id, user_name, password, certificates, from: _ } = request;
+        let texts = [server_name.as_deref(), Some(client_id), user_name.as_deref()].into_iter().flatten().map(str::len);
+        let binary = certificates.iter().flat_map(|chain| chain.iter()).chain(password).map(Bytes::len);
+        let bytes: usize = texts.chain(binary).sum();
+        self.permits.clone().try_acquire_many_owned(u32::try_from(1 + bytes / 1024).ok()?).ok()
+    }
+
     /// Adds `check` to the queue. Returns whether the caller must start a task; it ends when [`Checks::next`] returns
     /// nothing.
     fn push(&self, check: Check) -> bool {
@@ -86,9 +108,9 @@ impl NodeServices {
     /// Checks a token in the background and posts the result to the worker. `asked`: a server outside the cluster was
     /// asked, and its answer is known now.
     pub(super) fn check_later(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
-        match self.checks.permits.clone().try_acquire_owned() {
-            Ok(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, _permit }),
-            Err(_) => answer.post(Mail::Authenticated { conn, result: Err(ReasonCode::SERVER_BUSY) }),
+        match self.checks.room(&request) {
+            Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, _permit }),
+            None => answer.post(Mail::Authenticated { conn, result: Err(ReasonCode::SERVER_BUSY) }),
         }
     }
 
@@ -169,21 +191,39 @@ fn code(denied: &Denied) -> ReasonCode {
 mod tests {
     use super::*;
 
+    fn request(password_bytes: usize) -> AuthRequest {
+        AuthRequest {
+            server_name: None,
+            client_id: String::new(),
+            user_name: None,
+            password: Some(vec![0; password_bytes].into()),
+            certificates: None,
+            from: "127.0.0.1:1".parse().unwrap(),
+        }
+    }
+
+    #[test]
+    fn r18_workers_check_only_tokens_that_come_alone() {
+        let checks = Checks::default();
+        let alone =
+            [0, 400, 800, 1200, 1700, 3000].map(|micros| checks.comes_alone(Moment(Duration::from_micros(micros))));
+        assert_eq!(alone, [true, false, false, false, true, true]);
+    }
+
+    #[test]
+    fn the_queue_has_room_for_a_storm_but_not_for_many_large_requests() {
+        let checks = Checks::default();
+        let fit = |request: AuthRequest| std::iter::from_fn(|| checks.room(&request)).collect::<Vec<_>>().len();
+        assert_eq!((fit(request(400)), fit(request(65_535))), (65_536, 1024));
+    }
+
     #[test]
     fn checks_come_in_turn_and_a_few_at_a_time() {
         let checks = Checks::default();
         let answer = Arc::new(Mailbox::default());
         let push = |n| {
-            let from = "127.0.0.1:1".parse().unwrap();
-            let request = AuthRequest {
-                server_name: None,
-                client_id: String::new(),
-                user_name: None,
-                password: None,
-                certificates: None,
-                from,
-            };
-            let _permit = checks.permits.clone().try_acquire_owned().unwrap();
+            let request = request(0);
+            let _permit = checks.room(&request).unwrap();
             let conn = ConnKey { index: n, generation: 0 };
             checks.push(Check { answer: answer.clone(), conn, request, caught_up: false, asked: false, _permit })
         };
@@ -195,7 +235,7 @@ mod tests {
             .collect();
         assert_eq!(taken.iter().map(Vec::len).collect::<Vec<_>>(), [BATCH; 5]);
         assert!(taken.concat().into_iter().eq(0..80));
-        assert_eq!(checks.permits.available_permits(), MAX_CHECKS);
+        assert_eq!(checks.permits.available_permits(), QUEUE_KIB);
         assert!(!push(0), "one of the two tasks still runs and finds it");
         assert_eq!((checks.next().len(), checks.next().len()), (1, 0));
         assert!(push(0));

@@ -266,7 +266,8 @@ impl Services for NodeServices {
             return None;
         }
         let known = |state: &State, expected, token: &str, now| {
-            self.verifier.recognise(state, expected, token, now).ok_or(Denied::Unknown)
+            let may_check = || self.checks.comes_alone(self.clock.now());
+            self.verifier.recognise(state, expected, token, now, may_check).ok_or(Denied::Unknown)
         };
         self.check(request, known).ok()
     }

@@ -32,9 +32,12 @@ pub struct Net {
     next: StreamId,
     /// Datagrams that a scenario wants to be lost: how many more, by kind and receiver.
     pub lose: BTreeMap<(&'static str, NodeId), u32>,
+    /// How many messages were sent between nodes, by the kind of datagram or stream.
+    pub sent: BTreeMap<&'static str, u64>,
 }
 
 struct Stream {
+    kind: &'static str,
     ends: [NodeId; 2],
     queues: [VecDeque<Job>; 2],
     last: [Duration; 2],
@@ -118,6 +121,9 @@ impl World {
     /// Sends a datagram: `job` runs at `to` if it arrives and somebody is up there.
     pub fn datagram(&mut self, from: NodeId, to: NodeId, kind: &'static str, job: impl FnOnce(&mut World) + 'static) {
         let delay = if from == to { self.rng.micros(5, 50) } else { self.delay() };
+        if from != to {
+            *self.net.sent.entry(kind).or_default() += 1;
+        }
         if let Some(left) = self.net.lose.get_mut(&(kind, to)).filter(|left| **left > 0) {
             *left -= 1;
             return;
@@ -139,9 +145,16 @@ impl World {
 
     /// Opens a stream. `on_end` runs when `from` has noticed that the stream is over. (The other end need not know:
     /// it hears nothing more.)
-    pub fn open_stream(&mut self, from: NodeId, to: NodeId, on_end: impl FnOnce(&mut World) + 'static) -> StreamId {
+    pub fn open_stream(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        kind: &'static str,
+        on_end: impl FnOnce(&mut World) + 'static,
+    ) -> StreamId {
         self.net.next += 1;
         let stream = Stream {
+            kind,
             ends: [from, to],
             queues: [VecDeque::new(), VecDeque::new()],
             last: [self.now; 2],
@@ -156,6 +169,7 @@ impl World {
         let delay = self.rng.micros(80, 2500);
         let now = self.now;
         let Some(stream) = self.net.streams.get_mut(&id) else { return };
+        *self.net.sent.entry(stream.kind).or_default() += 1;
         let at = (now + delay).max(stream.last[way as usize]);
         stream.last[way as usize] = at;
         stream.queues[way as usize].push_back(Box::new(job));

@@ -93,6 +93,7 @@ const NET_BOOK: &str = "cluster/src/net/book";
 const NET_WAYS: &str = "cluster/src/net/ways";
 const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
+const RARE: &str = "broker/src/rare";
 const RETAINED: &str = "cluster/src/retained";
 const RETAINED_STORE: &str = "cluster/src/retained/store";
 const ROUTES: &str = "broker/src/core/routes";
@@ -232,7 +233,8 @@ pub const MODULES: &[Module] = &[
     pure("src/lib", &[], &[]),
     pure("broker/src/mqtt", &[], &[]),
     pure(CODEC, &[], &[]),
-    pure("broker/src/mqtt/session", &["postcard"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC]),
+    pure(RARE, &[], &[]),
+    pure("broker/src/mqtt/session", &["postcard"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC, RARE]),
     // The owners of a worker's state. They do not know the handlers in `core`, which call them. Nor do they know each
     // other, except that `clients` uses the matches of `tenants`.
     pure(KEYS, &[], &[]),
@@ -248,6 +250,7 @@ pub const MODULES: &[Module] = &[
             HANDLE,
             IDS,
             LIMITS,
+            RARE,
             RETAINED,
             SMALL_MAP,
             TOPICS,

@@ -79,6 +79,7 @@ impl Core {
             session_expiry,
             will,
             watched,
+            patient: true,
         }));
     }
 

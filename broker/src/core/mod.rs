@@ -322,7 +322,10 @@ impl Core {
     /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route
     /// (R10), nor once it closes.
     pub fn wants_read(&self, key: ConnKey) -> bool {
-        self.clients.readable(key, self.interest_complete).is_some() && !self.clients.is_behind_with_answers(key)
+        match self.clients.readable(key, self.interest_complete) {
+            Some(_) => !self.clients.is_behind_with_answers(key),
+            None => self.clients.listens(key),
+        }
     }
 
     /// Whether the client has sent DISCONNECT.

@@ -146,7 +146,7 @@ impl Sessions {
     }
 
     /// Claims a client ID for a connection. The worker gets one [`ClaimEvent`], `Granted` or `Refused`, within
-    /// `limits::CLAIM_TIMEOUT`.
+    /// `limits::CLAIM_TIMEOUT`, or `limits::CLAIM_TIMEOUT_IN_STORM`.
     pub fn claim(&self, request: ClaimRequest) {
         let life = self.0.lease.life();
         self.update(|registry, now| registry.claim(now, life, request));
@@ -294,7 +294,7 @@ impl Sessions {
 
 impl ClaimsPort for Sessions {
     fn notices(&self, notices: Vec<Notice>) {
-        notices.into_iter().for_each(|notice| self.update(|registry, _| registry.notice(notice)));
+        notices.into_iter().for_each(|notice| self.update(|registry, now| registry.notice(now, notice)));
     }
 
     fn ended(&self, group: GroupId, sessions: &[SessionId]) -> Option<Vec<SessionId>> {

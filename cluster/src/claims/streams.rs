@@ -13,7 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
 use tracing::error;
 
-use super::protocol::flush::{FLUSH_EVERY, Flushes};
+use super::protocol::flush::Flushes;
 use super::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use super::{BOUNDS, LocalShards, sleep};
 use crate::clock::SharedClock;
@@ -84,7 +84,7 @@ impl Streams {
         runtime: Handle,
     ) -> Self {
         let (flusher, mut tasks) = (Arc::<Flusher>::default(), JoinSet::new());
-        tasks.spawn_on(flusher.clone().run(), &runtime);
+        tasks.spawn_on(flusher.clone().run(clock.clone()), &runtime);
         let context = Context { clock, consensus, meta, shards, flusher };
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
@@ -178,18 +178,18 @@ impl Flusher {
     }
 
     /// Runs for ever.
-    async fn run(self: Arc<Self>) {
+    async fn run(self: Arc<Self>, clock: SharedClock) {
         loop {
-            let due = self.flushes.lock().due();
-            if due.is_empty() {
-                self.needed.notified().await;
-                continue;
+            self.needed.notified().await;
+            let pause = self.flushes.lock().pause(clock.now());
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
             }
+            let due = self.flushes.lock().due(clock.now());
             for stream in due {
                 stream.state.lock().flush();
                 stream.changed.notify_one();
             }
-            tokio::time::sleep(FLUSH_EVERY).await;
         }
     }
 }

@@ -430,6 +430,7 @@ impl Node {
 
     pub fn claim_session(&self, client: &str, nonce: u64, session_expiry: u32) {
         self.sessions.claim(ClaimRequest {
+            patient: true,
             broker: BROKER,
             client: client.into(),
             nonce: Nonce(nonce),

@@ -28,6 +28,8 @@ struct World {
     cut: BTreeSet<u64>,
     queue: BTreeMap<(Duration, Option<Timer>, u64), (u64, Input)>,
     count: u64,
+    /// How many datagrams were sent, and their bytes.
+    sent: (usize, usize),
     seen: BTreeMap<u64, Vec<Output>>,
 }
 
@@ -41,6 +43,7 @@ impl World {
             cut: BTreeSet::new(),
             queue: BTreeMap::new(),
             count: 0,
+            sent: (0, 0),
             seen: BTreeMap::new(),
         };
         for node in 1..=nodes {
@@ -96,6 +99,7 @@ impl World {
         match output {
             Output::Send { to, datagram } => {
                 assert!(datagram.len() <= MAX_DATAGRAM_BYTES);
+                self.sent = (self.sent.0 + 1, self.sent.1 + datagram.len());
                 if self.cut.contains(&node) || self.rng.random_bool(self.loss) {
                     return;
                 }
@@ -134,6 +138,18 @@ fn five_nodes_find_each_other_and_their_cards_despite_loss() {
     world.run(MINUTE);
     assert!(world.all_see_each_other());
     assert!(world.cards_complete());
+}
+
+/// docs/design/scale.md computes with these figures.
+#[test]
+fn each_of_100_nodes_sends_few_datagrams() {
+    let mut world = World::new(1, 0.0, 100);
+    world.run(MINUTE / 2);
+    assert!(world.all_see_each_other());
+    world.sent = (0, 0);
+    world.run(Duration::from_secs(10));
+    let (datagrams, bytes) = (world.sent.0 / 1000, world.sent.1 / 1000);
+    assert!(datagrams == 2 && bytes <= 200, "each node sends {datagrams} datagrams a second, {bytes} bytes together");
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl ShardState {
         let record = self.records.get(key)?;
         if record.held.claim.by == by {
             Some(self.answer(key, record.held, self.granted_session(key, by)))
-        } else if record.waiting.is_some_and(|w| w.by == by) {
+        } else if record.waiting.as_ref().is_some_and(|w| w.by == by) {
             Some(Outcome::Waiting { holder: record.held.claim.by })
         } else {
             record.gone.contains(&by).then_some(Outcome::Refused(Refusal::Superseded))
@@ -110,7 +110,7 @@ impl ShardState {
         let Some(record) = self.records.get_mut(&key) else { return self.grant_free(key, claim, out) };
         record.asked = asked.unwrap_or(record.asked);
         let Held { claim: Claim { by: holder, .. }, epoch } = record.held;
-        let replaced = record.waiting.replace(claim);
+        let replaced = record.waiting.replace(Box::new(claim));
         match replaced {
             Some(old) => {
                 record.lost(old.by);

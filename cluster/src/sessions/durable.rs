@@ -174,9 +174,10 @@ impl ShardState {
         // removed.
         let before = std::mem::replace(&mut session.ends, ends);
         self.unschedule(key, before);
-        if let Some(ends) = ends {
+        // This key shares the text of the client ID with the session's.
+        if let Some((ends, key)) = ends.zip(self.sessions.get_key_value(key).map(|(key, _)| key.clone())) {
             self.ending.insert((ends, key.clone()));
-            self.set_timer(ends, Timer::Session(key.clone()));
+            self.set_timer(ends, Timer::Session(key));
         }
         self.note_home(key);
         true

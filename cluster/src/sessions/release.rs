@@ -22,7 +22,7 @@ impl ShardState {
             // The client was never served under an abandoned claim, so its session stays unchanged.
             let leave = leave.unwrap_or_else(|| Leave::untouched(self.granted_session(key, by)));
             self.vacate(key, Some(leave), out);
-        } else if record.waiting.is_some_and(|w| w.by == by) {
+        } else if record.waiting.as_ref().is_some_and(|w| w.by == by) {
             self.forget_waiting(key);
         }
         Outcome::Done
@@ -37,7 +37,7 @@ impl ShardState {
         self.discount(old.life);
         self.events.released(old, record.held.epoch);
         self.detach(key, old, record.held.epoch, leave, out);
-        let Some(claim) = record.waiting.take() else { return };
+        let Some(claim) = record.waiting.take().map(|claim| *claim) else { return };
         self.recount(key.broker, |tally| tally.waiting -= 1);
         let epoch = self.next_epoch();
         record.lost(old);
@@ -60,7 +60,7 @@ impl ShardState {
 
     fn take_waiting(&mut self, key: &ClaimKey) -> Option<Claimant> {
         self.pending.remove(key);
-        let Claim { by, .. } = self.records.get_mut(key)?.waiting.take()?;
+        let Claim { by, .. } = *self.records.get_mut(key)?.waiting.take()?;
         self.recount(key.broker, |tally| tally.waiting -= 1);
         self.attached.remove(&by);
         self.events.unwatch(by);

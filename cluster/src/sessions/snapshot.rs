@@ -111,7 +111,7 @@ impl ShardState {
         streams.keys().for_each(|life| state.count(*life));
         for (key, record) in &records {
             state.count(record.held.claim.by.life);
-            if let Some(claim) = record.waiting {
+            if let Some(claim) = &record.waiting {
                 state.count(claim.by.life);
                 let revocation = Revocation { holder: record.held.claim.by, epoch: record.held.epoch, next: claim.by };
                 state.pending.insert(key.clone(), revocation);

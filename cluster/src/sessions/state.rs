@@ -77,7 +77,8 @@ pub struct ShardState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) held: Held,
-    pub(super) waiting: Option<Claim>,
+    /// Boxed, because few records have one.
+    pub(super) waiting: Option<Box<Claim>>,
     /// The epoch when the last numbered claim began to wait. A proposer that has not heard of it may not replace that
     /// claim.
     pub(super) asked: Epoch,

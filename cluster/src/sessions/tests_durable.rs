@@ -367,7 +367,7 @@ proptest! {
             for (by, attached) in &state.attached {
                 prop_assert!(!state.has_ended(by.life), "{by:?}");
                 let record = state.records.get(&attached.key).expect("a record");
-                prop_assert!(record.held.claim.by == *by || record.waiting.is_some_and(|w| w.by == *by));
+                prop_assert!(record.held.claim.by == *by || record.waiting.as_ref().is_some_and(|w| w.by == *by));
             }
             let served = state.holder(&key()).is_some();
             for (key, session) in &state.sessions {

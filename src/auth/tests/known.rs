@@ -8,7 +8,7 @@ use super::*;
 use crate::auth::cache::{Cache, GENERATION, GENERATION_BYTES, Genuine};
 
 fn recognise(world: &World, expected: Option<BrokerId>, token: &str, now: UnixMillis) -> Option<Verified> {
-    world.verifier.recognise(&world.state, expected, token, now)
+    world.verifier.recognise(&world.state, expected, token, now, || false)
 }
 
 #[test]
@@ -23,6 +23,18 @@ fn a_token_is_recognised_once_its_signature_was_checked() {
     for forged in [format!("{token}A"), token[..token.len() - 1].to_owned(), String::new(), "x".repeat(5000)] {
         assert_eq!(recognise(&world, None, &forged, NOW), None);
     }
+}
+
+#[test]
+fn a_new_token_is_recognised_if_its_signature_may_be_checked() {
+    let world = World::new();
+    let token = world.one(A, None).token;
+    let at_once = |expected, token: &str| world.verifier.recognise(&world.state, expected, token, NOW, || true);
+    assert_eq!(at_once(None, &format!("{token}A")), None);
+    assert_eq!(at_once(Some(B), &token), None, "another broker's name");
+    let other = world.one(A, None).token;
+    assert_eq!(at_once(None, &other), Some(world.verify(None, &other).unwrap()));
+    assert_eq!(world.verifier.counts(), (0, 3), "each signature is checked once");
 }
 
 #[test]

@@ -33,7 +33,10 @@ impl World {
 
     fn client_of(&self, credential: &Credential, now: UnixMillis) -> Result<String, Denied> {
         let verified = self.verifier.verify(&self.state, None, &credential.token, now)?;
-        assert_eq!(self.verifier.recognise(&self.state, None, &credential.token, now), Some(verified.clone()));
+        assert_eq!(
+            self.verifier.recognise(&self.state, None, &credential.token, now, || false),
+            Some(verified.clone())
+        );
         Ok(verified.client_id.to_string())
     }
 }

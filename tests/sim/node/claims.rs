@@ -85,7 +85,7 @@ impl World {
     }
 
     pub fn take_notices(&mut self, node: NodeId, notices: Vec<Notice>) {
-        notices.into_iter().for_each(|notice| self.update(node, |registry, _| registry.notice(notice)));
+        notices.into_iter().for_each(|notice| self.update(node, |registry, now| registry.notice(now, notice)));
     }
 
     fn update(&mut self, node: NodeId, event: impl FnOnce(&mut Registry, Moment) -> Vec<Action>) {

@@ -93,7 +93,7 @@ impl World {
         if self.sender(own, worker, peer).is_none() {
             return;
         }
-        let stream = self.open_stream(own.node, peer.node, move |w| {
+        let stream = self.open_stream(own.node, peer.node, "data", move |w| {
             let Some(sender) = w.sender(own, worker, peer) else { return };
             sender.outbox.on_disconnected();
             let pause = w.rng.millis(50, 1000);

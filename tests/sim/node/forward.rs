@@ -203,7 +203,7 @@ impl World {
             return;
         }
         let link = forward.number();
-        let stream = self.open_stream(own.node, peer.node, move |w| {
+        let stream = self.open_stream(own.node, peer.node, "interest", move |w| {
             w.hub(own, Input::Disconnected { peer, link });
             let pause = w.rng.millis(50, 1000);
             w.after(pause, move |w| w.call_link(own, peer));

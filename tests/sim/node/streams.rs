@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::claims::protocol::flush::{FLUSH_EVERY, Flushes};
+use rookery_cluster::claims::protocol::flush::Flushes;
 use rookery_cluster::claims::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::{BrokerId, Epoch, GroupId, NodeLife};
@@ -70,22 +70,22 @@ impl World {
     }
 
     fn await_flush(&mut self, at: Proc, group: GroupId) {
-        if self.node(at.node).claims.streams.flushes.add(group) {
-            let soon = self.rng.micros(1, 300);
-            self.later(at, soon, move |w| w.flush_streams(at));
+        let (now, late) = (self.local(at.node), self.rng.micros(1, 300));
+        let flushes = &mut self.node(at.node).claims.streams.flushes;
+        if flushes.add(group) {
+            let pause = flushes.pause(now);
+            self.later(at, pause + late, move |w| w.flush_streams(at));
         }
     }
 
     fn flush_streams(&mut self, at: Proc) {
+        let now = self.local(at.node);
         let streams = &mut self.node(at.node).claims.streams;
-        let due = streams.flushes.due();
+        let due = streams.flushes.due(now);
         for group in &due {
             streams.by_group.get_mut(group).into_iter().for_each(Stream::flush);
         }
-        if !due.is_empty() {
-            due.into_iter().for_each(|group| self.run_soon(at, group));
-            self.later(at, FLUSH_EVERY, move |w| w.flush_streams(at));
-        }
+        due.into_iter().for_each(|group| self.run_soon(at, group));
     }
 
     /// Wakes the stream's task, which runs a little later.

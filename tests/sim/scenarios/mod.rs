@@ -16,6 +16,7 @@ mod r13_retries;
 mod r14_moves;
 mod r15_retained;
 mod r16_wills;
+mod scale;
 mod shared;
 
 use std::time::Duration;

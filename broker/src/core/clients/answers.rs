@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::client::{Client, PENDING_ANSWERS};
 use crate::mqtt::codec::{PacketId, ReasonCode, Subscribe};
 use crate::mqtt::session::Ending;
+use crate::rare::Rare;
 
 /// The answer to a SUBSCRIBE or UNSUBSCRIBE.
 #[derive(Debug)]
@@ -65,7 +66,7 @@ impl Client {
 
     /// Keeps an answer until it may be sent.
     pub fn keep_answer(&mut self, answer: Answer) {
-        self.answers.push(answer);
+        self.answers.made().push(answer);
     }
 
     /// Whether so many answers wait that nothing is read from the client.
@@ -77,13 +78,13 @@ impl Client {
     /// this was the last thing that it waited for.
     pub fn advance_answer(&mut self, packet_id: PacketId, note: impl FnOnce(&mut Answer)) -> Option<Answer> {
         let at = self.answers.iter().position(|answer| answer.packet_id == packet_id)?;
-        let answer = &mut self.answers[at];
+        let answer = &mut self.answers.made()[at];
         answer.waiting -= 1;
         note(answer);
-        let due = (answer.waiting == 0).then(|| self.answers.swap_remove(at));
+        let due = (answer.waiting == 0).then(|| self.answers.made().swap_remove(at));
         if self.answers.is_empty() {
             // Most clients never subscribe again, so the memory is freed.
-            self.answers = Vec::new();
+            self.answers = Rare::default();
         }
         due
     }
@@ -115,12 +116,12 @@ impl Client {
 
     /// Notes that the client is counted as a subscriber of the filter.
     pub fn count_for(&mut self, filter: Arc<str>) {
-        self.counted.insert(filter);
+        self.counted.made().insert(filter);
     }
 
     /// Notes that the client is not counted any more; `None` if it was not.
     pub fn uncount_for(&mut self, filter: &str) -> Option<Arc<str>> {
-        self.counted.take(filter)
+        self.counted.existing()?.take(filter)
     }
 
     /// The filters for which the client is counted.

@@ -20,6 +20,7 @@ use crate::core::tenants::Matches;
 use crate::core::view::Admitted;
 use crate::mqtt::codec::Connect;
 use crate::mqtt::session::{Owed, Session, Settings};
+use crate::rare::Rare;
 
 /// SUBACKs and UNSUBACKs of one connection that may wait. Each may have as many filters as fit into a packet.
 pub(super) const PENDING_ANSWERS: usize = 8;
@@ -51,17 +52,17 @@ pub struct Client {
     /// Its session in the shard, if the shard keeps one.
     durable: Option<Durable>,
     /// SUBACKs and UNSUBACKs that wait.
-    pub(super) answers: Vec<Answer>,
+    pub(super) answers: Rare<Vec<Answer>>,
     /// Changes of subscriptions that the shard has yet to store.
     pub(super) persisting: Option<Box<Persisting>>,
     /// A SUBSCRIBE that waits for the other nodes' counts.
     pub(super) counting: Option<Box<Counting>>,
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
-    pub(super) counted: BTreeSet<Arc<str>>,
+    pub(super) counted: Rare<BTreeSet<Arc<str>>>,
     /// The last topic that the client published to, and its matches. Publishers often use one topic.
     recent: Option<Recent>,
     /// Retained messages of this client that may lack confirmations, with the numbers of their acknowledgements.
-    unconfirmed: Vec<(u64, Arc<Retained>)>,
+    unconfirmed: Rare<Vec<(u64, Arc<Retained>)>>,
     /// Subscriptions whose retained messages the client has yet to get.
     pub(super) reads: Reads,
     /// When it last published a message that other workers or nodes must accept.
@@ -100,12 +101,12 @@ impl Client {
             tenant,
             filters: SmallMap::default(),
             durable,
-            answers: Vec::new(),
+            answers: Rare::default(),
             persisting: None,
             counting: None,
-            counted: BTreeSet::new(),
+            counted: Rare::default(),
             recent: None,
-            unconfirmed: Vec::new(),
+            unconfirmed: Rare::default(),
             reads: Reads::default(),
             forwarded: None,
             wills_before: None,
@@ -260,7 +261,7 @@ impl Client {
     /// it.
     pub fn park(&mut self, now: Moment, expiry: Option<u32>) {
         self.session.park();
-        self.reads.park(&mem::take(&mut self.answers), |filter| self.filters.contains_key(filter));
+        self.reads.park(&self.answers.take(), |filter| self.filters.contains_key(filter));
         self.persisting = None;
         let expiry = expiry.filter(|expiry| *expiry != u32::MAX);
         self.parked_until = expiry.map(|expiry| now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE);
@@ -291,13 +292,15 @@ impl Client {
         if self.unconfirmed.len() >= 2 * self.session.acks.len() {
             self.forget_confirmed();
         }
-        self.unconfirmed.push((number, message));
+        self.unconfirmed.made().push((number, message));
     }
 
     /// Forgets retained messages whose publishes were acknowledged.
     fn forget_confirmed(&mut self) {
         let Self { unconfirmed, session, .. } = self;
-        unconfirmed.retain(|(number, _)| session.acks.owed(*number) != Owed::Nothing);
+        if let Some(unconfirmed) = unconfirmed.existing() {
+            unconfirmed.retain(|(number, _)| session.acks.owed(*number) != Owed::Nothing);
+        }
     }
 
     /// Whether a retained message of the client lacks confirmations although nobody is left who could send one. It must

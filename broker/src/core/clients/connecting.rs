@@ -114,7 +114,8 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                conn.phase = Phase::Claiming(Box::new(Claiming { connect, admitted, nonce, since: now }));
+                conn.phase =
+                    Phase::Claiming(Box::new(Claiming { connect, admitted, nonce, since: now, listens: false }));
                 conn.watched = watched;
             }
             other => {

@@ -73,6 +73,8 @@ pub(super) struct Claiming {
     pub admitted: Admitted,
     pub nonce: Nonce,
     pub since: Moment,
+    /// Whether it has waited so long that its socket is read, to notice if the client gives up.
+    pub listens: bool,
 }
 
 /// A client whose session is on its way here.
@@ -210,6 +212,11 @@ impl Conn {
                 false
             }
         }
+    }
+
+    /// Whether the socket is read only to see its end. What comes instead is kept, and ends the reading.
+    pub fn listens(&self) -> bool {
+        matches!(&self.phase, Phase::Claiming(claiming) if claiming.listens) && self.unread.is_empty()
     }
 
     /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::limits::{CLAIM_TIMEOUT, CONNECT_DEADLINE, PUBLISH_TIMEOUT};
+use rookery_cluster::limits::{CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM, CONNECT_DEADLINE, PUBLISH_TIMEOUT};
 
 use super::Clients;
 use super::connection::{Conn, Phase};
@@ -11,8 +11,12 @@ use crate::core::keys::ConnKey;
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
 
-/// The driver answers a claim within `CLAIM_TIMEOUT`. A connection waits a little longer, in case the answer is late.
+/// The driver answers a claim within its time limit. A connection waits a little longer, in case the answer is late.
 const CLAIM_GRACE: Duration = Duration::from_secs(2);
+/// After this wait for a claim, the worker watches whether the client is still there. Not earlier, because a device may
+/// send its packets and close without waiting for an answer.
+const LISTEN_AFTER: Duration = Duration::from_secs(10);
+const _: () = assert!(LISTEN_AFTER.as_secs() < CLAIM_TIMEOUT.as_secs());
 /// How long a client without a keep-alive may be unreachable, if its tenant's settings do not limit the keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);
 /// How much longer than its keep-alive a client may seem silent while the log of its ingest is full, which may be for days.
@@ -29,9 +33,25 @@ pub enum Watch {
 
 impl Clients {
     /// The connections that must end now, and why. `serving`: clients may publish on this node.
-    pub fn overdue(&self, now: Moment, wall: UnixMillis, serving: bool) -> Vec<(ConnKey, Ending)> {
-        let all = self.table.iter();
-        all.filter_map(|(_, conn)| Some((conn.key, overdue(conn, now, wall, serving)?))).collect()
+    /// Also begins to listen to those that have waited long for their claims.
+    pub fn overdue(&mut self, now: Moment, wall: UnixMillis, serving: bool) -> Vec<(ConnKey, Ending)> {
+        let (mut ending, mut woken) = (Vec::new(), Vec::new());
+        for (_, conn) in &mut self.table {
+            if let Phase::Claiming(claiming) = &mut conn.phase
+                && now.since(claiming.since) >= LISTEN_AFTER
+                && !std::mem::replace(&mut claiming.listens, true)
+            {
+                woken.push(conn.key);
+            }
+            ending.extend(overdue(conn, now, wall, serving).map(|why| (conn.key, why)));
+        }
+        woken.into_iter().for_each(|key| self.mark_dirty(key));
+        ending
+    }
+
+    /// Whether the socket is read to notice if a waiting client gives up.
+    pub fn listens(&self, key: ConnKey) -> bool {
+        self.conn(key).is_some_and(Conn::listens)
     }
 
     /// How a dead client is found; `None` until the client is served.
@@ -52,7 +72,9 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
             return late.then_some(Ending::with(ReasonCode::MAXIMUM_CONNECT_TIME, "no CONNECT arrived in time"));
         }
         Phase::Claiming(claiming) => {
-            let late = now.since(claiming.since) >= CLAIM_TIMEOUT + CLAIM_GRACE;
+            // If the client has sent more, the end of its socket cannot be seen. It may have given up long ago.
+            let limit = if conn.unread.is_empty() { CLAIM_TIMEOUT_IN_STORM } else { CLAIM_TIMEOUT };
+            let late = now.since(claiming.since) >= limit + CLAIM_GRACE;
             return late.then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the cluster did not answer in time"));
         }
         Phase::Importing(importing) => {

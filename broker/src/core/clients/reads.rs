@@ -9,6 +9,7 @@ use rookery_cluster::retained::Cursor;
 use super::answers::Answer;
 use super::client::Client;
 use crate::mqtt::session::Message;
+use crate::rare::Rare;
 
 /// While a client waits for messages from the store, it also gets new publishes with RETAIN. The store may have the
 /// same messages. The worker remembers up to this many publishes, and does not send these again from the store.
@@ -30,9 +31,9 @@ struct Read {
 #[derive(Debug, Default)]
 pub struct Reads {
     /// In order; at most one for each filter.
-    next: VecDeque<Read>,
+    next: Rare<VecDeque<Read>>,
     /// Hashes of publishes with RETAIN that were delivered since reads began; at most [`MAX_SEEN`].
-    seen: Vec<u64>,
+    seen: Rare<Vec<u64>>,
 }
 
 impl Reads {
@@ -43,13 +44,13 @@ impl Reads {
         for filter in asked.filter(|filter| is_subscribed(filter)) {
             self.begin(filter, 0);
         }
-        self.seen = Vec::new();
-        self.next.iter_mut().for_each(|read| (read.asked, read.seen_before) = (false, 0));
+        self.seen = Rare::default();
+        self.next.existing().into_iter().flatten().for_each(|read| (read.asked, read.seen_before) = (false, 0));
     }
 
     fn begin(&mut self, filter: &Arc<str>, seen_before: usize) {
-        self.next.retain(|read| read.filter != *filter);
-        self.next.push_back(Read { filter: filter.clone(), after: None, asked: false, seen_before });
+        self.next.made().retain(|read| read.filter != *filter);
+        self.next.made().push_back(Read { filter: filter.clone(), after: None, asked: false, seen_before });
     }
 }
 
@@ -58,7 +59,7 @@ impl Client {
     pub(super) fn saw_retained(&mut self, message: &Message<'_>) {
         let waits = !self.reads.next.is_empty() || self.answers.iter().any(|answer| !answer.reads.is_empty());
         if waits && self.reads.seen.len() < MAX_SEEN {
-            self.reads.seen.push(hash_of(message));
+            self.reads.seen.made().push(hash_of(message));
         }
     }
 
@@ -88,7 +89,7 @@ impl Client {
 
     /// Returns the filter and the start of the next page, which the caller requests.
     pub fn ask_page(&mut self) -> Option<(Arc<str>, Option<Cursor>)> {
-        let read = self.reads.next.front_mut().filter(|read| !read.asked)?;
+        let read = self.reads.next.existing()?.front_mut().filter(|read| !read.asked)?;
         read.asked = true;
         Some((read.filter.clone(), read.after.clone()))
     }
@@ -106,9 +107,9 @@ impl Client {
 
     /// The current page is delivered. The next one begins at `next`; `None` after the last.
     pub fn page_done(&mut self, next: Option<Cursor>) {
-        match (next, self.reads.next.front_mut()) {
+        match (next, self.reads.next.made().front_mut()) {
             (Some(next), Some(read)) => (read.after, read.asked) = (Some(next), false),
-            _ => drop(self.reads.next.pop_front()),
+            _ => drop(self.reads.next.made().pop_front()),
         }
         if self.reads.next.is_empty() && self.answers.iter().all(|answer| answer.reads.is_empty()) {
             // Most clients never subscribe again, so the memory is freed.

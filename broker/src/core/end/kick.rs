@@ -49,6 +49,7 @@ impl Core {
                 session_expiry,
                 will,
                 watched,
+                patient: false,
             }));
             return;
         };

@@ -31,3 +31,29 @@ fn a_client_that_the_server_ends_is_to_hear_why() {
     w.packet(conn, Version::V5, &Packet::Disconnect(goodbye));
     assert!(w.core.closing(conn) && !w.core.has_left(conn));
 }
+
+#[test]
+fn r05_the_claim_of_a_client_that_gives_up_after_a_long_wait_is_abandoned() {
+    let mut w = World::new();
+    let [(gone, nonce), (talks, _), (waits, _)] = ["a", "b", "c"].map(|client| w.claiming(Version::V5, client));
+    let wait = |w: &mut World, seconds| {
+        w.now = w.now + Duration::from_secs(seconds);
+        w.step(Input::Tick);
+    };
+    wait(&mut w, 9);
+    assert!(!w.core.wants_read(gone), "a device that has closed its socket is still served");
+    w.core.take_dirty(&mut Vec::new());
+    wait(&mut w, 1);
+    let mut woken = Vec::new();
+    w.core.take_dirty(&mut woken);
+    assert!(woken.contains(&gone) && w.core.wants_read(gone));
+    let effects = w.step(Input::Closed { conn: gone });
+    assert!(matches!(effects[..], [Effect::Abandon { nonce: abandoned, .. }] if abandoned == nonce), "{effects:?}");
+
+    w.packet(talks, Version::V5, &Packet::Pingreq);
+    assert!(!w.core.wants_read(talks));
+    wait(&mut w, 4);
+    assert!(w.core.closing(talks) && !w.core.closing(waits));
+    wait(&mut w, 48);
+    assert!(w.core.closing(waits));
+}

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Ending;
 use crate::mqtt::codec::{Connect, PublishHead, ReasonCode};
+use crate::rare::Rare;
 
 /// Most aliases that the server sets on one connection, even if the client allows more.
 const OUTBOUND_ALIASES: u16 = 32;
@@ -15,12 +16,12 @@ const ALIASED_TOPIC_BYTES: usize = 1024;
 #[derive(Debug)]
 pub(super) struct InboundAliases {
     maximum: u16,
-    topics: Vec<Option<Arc<str>>>,
+    topics: Rare<Vec<Option<Arc<str>>>>,
 }
 
 impl InboundAliases {
     pub fn new(maximum: u16) -> Self {
-        Self { maximum, topics: Vec::new() }
+        Self { maximum, topics: Rare::default() }
     }
 
     /// The topic of a PUBLISH with `alias`; sets the alias if `topic` is not empty.
@@ -40,10 +41,10 @@ impl InboundAliases {
             ));
         }
         if self.topics.len() <= slot {
-            self.topics.resize(slot + 1, None);
+            self.topics.made().resize(slot + 1, None);
         }
         if self.topics[slot].as_deref() != Some(topic) {
-            self.topics[slot] = Some(topic.into());
+            self.topics.made()[slot] = Some(topic.into());
         }
         Ok(self.topics[slot].clone().unwrap_or_else(|| topic.into()))
     }
@@ -54,13 +55,13 @@ impl InboundAliases {
 pub(super) struct OutboundAliases {
     /// At most what the client's CONNECT allows (MQTT-3.1.2-26, MQTT-3.1.2-27).
     maximum: u16,
-    known: BTreeMap<Box<str>, u16>,
+    known: Rare<BTreeMap<Box<str>, u16>>,
 }
 
 impl OutboundAliases {
     pub fn new(connect: &Connect) -> Self {
         let maximum = connect.properties.topic_alias_maximum.unwrap_or(0).min(OUTBOUND_ALIASES);
-        Self { maximum, known: BTreeMap::new() }
+        Self { maximum, known: Rare::default() }
     }
 
     /// The same head with an alias: beside the topic the first time, in place of it from then on.
@@ -77,7 +78,7 @@ impl OutboundAliases {
         if next > self.maximum || head.topic.len() > ALIASED_TOPIC_BYTES {
             return head;
         }
-        self.known.insert(head.topic.into(), next);
+        self.known.made().insert(head.topic.into(), next);
         PublishHead { topic_alias: Some(next), ..head }
     }
 }

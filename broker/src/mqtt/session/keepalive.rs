@@ -7,25 +7,25 @@ use rookery_cluster::clock::Moment;
 /// When a client last sent a packet, and how long it may be silent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct KeepAlive {
-    patience: Option<Duration>,
+    /// Seconds; 0 if it is off.
+    interval: u16,
     last: Moment,
 }
 
 impl KeepAlive {
     /// `interval` in seconds; 0 turns the mechanism off.
     pub fn new(interval: u16, now: Moment) -> Self {
-        let patience = (interval != 0).then(|| Duration::from_millis(u64::from(interval) * 1500));
-        Self { patience, last: now }
+        Self { interval, last: now }
     }
 
     /// The interval in seconds; 0 if the mechanism is off.
     pub fn interval(&self) -> u16 {
-        self.patience.map_or(0, |patience| u16::try_from(patience.as_millis() / 1500).unwrap_or(u16::MAX))
+        self.interval
     }
 
     /// Whether the client has a keep-alive.
     pub fn is_on(&self) -> bool {
-        self.patience.is_some()
+        self.interval != 0
     }
 
     pub fn heard(&mut self, now: Moment) {
@@ -33,7 +33,7 @@ impl KeepAlive {
     }
 
     pub fn expired(&self, now: Moment) -> bool {
-        self.patience.is_some_and(|patience| now.since(self.last) >= patience)
+        self.is_on() && now.since(self.last) >= Duration::from_millis(u64::from(self.interval) * 1500)
     }
 }
 

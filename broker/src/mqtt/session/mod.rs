@@ -47,6 +47,7 @@ use self::alias::{InboundAliases, OutboundAliases};
 use self::keepalive::KeepAlive;
 use self::window::SendWindow;
 use crate::mqtt::codec::{Connect, PacketId, ReasonCode, Version};
+use crate::rare::Rare;
 
 /// The state of one admitted client.
 #[derive(Debug)]
@@ -64,12 +65,12 @@ pub struct Session {
     aliases: InboundAliases,
     aliases_out: OutboundAliases,
     /// Packet identifiers of QoS 2 publishes whose PUBREL has not come.
-    received: BTreeSet<PacketId>,
+    received: Rare<BTreeSet<PacketId>>,
     /// Packet identifiers of QoS 2 publishes that may or may not have been delivered, see [`Session::doubt`].
-    doubtful: BTreeSet<PacketId>,
+    doubtful: Rare<BTreeSet<PacketId>>,
     window: SendWindow,
     /// See [`Session::take_unsent`]. No more than the queue held.
-    unsent: Vec<Unsent>,
+    unsent: Rare<Vec<Unsent>>,
     keep_alive: KeepAlive,
     /// Whether `received` may lack identifiers of earlier publishes.
     forgot: bool,
@@ -90,10 +91,10 @@ impl Session {
             receive_maximum: settings.receive_maximum,
             aliases: InboundAliases::new(settings.topic_alias_maximum),
             aliases_out: OutboundAliases::new(connect),
-            received: BTreeSet::new(),
-            doubtful: BTreeSet::new(),
+            received: Rare::default(),
+            doubtful: Rare::default(),
             window,
-            unsent: Vec::new(),
+            unsent: Rare::default(),
             keep_alive: KeepAlive::new(connect::keep_alive(connect, settings), now),
             forgot: false,
             finished: None,

@@ -16,6 +16,7 @@ use super::message::{Kept, Stored};
 use super::window::Inflight;
 use super::{Delivery, Dropped, Message, Session, Settings, merge};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
+use crate::rare::Rare;
 
 /// Longest duration of a move, with a margin: see `limits::CLAIM_TIMEOUT` and the grace period in the core.
 const MOVE_AT_MOST: Duration = Duration::from_secs(30);
@@ -159,7 +160,7 @@ impl Session {
             rest => postcard::from_bytes(rest).map_err(|_| BadSession)?,
         };
         let id = |n: u16| PacketId::new(n).ok_or(BadSession);
-        let received: BTreeSet<PacketId> = moved.received.into_iter().map(id).collect::<Result<_, _>>()?;
+        let received: Rare<BTreeSet<PacketId>> = moved.received.into_iter().map(id).collect::<Result<_, _>>()?;
         let doubtful = besides.doubtful.into_iter().map(id).collect::<Result<_, _>>()?;
         let releasing = moved.releasing.into_iter().map(id).collect::<Result<_, _>>()?;
         let next = id(moved.next)?;
@@ -282,7 +283,7 @@ mod tests {
         there.received(packet_id);
         assert!(there.doubt(number));
         here.adopt(now, &there.export(now)).expect("a session");
-        assert_eq!((&here.doubtful, &here.received), (&BTreeSet::from([packet_id]), &BTreeSet::new()));
+        assert_eq!((&*here.doubtful, &*here.received), (&BTreeSet::from([packet_id]), &BTreeSet::new()));
     }
 
     #[test]

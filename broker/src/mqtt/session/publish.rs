@@ -73,11 +73,11 @@ impl Session {
     fn repeats_doubtful(&mut self, packet_id: PacketId) -> Incoming {
         let owed = self.acks.owes(packet_id);
         if self.version == Version::V5 || owed {
-            self.doubtful.insert(packet_id);
+            self.doubtful.made().insert(packet_id);
             return if owed { Incoming::Again { answer: false } } else { Incoming::Doubtful };
         }
         // The client reconnected with MQTT 3.1.1, whose PUBREC has no reason code.
-        self.received.insert(packet_id);
+        self.received.made().insert(packet_id);
         Incoming::Again { answer: true }
     }
 
@@ -88,7 +88,7 @@ impl Session {
 
     /// A new QoS 2 publish is being delivered. Its packet identifier stays in use until PUBREL (MQTT-4.3.3-10).
     pub fn received(&mut self, packet_id: PacketId) {
-        self.received.insert(packet_id);
+        self.received.made().insert(packet_id);
     }
 
     /// Whether QoS 2 publish `number` was delivered is unknown. PUBREC will say so and free the identifier (MQTT 5
@@ -100,7 +100,7 @@ impl Session {
         }
         let Some(packet_id) = self.acks.fail(number) else { return false };
         self.received.remove(&packet_id);
-        self.doubtful.insert(packet_id)
+        self.doubtful.made().insert(packet_id)
     }
 
     /// The broker's hook has answered for publish `number`, which now waits for `waiting` destinations.

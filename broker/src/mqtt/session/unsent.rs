@@ -22,12 +22,12 @@ impl Unsent {
 
 impl Session {
     pub(super) fn drop_kept(&mut self, why: Dropped, kept: Kept) {
-        self.unsent.push(Unsent { why, kept });
+        self.unsent.made().push(Unsent { why, kept });
     }
 
     /// The messages that were dropped since the last call.
     pub fn take_unsent(&mut self) -> Vec<Unsent> {
-        std::mem::take(&mut self.unsent)
+        self.unsent.take()
     }
 
     /// Whether the first message in the queue has expired.

@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-/// Time between two flushes.
+use crate::clock::Moment;
+
+/// Shortest time between two flushes.
 pub const FLUSH_EVERY: Duration = Duration::from_millis(4);
+/// The same after a flush of a single stream: clients that come one by one have nobody to share a sync with.
+const AFTER_ONE: Duration = Duration::from_micros(500);
 
 /// The streams that wait for the next flush.
 ///
@@ -13,27 +17,31 @@ pub const FLUSH_EVERY: Duration = Duration::from_millis(4);
 pub struct Flushes<S> {
     /// Each stream at most once.
     waiting: Vec<S>,
-    /// Whether the driver will call [`Flushes::due`] by itself.
-    running: bool,
+    /// The earliest moment of the next flush.
+    next: Moment,
 }
 
 impl<S> Default for Flushes<S> {
     fn default() -> Self {
-        Self { waiting: Vec::new(), running: false }
+        Self { waiting: Vec::new(), next: Moment::default() }
     }
 }
 
 impl<S> Flushes<S> {
-    /// Adds a stream that does not wait yet. If this returns true, call [`Flushes::due`] now.
+    /// Adds a stream that does not wait yet. If this returns true, call [`Flushes::due`] after [`Flushes::pause`].
     pub fn add(&mut self, stream: S) -> bool {
         self.waiting.push(stream);
-        !std::mem::replace(&mut self.running, true)
+        self.waiting.len() == 1
     }
 
-    /// The streams that send now. Call it again after [`FLUSH_EVERY`], or, if it returns none, when [`Flushes::add`]
-    /// says so.
-    pub fn due(&mut self) -> Vec<S> {
-        self.running = !self.waiting.is_empty();
+    /// The time until the next flush is allowed.
+    pub fn pause(&self, now: Moment) -> Duration {
+        self.next.since(now)
+    }
+
+    /// The streams that send now.
+    pub fn due(&mut self, now: Moment) -> Vec<S> {
+        self.next = now + if self.waiting.len() > 1 { FLUSH_EVERY } else { AFTER_ONE };
         std::mem::take(&mut self.waiting)
     }
 }
@@ -43,14 +51,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flushes_stop_while_no_stream_waits() {
-        let mut flushes = Flushes::default();
+    fn a_flush_waits_only_if_the_last_one_was_just_now_and_shared() {
+        let (mut flushes, at) = (Flushes::default(), |millis| Moment(Duration::from_millis(millis)));
         assert!(flushes.add(1));
-        assert!(!flushes.add(2));
-        assert_eq!(flushes.due(), [1, 2]);
-        assert!(!flushes.add(3), "the next flush comes by itself");
-        assert_eq!(flushes.due(), [3]);
-        assert!(flushes.due().is_empty());
+        assert!(!flushes.add(2), "the flush is planned already");
+        assert_eq!((flushes.pause(at(10)), flushes.due(at(10))), (Duration::ZERO, vec![1, 2]));
+        assert!(flushes.add(3));
+        assert_eq!((flushes.pause(at(11)), flushes.due(at(14))), (Duration::from_millis(3), vec![3]));
         assert!(flushes.add(4));
+        assert_eq!(flushes.pause(at(15)), Duration::ZERO, "the last flush had one stream");
     }
 }

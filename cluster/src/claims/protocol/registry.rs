@@ -56,7 +56,7 @@ pub struct Stats {
     pub refused_busy: u64,
     /// Claims refused because their broker has reached its limit of sessions.
     pub sessions_refused: u64,
-    /// Claims that were not answered within `limits::CLAIM_TIMEOUT`.
+    /// Claims that were not answered in time, see `limits::CLAIM_TIMEOUT`.
     pub timed_out: u64,
     /// Releases that were dropped, because too many were in flight or the shard's replica here has stopped.
     pub releases_dropped: u64,
@@ -145,7 +145,8 @@ impl Registry {
     /// A connection claims its client ID. `life` is this node's incarnation.
     pub fn claim(&mut self, now: Moment, life: Option<NodeLife>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
-        let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched } = request;
+        let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient } =
+            request;
         let key = ClaimKey { broker, client };
         let Some(life) = life else { return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)] };
         if self.connections.contains_key(&nonce) {
@@ -161,7 +162,7 @@ impl Registry {
         }
         let rested = self.resting.take(&key, life);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched));
+        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient));
         self.pending.add(broker, nonce, claim.timer());
         self.connections.insert(nonce, Connection { key, by, worker, claim: Claim::Pending(claim), can_rest });
         let propose = self.propose_claim(by);
@@ -242,15 +243,15 @@ impl Registry {
     }
 
     /// Takes a notice of a shard's leader.
-    pub fn notice(&mut self, notice: Notice) -> Vec<Action> {
+    pub fn notice(&mut self, now: Moment, notice: Notice) -> Vec<Action> {
         if self.life != Some(notice.to.life) {
             // Claims of an earlier incarnation are void, so there is nothing to release (R3).
             return Vec::new();
         }
         let actions = match notice.kind {
-            NoticeKind::Granted { epoch, session } => self.granted(notice.key, notice.to, epoch, session),
+            NoticeKind::Granted { epoch, session } => self.granted(now, notice.key, notice.to, epoch, session),
             NoticeKind::Revoked { epoch } => self.revoked(notice.key, notice.to, epoch),
-            NoticeKind::Refused(Refusal::Outdated) => self.claim_again(notice.to),
+            NoticeKind::Refused(Refusal::Outdated) => self.claim_again(now, notice.to),
             NoticeKind::Refused(why) => self.refuse(notice.to, refusal(why)),
             NoticeKind::Discard { session, worker } => {
                 let ClaimKey { broker, client } = notice.key;
@@ -260,7 +261,14 @@ impl Registry {
         self.with_timer(actions)
     }
 
-    fn granted(&mut self, key: ClaimKey, by: Claimant, epoch: Epoch, session: Option<SessionGrant>) -> Vec<Action> {
+    fn granted(
+        &mut self,
+        now: Moment,
+        key: ClaimKey,
+        by: Claimant,
+        epoch: Epoch,
+        session: Option<SessionGrant>,
+    ) -> Vec<Action> {
         if self.knows_grant(&key, by) {
             return Vec::new();
         }
@@ -271,7 +279,7 @@ impl Registry {
             return Vec::from_iter(self.start_release(key, grant, leave, Urgency::Now, Renewal::NotNeeded));
         };
         let Claim::Pending(pending) = &connection.claim else { return Vec::new() };
-        self.pending.remove(key.broker, by.nonce, pending.timer());
+        self.pending.granted(now, key.broker, by.nonce, pending);
         connection.claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::NotNeeded });
         connection.can_rest &= session.is_none();
         let ClaimKey { broker, client } = key;

@@ -13,13 +13,17 @@ use crate::clock::Moment;
 use crate::consensus::ProposeError;
 use crate::handle::{ClaimRefusal, ClaimWill};
 use crate::ids::{BrokerId, Epoch, GroupId, Nonce};
-use crate::limits::{CLAIM_RESEND, CLAIM_TIMEOUT};
+use crate::limits::{CLAIM_RESEND, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM};
 use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will};
 
 /// Pause before a claim is proposed again that the shard did not take.
 const RETRY: Duration = Duration::from_millis(50);
 /// Pause before a claim is proposed again that waits in the shard. The notice of its grant may be lost.
 const REPEAT: Duration = Duration::from_millis(1000);
+/// A grant that comes after this time shows that claims queue up, and that the queue moves. For the same time after it, no
+/// claim times out: its client would only come again, and queue at the end.
+const LATE: Duration = Duration::from_secs(5);
+const _: () = assert!(LATE.as_millis() * 2 < CLAIM_TIMEOUT.as_millis());
 const _: () = assert!(CLAIM_RESEND.as_millis() < REPEAT.as_millis());
 const _: () = assert!(REPEAT.as_millis() * 2 < CLAIM_TIMEOUT.as_millis());
 
@@ -31,6 +35,10 @@ pub struct PendingClaim {
     will: Option<Will>,
     /// See [`crate::handle::ClaimRequest::watched`].
     watched: Option<Bytes>,
+    /// When its client asked.
+    since: Moment,
+    /// See [`crate::handle::ClaimRequest::patient`].
+    patient: bool,
     /// When it times out.
     deadline: Moment,
     phase: Phase,
@@ -54,10 +62,11 @@ impl PendingClaim {
         session_expiry: u32,
         will: Option<ClaimWill>,
         watched: Option<Bytes>,
+        patient: bool,
     ) -> Self {
         let will = will.map(|ClaimWill { message, delay }| Will { message, delay });
         let (deadline, phase) = (now + CLAIM_TIMEOUT, Phase::Proposed(None));
-        Self { clean_start, session_expiry, will, watched, deadline, phase, in_shard: false }
+        Self { clean_start, session_expiry, will, watched, since: now, patient, deadline, phase, in_shard: false }
     }
 
     fn proposal(&self, key: ClaimKey, nonce: Nonce) -> Proposal {
@@ -106,9 +115,18 @@ impl Registry {
     }
 
     /// The shard has removed the claim of `by`, which waited there, and allows it to claim again.
-    pub(super) fn claim_again(&mut self, by: Claimant) -> Vec<Action> {
+    pub(super) fn claim_again(&mut self, now: Moment, by: Claimant) -> Vec<Action> {
         let waits = self.pending_claim(by).is_some_and(|claim| matches!(claim.phase, Phase::Waiting(_)));
-        if waits { Vec::from_iter(self.propose_claim(by)) } else { Vec::new() }
+        if waits { self.outdated(now, by) } else { Vec::new() }
+    }
+
+    /// Another connection has got the client ID since `by` claimed it. After a long wait, that is most likely the same
+    /// client, which has given up here. So only a recent claim tries again.
+    fn outdated(&mut self, now: Moment, by: Claimant) -> Vec<Action> {
+        if self.pending_claim(by).is_some_and(|claim| now.since(claim.since) >= CLAIM_TIMEOUT) {
+            return self.refuse(by, ClaimRefusal::Superseded);
+        }
+        Vec::from_iter(self.propose_claim(by))
     }
 
     /// The claim of `by` is in the stream to `group`.
@@ -121,8 +139,8 @@ impl Registry {
 
     pub(super) fn claim_answered(&mut self, now: Moment, key: ClaimKey, by: Claimant, answer: Answer) -> Vec<Action> {
         match answer {
-            Ok(Outcome::Granted { epoch, .. }) => return self.granted(key, by, epoch, None),
-            Ok(Outcome::GrantedSession { epoch, session }) => return self.granted(key, by, epoch, Some(session)),
+            Ok(Outcome::Granted { epoch, .. }) => return self.granted(now, key, by, epoch, None),
+            Ok(Outcome::GrantedSession { epoch, session }) => return self.granted(now, key, by, epoch, Some(session)),
             Ok(Outcome::Refused(why)) => {
                 self.stats.sessions_refused += u64::from(why == Refusal::QuotaExceeded);
                 return self.refuse(by, refusal(why));
@@ -136,7 +154,8 @@ impl Registry {
                 self.set_phase(by, Phase::Waiting(now + REPEAT));
             }
             // The claim may succeed with the epoch that this node knows now.
-            Ok(Outcome::Outdated { .. } | Outcome::Spent | Outcome::Moved { .. } | Outcome::Kept { .. }) => {
+            Ok(Outcome::Outdated { .. }) => return self.outdated(now, by),
+            Ok(Outcome::Spent | Outcome::Moved { .. } | Outcome::Kept { .. }) => {
                 return Vec::from_iter(self.propose_claim(by));
             }
             Ok(Outcome::Gap { .. }) | Err(ProposeError::Unavailable | ProposeError::Unknown) => {
@@ -152,10 +171,17 @@ impl Registry {
 
     /// The timer of a pending claim has expired.
     pub(super) fn repeat_or_refuse(&mut self, now: Moment, nonce: Nonce) -> Vec<Action> {
-        let Some(Connection { key, by, claim: Claim::Pending(claim), .. }) = self.connections.get(&nonce) else {
+        let Some(Connection { key, by, claim: Claim::Pending(claim), .. }) = self.connections.get_mut(&nonce) else {
             return Vec::new();
         };
-        let by = *by;
+        let (by, before) = (*by, claim.timer());
+        if claim.patient {
+            claim.deadline = claim.deadline.max(self.pending.moves_until.min(claim.since + CLAIM_TIMEOUT_IN_STORM));
+        }
+        self.pending.reschedule(nonce, before, claim.timer());
+        if now < claim.timer() {
+            return Vec::new();
+        }
         if now < claim.deadline {
             return Vec::from_iter(self.propose_claim(by));
         }
@@ -184,12 +210,14 @@ pub struct PendingClaims {
     timers: BTreeSet<(Moment, Nonce)>,
     /// Only brokers that have any.
     by_broker: BTreeMap<BrokerId, usize>,
+    /// [`LATE`] after the last late grant.
+    moves_until: Moment,
 }
 
 impl PendingClaims {
     /// No claims. See [`Bounds::pending`](super::Bounds::pending) for `max`.
     pub fn new(max: usize) -> Self {
-        Self { max, timers: BTreeSet::new(), by_broker: BTreeMap::new() }
+        Self { max, timers: BTreeSet::new(), by_broker: BTreeMap::new(), moves_until: Moment::default() }
     }
 
     /// How many there are.
@@ -212,6 +240,14 @@ impl PendingClaims {
     fn reschedule(&mut self, nonce: Nonce, before: Moment, after: Moment) {
         self.timers.remove(&(before, nonce));
         self.timers.insert((after, nonce));
+    }
+
+    /// Removes a claim that was granted.
+    pub fn granted(&mut self, now: Moment, broker: BrokerId, nonce: Nonce, claim: &PendingClaim) {
+        self.remove(broker, nonce, claim.timer());
+        if now.since(claim.since) >= LATE {
+            self.moves_until = now + LATE;
+        }
     }
 
     /// Removes a claim.

@@ -25,7 +25,17 @@ pub fn registry(pending: usize, releasing: usize, resting: usize) -> Registry {
 pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
     let ClaimKey { broker, client } = key;
     let (worker, nonce) = (WorkerId(0), Nonce(nonce));
-    ClaimRequest { broker, client, nonce, worker, clean_start: true, session_expiry, will: None, watched: None }
+    ClaimRequest {
+        broker,
+        client,
+        nonce,
+        worker,
+        clean_start: true,
+        session_expiry,
+        will: None,
+        watched: None,
+        patient: true,
+    }
 }
 
 /// A connection without a will or a session claims the client ID.
@@ -63,7 +73,7 @@ pub fn notice(nonce: u64, kind: NoticeKind) -> Notice {
 
 /// The claim of the first connection is revoked.
 fn revoke(registry: &mut Registry, epoch: u64) -> Vec<Action> {
-    without_timers(registry.notice(notice(1, NoticeKind::Revoked { epoch: Epoch(epoch) })))
+    without_timers(registry.notice(at(0), notice(1, NoticeKind::Revoked { epoch: Epoch(epoch) })))
 }
 
 fn post_revoked(nonce: u64, epoch: u64) -> Action {

@@ -1,7 +1,7 @@
 //! Claims without an answer.
 
 use super::tests::{
-    LIFE, answer, at, by, claim, granted, granted_event, key, notice, proposes_claim, registry, without_timers,
+    LIFE, answer, at, by, claim, granted, granted_event, key, notice, proposes_claim, registry, request, without_timers,
 };
 use super::*;
 use crate::ids::GroupId;
@@ -53,14 +53,67 @@ fn a_waiting_claim_is_repeated_until_it_times_out() {
     assert_eq!((registry.counts(), registry.stats().timed_out, registry.timer()), ((0, 0), 1, None));
 }
 
+/// Claims 1 to `count` for as many client IDs, all made at 0.
+fn storm(count: u64) -> (Registry, impl Fn(&mut Registry, u64, u64)) {
+    let key = |nonce| ClaimKey { client: format!("c{nonce}").into(), ..key() };
+    let mut registry = registry(1000, 10, 10);
+    (1..=count).for_each(|nonce| drop(registry.claim(at(0), Some(LIFE), request(key(nonce), nonce, 0))));
+    let grant = move |registry: &mut Registry, second: u64, nonce| {
+        registry.answered(at(second * 1000), Purpose::Claim(key(nonce), by(nonce)), Ok(granted(nonce)));
+    };
+    (registry, grant)
+}
+
+#[test]
+fn in_a_storm_claims_wait_for_their_turn_up_to_a_minute() {
+    let (mut registry, grant) = storm(70);
+    for second in 1..60 {
+        grant(&mut registry, second, second);
+        assert_eq!(without_timers(registry.on_timer(at(second * 1000))), [], "at {second} s");
+    }
+    registry.on_timer(at(60_000));
+    assert_eq!((registry.counts(), registry.stats().timed_out), ((59, 0), 11));
+}
+
+#[test]
+fn claims_time_out_when_the_queue_stands_still() {
+    for (granted_at, timeout) in [(4, 12_000), (11, 16_000)] {
+        let (mut registry, grant) = storm(2);
+        grant(&mut registry, granted_at, 1);
+        registry.on_timer(at(timeout - 1));
+        assert_eq!((registry.counts(), registry.timer()), ((1, 1), Some(at(timeout))));
+        registry.on_timer(at(timeout));
+        assert_eq!((registry.counts(), registry.stats().timed_out), ((1, 0), 1));
+    }
+}
+
+#[test]
+fn r05_a_claim_that_has_waited_long_does_not_take_over_from_a_later_one() {
+    let (mut registry, grant) = storm(2);
+    grant(&mut registry, 11, 1);
+    let key = ClaimKey { client: "c2".into(), ..key() };
+    let outdated = Ok(Outcome::Outdated { epoch: Epoch(3) });
+    let actions = without_timers(registry.answered(at(13_000), Purpose::Claim(key.clone(), by(2)), outdated));
+    assert_eq!(actions, [post_refusal(key, Nonce(2), WorkerId(0), ClaimRefusal::Superseded)]);
+}
+
+#[test]
+fn the_claim_of_an_administrator_does_not_wait_longer_in_a_storm() {
+    let (mut registry, grant) = storm(1);
+    registry.claim(at(0), Some(LIFE), ClaimRequest { patient: false, ..request(key(), 2, 0) });
+    grant(&mut registry, 11, 1);
+    registry.on_timer(at(12_000));
+    assert_eq!(registry.stats().timed_out, 1);
+}
+
 #[test]
 fn an_outdated_claim_is_repeated_at_once() {
     let mut registry = claimed();
     assert!(proposes_claim(&answer(&mut registry, 5, 1, Outcome::Outdated { epoch: Epoch(3) })));
     let outdated = || notice(1, NoticeKind::Refused(Refusal::Outdated));
-    assert_eq!(without_timers(registry.notice(outdated())), [], "it is proposed already");
+    assert_eq!(without_timers(registry.notice(at(0), outdated())), [], "it is proposed already");
     answer(&mut registry, 10, 1, WAITING);
-    assert!(proposes_claim(&without_timers(registry.notice(outdated()))));
+    assert!(proposes_claim(&without_timers(registry.notice(at(0), outdated()))));
     // There is a pause if the shard has no leader.
     let actions = registry.answered(at(20), Purpose::Claim(key(), by(1)), Err(ProposeError::Unavailable));
     assert_eq!(actions, [Action::SetTimer(at(70))]);
@@ -85,7 +138,7 @@ fn a_connection_that_ends_before_the_answer_leaves_nothing_in_the_shard() {
 #[test]
 fn an_answer_that_comes_after_the_grant_changes_nothing() {
     let mut registry = claimed();
-    let actions = registry.notice(notice(1, NoticeKind::Granted { epoch: Epoch(1), session: None }));
+    let actions = registry.notice(at(0), notice(1, NoticeKind::Granted { epoch: Epoch(1), session: None }));
     assert_eq!(without_timers(actions), [Action::Post(WorkerId(0), granted_event(1, 1))]);
     assert_eq!(answer(&mut registry, 5, 1, WAITING), []);
     registry.release(at(10), key(), Nonce(1), Epoch(1), Leave::default());
