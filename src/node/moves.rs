@@ -1,5 +1,7 @@
 //! Moves sessions between workers of this node or of several nodes (R14).
 
+mod fences;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,8 +14,11 @@ use rookery_cluster::handle::{
     ClaimEvent, ClientsAsked, ClientsFound, ClusterEvent, Holder, Home, SessionAsked, SessionOffer,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
+use rookery_cluster::limits::SESSION_FENCE_TIMEOUT;
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 
+pub(super) use self::fences::Fences;
 use super::services::NodeServices;
 use super::{backup, clients, homes};
 
@@ -48,7 +53,18 @@ pub(super) fn recall(services: Arc<NodeServices>, worker: WorkerId, broker: Brok
 
 /// Whether every live node has delivered to `to` the messages that it had for it.
 async fn clear(services: &NodeServices, here: Home, broker: BrokerId, to: Home) -> bool {
-    fence(here.life.node, &services.meta, &services.calls, services, broker, to).await
+    let Some(me) = services.me.upgrade() else { return false };
+    let (waiter, result) = oneshot::channel();
+    if services.fences.join((broker, to), waiter) {
+        // The task ends when nobody waits, and each fence has a deadline.
+        services.control.spawn(async move {
+            while let Some(waiters) = me.fences.next((broker, to)) {
+                let cleared = fence(here.life.node, &me.meta, &me.calls, &*me, broker, to).await;
+                waiters.into_iter().for_each(|waiter| _ = waiter.send(cleared));
+            }
+        });
+    }
+    matches!(timeout(SESSION_FENCE_TIMEOUT, result).await, Ok(Ok(true)))
 }
 
 pub(super) async fn fetched(services: &NodeServices, here: Home, home: Home, asked: SessionAsked) -> Fetched {
@@ -74,7 +90,7 @@ pub(super) async fn fetched(services: &NodeServices, here: Home, home: Home, ask
     // Messages that the old home had before it gave the state away may be on their way here too. This worker recognises
     // them as duplicates by their marks, once all have arrived. So the state waits here until then. This may be the
     // only copy of the state, so this fence does not give up.
-    let waits = matches!(told, Fetched::State(_));
+    let waits = matches!(told, Fetched::State(_)) && !clear(services, here, asked.broker, here).await;
     if waits && !fence_at_last(&services.meta, &services.calls, services, asked.broker, here).await {
         tracing::warn!(client = %asked.client, "session dropped here: the cluster ended this node's lease while the session was on its way");
         return Fetched::Unreachable;
