@@ -36,7 +36,7 @@ pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<In
         turn
     })
     .await;
-    // Boxed, so that a connection does not hold the memory for its timers all its life.
+    // The timers in `close` are large. The box keeps them out of the task until the connection closes.
     Box::pin(close(&shared, key, &mut incoming, end)).await;
 }
 

@@ -27,13 +27,13 @@ impl Interests {
         self.0.get(&broker).into_iter().flat_map(BTreeMap::keys).copied().collect()
     }
 
-    /// Adds a filter. Returns how many filters of its broker the worker has now, or `None` if it had this one already.
+    /// Adds a filter. Returns the worker's new number of filters for that broker, or `None` for a duplicate.
     pub(super) fn insert(&mut self, worker: WorkerId, interest: Interest) -> Option<usize> {
         let filters = self.0.entry(interest.broker).or_default().entry(worker).or_default();
         filters.insert(interest.filter).is_none().then(|| filters.len())
     }
 
-    /// Removes a filter. Returns how many filters of its broker the worker has now, or `None` if it lacked this one.
+    /// Removes a filter. Returns the worker's new number of filters for that broker, or `None` if it was not there.
     pub(super) fn remove(&mut self, worker: WorkerId, interest: &Interest) -> Option<usize> {
         let workers = self.0.get_mut(&interest.broker)?;
         let filters = workers.get_mut(&worker)?;

@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 /// What a fence is for: the messages of a broker that are on their way to a worker.
 pub(super) type Target = (BrokerId, Home);
 
-/// For each target with a running fence, those who wait for the next one. They cannot use the running one, because it
-/// may have missed messages that were sent before they asked. Each of them is a waiting CONNECT.
+/// The CONNECTs that wait for the next fence, for each target that has a fence running. A running fence covers only the
+/// messages that were sent before it began, so a CONNECT that comes later needs the next one.
 #[derive(Default)]
 pub(in crate::node) struct Fences(Mutex<BTreeMap<Target, Vec<oneshot::Sender<bool>>>>);
 

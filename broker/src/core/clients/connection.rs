@@ -73,7 +73,7 @@ pub(super) struct Claiming {
     pub admitted: Admitted,
     pub nonce: Nonce,
     pub since: Moment,
-    /// Whether it has waited so long that its socket is read, to notice if the client gives up.
+    /// Set after a long wait. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,
 }
 
@@ -214,7 +214,7 @@ impl Conn {
         }
     }
 
-    /// Whether the socket is read only to see its end. What comes instead is kept, and ends the reading.
+    /// Whether the worker reads only to notice that the client hangs up. If data comes, it keeps that and stops reading.
     pub fn listens(&self) -> bool {
         matches!(&self.phase, Phase::Claiming(claiming) if claiming.listens) && self.unread.is_empty()
     }

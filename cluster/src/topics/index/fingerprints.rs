@@ -10,8 +10,8 @@ use crate::topics::Seeded;
 /// A set of (filter, `K`) for the usual filters of a fleet, such as `cmd/DEVICE` and `cmd/DEVICE/#`: see
 /// [`Fingerprints::takes`]. An entry has 16 bytes if `K` has two.
 ///
-/// A look-up never misses a filter. It finds one that does not match if their hashes of 64 bits are equal. Entries are
-/// added and removed by 96 bits. Clients cannot choose equal hashes, because the seed is secret.
+/// A look-up never misses a filter. It compares 64 bits of the hash, so a collision could give a false match. Adding
+/// and removing compare 96 bits. Clients cannot cause collisions on purpose, because the seed is secret.
 #[derive(Debug)]
 pub struct Fingerprints<K> {
     entries: HashTable<Entry<K>>,
@@ -77,7 +77,7 @@ impl<K: Copy + Eq> Fingerprints<K> {
         self.entries.is_empty()
     }
 
-    /// Adds an entry, unless it is there already or its filter cannot be kept here.
+    /// Adds an entry. Ignores duplicates, and filters that [`Fingerprints::takes`] rejects.
     pub fn insert(&mut self, filter: &str, key: K) {
         let Some(entry) = self.entry(filter, key) else { return };
         self.entries.entry(entry.hash, |known| *known == entry, |known| known.hash).or_insert_with(|| {

@@ -20,8 +20,8 @@ use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Wi
 const RETRY: Duration = Duration::from_millis(50);
 /// Pause before a claim is proposed again that waits in the shard. The notice of its grant may be lost.
 const REPEAT: Duration = Duration::from_millis(1000);
-/// A grant that comes after this time shows that claims queue up, and that the queue moves. For the same time after it, no
-/// claim times out: its client would only come again, and queue at the end.
+/// A claim is late if it waits this long for its grant. A late grant means that the node has a backlog but is making
+/// progress, so it delays the timeouts of other claims by this long. Refused clients would only queue again.
 const LATE: Duration = Duration::from_secs(5);
 const _: () = assert!(LATE.as_millis() * 2 < CLAIM_TIMEOUT.as_millis());
 const _: () = assert!(CLAIM_RESEND.as_millis() < REPEAT.as_millis());
