@@ -27,6 +27,7 @@ pub mod names;
 pub mod net;
 pub mod pki;
 pub mod placement;
+pub mod quota;
 pub mod retained;
 pub mod rng;
 pub mod saved;

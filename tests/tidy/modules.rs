@@ -93,6 +93,7 @@ const NET_BOOK: &str = "cluster/src/net/book";
 const NET_WAYS: &str = "cluster/src/net/ways";
 const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
+const QUOTA: &str = "cluster/src/quota";
 const RARE: &str = "broker/src/rare";
 const RETAINED: &str = "cluster/src/retained";
 const RETAINED_STORE: &str = "cluster/src/retained/store";
@@ -146,9 +147,11 @@ pub const MODULES: &[Module] = &[
     // cluster: the state machines and tables
     pure(DISTANCE, &[], &[CLOCK, IDS]),
     pure(SMALL_MAP, &[], &[]),
+    pure("cluster/src/quota/ledger", &[], &[IDS]),
+    driver(QUOTA, &["parking_lot", "tokio"], &["cluster/src/quota/ledger"]),
     pure(TOPICS, &["hashbrown"], &[IDS, LIMITS, SMALL_MAP]),
     pure("cluster/src/membership", &["foca", "postcard", "rand"], &[CLOCK, DISTANCE, IDS, LIMITS]),
-    pure(METADATA, &["imbl", "postcard"], &[CLOCK, CONSENSUS, IDS, LEVEL, LIMITS, TOPICS]),
+    pure(METADATA, &["imbl", "postcard"], &[CLOCK, CONSENSUS, IDS, LEVEL, LIMITS, QUOTA, TOPICS]),
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
     pure(SESSIONS, &["imbl", "postcard"], &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SMALL_MAP]),
     pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS]),

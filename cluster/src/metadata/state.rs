@@ -27,6 +27,7 @@ use super::tokens::ApiToken;
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, BrokerId, GroupId, Incarnation, LogIndex, NamespaceId, NodeId, RequestId, TokenId};
 use crate::level::Level;
+use crate::quota::Holder;
 
 /// All metadata as of one log index. Cloning costs a few reference counts. Maps are ordered, so that iteration and
 /// snapshots give the same bytes on every replica.
@@ -185,6 +186,18 @@ impl State {
     /// The broker with this ID.
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<Broker>> {
         self.brokers.get(&id)
+    }
+
+    /// The namespace of a broker, as quotas count it. Brokers that no longer exist count as one further account.
+    pub fn namespace_holder(&self, broker: BrokerId) -> Holder {
+        let namespace = self.broker(broker).and_then(|broker| self.namespace(broker.namespace));
+        let (account, namespace) = namespace.map(|it| (it.account, it.id)).unwrap_or_default();
+        Holder::namespace(account, namespace)
+    }
+
+    /// A broker, as quotas count it.
+    pub fn holder(&self, broker: BrokerId) -> Holder {
+        self.namespace_holder(broker).broker(broker)
     }
 
     /// The broker whose hostname starts with `broker.namespace`, in upper or lower case. Former names count.
