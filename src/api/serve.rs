@@ -57,7 +57,7 @@ pub(super) struct Bounds {
 }
 
 /// There are few administrators. The node needs its file descriptors for clients.
-const MAX_CONNECTIONS: usize = 1024;
+const MAX_CONNECTIONS: usize = 2048;
 pub(super) const BOUNDS: Bounds = Bounds {
     connections: MAX_CONNECTIONS,
     first_call: Duration::from_secs(10),

@@ -1,17 +1,18 @@
 //! Sends the requests of all hooks. One task keeps the queues; each request has a task of its own. So a hook that hangs
-//! delays only the messages of its own broker, and several delay only those of their own account.
+//! delays only the messages of its own broker, and several delay only those of their own namespace.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use rookery_broker::core::Verdict;
 use rookery_cluster::conditions::ENDED;
-use rookery_cluster::ids::{AccountId, BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::State;
-use tokio::sync::{Semaphore, watch};
+use rookery_cluster::quota::Quota;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::hook::{ACCOUNT_REQUESTS, Asked, End, Hook, tell, url_of};
+use super::hook::{Asked, End, Hook, REQUESTS, tell, url_of};
 use super::queue::{Batch, Health, Next, Queue};
 use super::stats::Outcome;
 use super::{Arrived, Inbox, Parts, batch, signed};
@@ -40,8 +41,7 @@ struct Driver {
     /// Tells when the metadata changes.
     state: watch::Receiver<Arc<State>>,
     active: HashMap<BrokerId, Active>,
-    /// The permits of the accounts that have requests.
-    accounts: HashMap<AccountId, Arc<Semaphore>>,
+    requests: Quota,
     tasks: JoinSet<Ended>,
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn run(parts: Arc<Parts>, inbox: Arc<Inbox>) {
 impl Driver {
     fn new(parts: Arc<Parts>) -> Self {
         let state = parts.state.clone();
-        Self { parts, state, active: HashMap::new(), accounts: HashMap::new(), tasks: JoinSet::new() }
+        Self { parts, state, active: HashMap::new(), requests: Quota::new(REQUESTS), tasks: JoinSet::new() }
     }
 
     /// Waits until something happens, and deals with it.
@@ -100,10 +100,6 @@ impl Driver {
                 broker
             }
             Ended::Request(hook, end) => {
-                // Requests that run or wait have the permits too.
-                if self.accounts.get(&hook.account).is_some_and(|permits| Arc::strong_count(permits) == 1) {
-                    self.accounts.remove(&hook.account);
-                }
                 match end {
                     End::Answered { publishers, outcome } => self.answered(&hook, publishers, outcome),
                     End::Replaced(batch) => self.begin(hook.broker, batch),
@@ -152,11 +148,9 @@ impl Driver {
         let state = self.state.borrow().clone();
         match active.hook(&self.parts, &state, broker) {
             Ok(hook) => {
-                let permits = self.accounts.entry(hook.account);
-                let permits = permits.or_insert_with(|| Arc::new(Semaphore::new(ACCOUNT_REQUESTS))).clone();
-                let parts = self.parts.clone();
+                let (parts, requests) = (self.parts.clone(), self.requests.clone());
                 self.tasks.spawn(async move {
-                    let end = hook.request(&parts, &permits, batch).await;
+                    let end = hook.request(&parts, &requests, batch).await;
                     Ended::Request(hook, end)
                 });
             }
@@ -185,7 +179,6 @@ impl Active {
         }
         Ok(Hook {
             broker: id,
-            account: namespace.account,
             url: url.to_owned(),
             host: signed::host_name(broker, namespace, &parts.domain),
             key: self.key.clone(),
@@ -213,6 +206,7 @@ fn health(outcome: Outcome) -> Health {
 #[cfg(test)]
 mod tests {
     use rookery_cluster::metadata::CommandBody;
+    use rookery_cluster::quota::Holder;
 
     use super::*;
     use crate::hooks::tests::{A, World, message};
@@ -227,7 +221,7 @@ mod tests {
         while !has_failed(&driver) {
             driver.step(&inbox).await;
         }
-        assert!(driver.active[&A].key.is_some() && driver.accounts.is_empty());
+        assert!(driver.active[&A].key.is_some() && driver.requests.held(&Holder::NODE) == 0);
         world.apply(CommandBody::DeleteBroker { id: A });
         while !driver.active.is_empty() {
             driver.step(&inbox).await;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use rookery_broker::core::{HookMessage, Verdict};
 use rookery_broker::{Mail, Mailbox};
-use rookery_cluster::ids::{AccountId, BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{Level, State};
-use tokio::sync::Semaphore;
+use rookery_cluster::quota::{Limits, Quota};
 
 use super::Parts;
 use super::batch::{self, Decision};
@@ -22,8 +22,8 @@ const ANSWER_TIMES: usize = 16;
 const ANSWER_LEAST: usize = 1 << 20;
 /// Largest answer, bytes.
 const ANSWER_MOST: usize = 16 * BATCH_BYTES;
-/// Requests at a time for all brokers of one account. Further ones wait. So other accounts always get some.
-pub const ACCOUNT_REQUESTS: usize = 32;
+/// Requests at a time. Further ones wait. The queue of each broker bounds its requests.
+pub const REQUESTS: Limits = Limits { node: 256, account: 128, ..Limits::NONE };
 
 /// A message, and the worker that waits for the answer.
 pub struct Asked {
@@ -34,7 +34,6 @@ pub struct Asked {
 /// The hook of a broker as the metadata had it when a request began.
 pub struct Hook {
     pub broker: BrokerId,
-    pub account: AccountId,
     pub url: String,
     /// The broker's host name.
     pub host: String,
@@ -77,8 +76,8 @@ pub fn tell(stats: &HookStats, verdicts: impl Iterator<Item = (Asked, Verdict)>)
 }
 
 impl Hook {
-    /// Asks about a batch, and tells the workers. `permits` are those of the broker's account.
-    pub async fn request(&self, parts: &Parts, permits: &Semaphore, batch: Batch<Asked>) -> End {
+    /// Asks about a batch, and tells the workers.
+    pub async fn request(&self, parts: &Parts, requests: &Quota, batch: Batch<Asked>) -> End {
         let stats = &parts.stats;
         let Batch { messages, late, publishers } = batch;
         let verdict = self.without_answer(stats, Fate::Late, late.len());
@@ -89,7 +88,7 @@ impl Hook {
         let asked: Vec<&HookMessage> = messages.iter().map(|asked| &asked.message).collect();
         let began = parts.clock.now();
         let decided = tokio::select! {
-            decided = self.ask(parts, permits, &asked) => Some(decided),
+            decided = self.ask(parts, requests, &asked) => Some(decided),
             () = self.replaced(parts) => None,
         };
         let Some(decided) = decided else {
@@ -115,19 +114,16 @@ impl Hook {
     async fn ask(
         &self,
         parts: &Parts,
-        permits: &Semaphore,
+        requests: &Quota,
         messages: &[&HookMessage],
     ) -> Result<Vec<Decision>, (Outcome, String)> {
         let no_key = || (Outcome::NoKey, NO_KEY.to_owned());
         let key = self.key.as_ref().ok_or_else(no_key)?;
         let began = parts.clock.now();
         let rest = || DEADLINE.saturating_sub(parts.clock.now().since(began));
-        let busy = |_| {
-            let error = format!("{ACCOUNT_REQUESTS} other requests to hooks of the same account take too long");
-            (Outcome::Timeout, error)
-        };
-        // The semaphore is never closed.
-        let _permit = tokio::time::timeout(DEADLINE, permits.acquire()).await.map_err(busy)?;
+        let busy = |_| (Outcome::Timeout, "too many other requests to hooks take too long".to_owned());
+        let holder = parts.state.borrow().holder(self.broker);
+        let _permit = tokio::time::timeout(DEADLINE, requests.take(holder, 1)).await.map_err(busy)?;
         let body = batch::body(&self.host, messages);
         let most = (ANSWER_TIMES * body.len()).clamp(ANSWER_LEAST, ANSWER_MOST);
         let request = Request { timeout: rest(), ..signed::request(key, parts.clock.wall(), &self.url, body, most) };

@@ -15,14 +15,15 @@ use rookery_cluster::metadata::{
 use rookery_cluster::rng::SystemRng;
 use serde_json::{Value, json};
 
-use super::hook::ACCOUNT_REQUESTS;
+use super::hook::REQUESTS;
+use super::queue::{BATCH_MESSAGES, MOST_REQUESTS};
 use super::*;
 use crate::auth::generate_key;
 
 pub(super) const A: BrokerId = BrokerId(1);
 const B: BrokerId = BrokerId(2);
 const C: BrokerId = BrokerId(3);
-/// The only one of its account.
+/// The only one of its namespace.
 const OTHER: BrokerId = BrokerId(4);
 
 /// Answers requests to `http://BROKER/ANSWER`: with the messages, without the first one, with an error, not at all, or
@@ -82,20 +83,24 @@ impl World {
         let mut world = Self { state, index: 0, web, parts, hooks, worker: Arc::default() };
         let name = |text: &str| Name::parse(text).unwrap();
         world.apply(CommandBody::RaiseLevel { to: Level::SEVENTH });
+        let account = AccountId(1);
+        world.apply(CommandBody::CreateAccount { id: account, name: "one".into(), max_namespaces: 2 });
         for (number, text) in [(1, "ns"), (2, "other")] {
-            let (id, account) = (NamespaceId(number), AccountId(number));
-            world.apply(CommandBody::CreateAccount { id: account, name: text.into(), max_namespaces: 1 });
-            let (name, description) = (name(text), String::new());
-            world.apply(CommandBody::CreateNamespace { id, account, name, description, max_brokers: 9 });
+            let (id, name, description) = (NamespaceId(number), name(text), String::new());
+            world.apply(CommandBody::CreateNamespace { id, account, name, description, max_brokers: 99 });
         }
         for (id, text) in [(A, "a"), (B, "b"), (C, "c"), (OTHER, "other")] {
-            let sealer = &world.parts.sealer;
-            let keys = vec![generate_key(sealer, &SystemRng), generate_key(sealer, &SystemRng)];
-            let namespace = NamespaceId(if id == OTHER { 2 } else { 1 });
-            let (name, settings) = (name(text), BrokerSettings::default());
-            world.apply(CommandBody::CreateBroker { id, namespace, name, settings, keys });
+            world.create_broker(id, text);
         }
         world
+    }
+
+    fn create_broker(&mut self, id: BrokerId, name: &str) {
+        let sealer = &self.parts.sealer;
+        let keys = vec![generate_key(sealer, &SystemRng), generate_key(sealer, &SystemRng)];
+        let namespace = NamespaceId(if id == OTHER { 2 } else { 1 });
+        let (name, settings) = (Name::parse(name).unwrap(), BrokerSettings::default());
+        self.apply(CommandBody::CreateBroker { id, namespace, name, settings, keys });
     }
 
     pub(super) fn apply(&mut self, body: CommandBody) {
@@ -256,23 +261,23 @@ async fn a_new_hook_gets_the_messages_that_the_old_one_has_not_answered() {
 }
 
 #[tokio::test]
-async fn hooks_that_hang_leave_the_requests_of_other_accounts_alone() {
+async fn hooks_that_hang_leave_the_requests_of_other_namespaces_alone() {
     let mut world = World::new();
-    for (broker, answers) in [(A, "never"), (B, "never"), (C, "echo"), (OTHER, "echo")] {
-        world.set_hook(broker, Some(answers));
+    // Together they want all requests of the account.
+    let hanging: Vec<BrokerId> =
+        (0..REQUESTS.account / MOST_REQUESTS as u64).map(|n| BrokerId(10 + u128::from(n))).collect();
+    for broker in &hanging {
+        world.create_broker(*broker, &format!("b{}", broker.0));
+        world.set_hook(*broker, Some("never"));
+        for client in 0..MOST_REQUESTS {
+            let full = (0..BATCH_MESSAGES).map(|_| message(*broker, &format!("c{client}"), 0));
+            world.hooks.ask(world.worker.clone(), full.collect());
+        }
     }
-    for number in 0..ACCOUNT_REQUESTS {
-        let broker = if number % 2 == 0 { A } else { B };
-        world.hooks.ask(world.worker.clone(), vec![message(broker, &format!("c{number}"), 0)]);
-        world.sent(number + 1).await;
-    }
-    world.ask(C, &[1]);
+    world.sent(REQUESTS.account as usize / 2).await;
+    world.set_hook(OTHER, Some("echo"));
     world.ask(OTHER, &[2]);
     assert_eq!(world.told().await, [(2, Verdict::Publish(None))]);
-    // Without these requests there are permits for C.
-    world.set_hook(A, None);
-    let told = world.told_about(ACCOUNT_REQUESTS / 2 + 1).await;
-    assert!(told.contains(&(1, Verdict::Publish(None))), "{told:?}");
 }
 
 #[tokio::test]

@@ -9,13 +9,13 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::ids::{AccountId, BrokerId};
+use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{Hub, HubHandler, State};
+use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use rookery_webpubsub::events::{self, Event, Pairs, RETRIES, STATE_HEADER, Source};
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::url;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 
 use super::members::{Member, Seat};
@@ -24,12 +24,10 @@ use super::{Hubs, endpoint};
 use crate::hooks::signed::DEADLINE;
 use crate::outbound::{Method, OutboundError, Request, Response};
 
-/// Requests of one hub at a time.
-const HUB_REQUESTS: usize = 64;
-/// Requests of all hubs of one account at a time: a quarter of what the node allows all tenants together.
-const ACCOUNT_REQUESTS: usize = 256;
-/// Places for the events of one hub that are on their way or wait. An event that finds none fails.
-const HUB_PLACES: usize = 16_384;
+/// Requests to handlers at a time. A hub is a broker.
+const REQUESTS: Limits = Limits { node: 1024, account: 512, broker: 64, ..Limits::NONE };
+/// Places for the events that are on their way or wait. An event that finds none fails.
+const PLACES: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
 /// Each event takes one place, and another for so many bytes of its body.
 const PLACE_BYTES: usize = 16 << 10;
 /// Time limit of one request.
@@ -76,37 +74,40 @@ pub(super) fn is_success(response: &Response) -> bool {
 }
 
 /// What this node knows of the handlers of each hub.
-#[derive(Default)]
-pub(super) struct Handlers(Mutex<BTreeMap<BrokerId, Arc<OfHub>>>);
+pub(super) struct Handlers {
+    hubs: Mutex<BTreeMap<BrokerId, Arc<OfHub>>>,
+    places: Quota,
+    requests: Quota,
+}
+
+impl Default for Handlers {
+    fn default() -> Self {
+        Self { hubs: Mutex::default(), places: Quota::new(PLACES), requests: Quota::new(REQUESTS) }
+    }
+}
 
 type Consent = Arc<tokio::sync::Mutex<Option<(Moment, Result<(), Failure>)>>>;
 
 struct OfHub {
-    places: Arc<Semaphore>,
-    requests: Semaphore,
-    account: (Option<AccountId>, Arc<Semaphore>),
+    holder: Holder,
     /// By URL: until when it holds, and what it is.
     consents: Mutex<BTreeMap<String, Consent>>,
 }
 
 impl Handlers {
     fn of(&self, state: &State, broker: BrokerId) -> Arc<OfHub> {
-        let mut all = self.0.lock();
+        let mut all = self.hubs.lock();
         all.get(&broker).cloned().unwrap_or_else(|| {
             all.retain(|broker, _| state.hub(*broker).is_some());
-            let id = state.broker(broker).and_then(|broker| Some(state.namespace(broker.namespace)?.account));
-            let shared = all.values().map(|other| &other.account).find(|(other, _)| *other == id).cloned();
-            let account = shared.unwrap_or_else(|| (id, Arc::new(Semaphore::new(ACCOUNT_REQUESTS))));
-            let (places, requests) = (Semaphore::new(HUB_PLACES).into(), Semaphore::new(HUB_REQUESTS));
             all.entry(broker)
-                .or_insert(Arc::new(OfHub { places, requests, account, consents: Mutex::default() }))
+                .or_insert(Arc::new(OfHub { holder: state.holder(broker), consents: Mutex::default() }))
                 .clone()
         })
     }
 }
 
 /// An event with its places. Without these it has no body, and fails when it is its turn.
-pub(super) struct Placed(Event, Option<OwnedSemaphorePermit>);
+pub(super) struct Placed(Event, Option<Permit>);
 
 /// The handler that gets an event.
 fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
@@ -116,8 +117,8 @@ fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
 impl Hubs {
     /// Counts an event for its hub. It may outlive its connection, so the limits of connections do not bound it.
     pub(super) fn place(&self, broker: BrokerId, event: Event) -> Placed {
-        let places = self.handlers.of(&self.state(), broker).places.clone();
-        match places.try_acquire_many_owned((1 + event.body.len() / PLACE_BYTES) as u32) {
+        let holder = self.state().holder(broker);
+        match self.handlers.places.try_take(holder, (1 + event.body.len() / PLACE_BYTES) as u64) {
             Ok(places) => Placed(event, Some(places)),
             Err(_) => Placed(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
         }
@@ -186,8 +187,7 @@ impl Hubs {
     }
 
     async fn exchange(&self, limits: &OfHub, request: Request) -> Result<Response, OutboundError> {
-        // The semaphores are never closed.
-        let _turns = (limits.requests.acquire().await, limits.account.1.acquire().await);
+        let _turn = self.handlers.requests.take(limits.holder, 1).await;
         self.parts.web.send(request).await
     }
 

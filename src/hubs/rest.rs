@@ -94,7 +94,7 @@ impl Hubs {
         path: &str,
     ) -> Result<Response, Problem> {
         let (head, body) = request.into_parts();
-        let (head, mut room) = (Request::from_parts(head, ()), self.parts.messages.room());
+        let (head, mut room) = (Request::from_parts(head, ()), self.parts.messages.room(pass.hub.broker, PUBLISHER));
         let late = |_| Err(Problem::new(408, "the body has not arrived in time"));
         let body = tokio::time::timeout(BODY_DEADLINE, read(body, &mut room)).await.unwrap_or_else(late)?;
         let headers = head.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap_or("\0")));
@@ -175,7 +175,7 @@ impl Hubs {
 
     /// The payload that the broker's on-publish hook returns for a message that no worker publishes (P11).
     async fn hooked(&self, by: &Admitted, publish: &Publish) -> Result<Bytes, Problem> {
-        let (answer, mut room) = (Arc::new(Mailbox::default()), self.parts.messages.room());
+        let (answer, mut room) = (Arc::new(Mailbox::default()), self.parts.messages.room(by.broker, PUBLISHER));
         room.hold(publish.payload.len() + 1).await.map_err(|why| problem(&why))?;
         let message = HookMessage {
             token: 0,

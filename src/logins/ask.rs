@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::metadata::LoginFrom;
 
-use super::Place;
+use super::Waiting;
 use crate::auth::{Denied, LoginRequest, ServerAnswer, question, read_answer};
 use crate::outbound::{Method, Outbound, Request, Response};
 
@@ -27,7 +27,7 @@ const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Why there is no answer, for the log.
 pub async fn ask(
     outbound: &Outbound,
-    place: &Place,
+    waiting: &Waiting,
     asked: &LoginRequest<'_>,
     broker: &str,
 ) -> Result<(ServerAnswer, Duration), String> {
@@ -41,7 +41,7 @@ pub async fn ask(
         timeout: ANSWER,
         most: MOST,
     };
-    let turn = tokio::time::timeout(TURN, place.turn()).await;
+    let turn = tokio::time::timeout(TURN, waiting.turn()).await;
     let _turn = turn.map_err(|_| "too many clients wait for the login server".to_owned())?;
     let answer = outbound.send(request).await.map_err(|error| error.to_string())?;
     let decided = match answer.status {

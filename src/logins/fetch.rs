@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::consensus::SharedConsensus;
-use rookery_cluster::ids::{AccountId, BrokerId, GroupId};
+use rookery_cluster::ids::{BrokerId, GroupId, NamespaceId};
 use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, OutsideChange, State};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
@@ -20,7 +20,7 @@ use crate::outbound::{Method, Outbound, Request};
 const EVERY: Duration = Duration::from_secs(300);
 /// A token with an unknown key makes a node fetch the set of its broker, but not more often than this.
 const AGAIN: Duration = Duration::from_secs(30);
-/// Key sets that are fetched at a time, each for another account.
+/// Key sets that are fetched at a time, each for another namespace.
 const AT_ONCE: usize = 8;
 /// Time limit for one.
 const ANSWER: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub struct KeySets {
     clock: SharedClock,
     /// When the set of a broker was last fetched because of an unknown key.
     fetched: Mutex<HashMap<BrokerId, Arc<AsyncMutex<Option<Moment>>>>>,
-    /// Permits for the accounts whose sets are fetched regularly.
+    /// Permits for the namespaces whose sets are fetched regularly.
     turns: Semaphore,
 }
 
@@ -76,12 +76,12 @@ impl KeySets {
         }
     }
 
-    /// Fetches all sets regularly, while this node leads the metadata. Each account has a task, which fetches the
-    /// account's sets one after the other. So URLs that do not answer delay only their own account.
+    /// Fetches all sets regularly, while this node leads the metadata. Each namespace has a task, which fetches its
+    /// sets one after the other. So URLs that do not answer delay only their own namespace.
     pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
-        // At most one task for each account. They end when this future is dropped.
+        // At most one task for each namespace. They end when this future is dropped.
         let mut tasks = JoinSet::new();
-        let mut running: HashMap<AccountId, AbortHandle> = HashMap::new();
+        let mut running: HashMap<NamespaceId, AbortHandle> = HashMap::new();
         loop {
             tokio::time::sleep(EVERY).await;
             while tasks.try_join_next().is_some() {}
@@ -89,8 +89,8 @@ impl KeySets {
             if !consensus.status(GroupId::METADATA).leads {
                 continue;
             }
-            for (account, brokers) in with_url(&self.metadata.view()) {
-                running.entry(account).or_insert_with(|| tasks.spawn(self.clone().refresh_all(brokers)));
+            for (namespace, brokers) in with_url(&self.metadata.view()) {
+                running.entry(namespace).or_insert_with(|| tasks.spawn(self.clone().refresh_all(brokers)));
             }
         }
     }
@@ -129,14 +129,13 @@ impl KeySets {
     }
 }
 
-/// The brokers whose key sets come from a URL, by account.
-fn with_url(state: &State) -> HashMap<AccountId, Vec<BrokerId>> {
-    let mut found: HashMap<AccountId, Vec<BrokerId>> = HashMap::new();
+/// The brokers whose key sets come from a URL, by namespace.
+fn with_url(state: &State) -> HashMap<NamespaceId, Vec<BrokerId>> {
+    let mut found: HashMap<NamespaceId, Vec<BrokerId>> = HashMap::new();
     for (id, login) in state.logins() {
         let has_url = matches!(&login.rules.from, LoginFrom::Tokens(rules) if rules.url.is_some());
-        let namespace = state.broker(id).and_then(|broker| state.namespace(broker.namespace));
-        if let Some(namespace) = namespace.filter(|_| has_url) {
-            found.entry(namespace.account).or_default().push(id);
+        if let Some(broker) = state.broker(id).filter(|_| has_url) {
+            found.entry(broker.namespace).or_default().push(id);
         }
     }
     found

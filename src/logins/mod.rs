@@ -4,11 +4,11 @@
 
 mod ask;
 mod fetch;
-mod places;
+mod quotas;
 
 #[cfg(test)]
 mod tests;
 
 pub use ask::{LONGEST_ASK, ask};
 pub use fetch::{KeySets, fetch_keys};
-pub use places::{Place, Places};
+pub use quotas::{LoginQuotas, Waiting};

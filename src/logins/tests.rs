@@ -1,8 +1,9 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rookery_cluster::ids::{AccountId, BrokerId, LogIndex};
+use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{Login, LoginFrom, LoginRules};
+use rookery_cluster::quota::Holder;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -39,8 +40,8 @@ async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
         certificate: None,
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
-    let place = Places::default().take(AccountId(1), BrokerId(1)).unwrap();
-    ask(&to_loopback(), &place, &asked, "hello.demo").await
+    let waiting = LoginQuotas::default().enter(Holder::NODE).unwrap();
+    ask(&to_loopback(), &waiting, &asked, "hello.demo").await
 }
 
 #[tokio::test]

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_broker::core::{Admitted, Transport};
-use rookery_broker::mqtt::codec::{Connect, Version};
+use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::quota::{Exceeded, Permit, Tier};
 use tokio::io::DuplexStream;
-use tokio::sync::OwnedSemaphorePermit;
 
-use super::shares::Place;
-use super::{Messages, Refused, Ticket};
+use super::sessions::InUse;
+use super::{CONNECTIONS, Messages, Refused, Ticket};
 use crate::client::Client;
 
 /// Bytes that may wait in each direction between the worker and the HTTP response.
@@ -27,8 +27,8 @@ const KEEP_ALIVE: u16 = 60;
 /// A connection, which counts for the limits of the node and of the client as long as it exists.
 pub(super) struct Inside {
     pub client: Client,
-    _permit: OwnedSemaphorePermit,
-    _place: Place,
+    _permit: Permit,
+    _session: Option<InUse>,
 }
 
 impl Messages {
@@ -40,16 +40,18 @@ impl Messages {
         from: SocketAddr,
         options: impl FnOnce(&mut Connect),
     ) -> Result<Inside, Refused> {
-        let full = |_| Refused::busy("the node has no room for more subscribers over HTTP: try another node");
-        let permit = self.0.connections.clone().try_acquire_owned().map_err(full)?;
+        let holder = self.0.gate.holder(by.broker).client(&by.client);
+        let permit = self.0.connections.try_take(holder, 1).map_err(too_many)?;
         let mut connect = Connect::new(Version::V5, String::new());
         connect.keep_alive = KEEP_ALIVE;
         options(&mut connect);
         let kept_for = connect.properties.session_expiry.map(|seconds| by.settings.session_expiry(seconds));
-        let mut place = self.place(by, kept_for.is_some().then(|| id.clone()))?;
+        let mut session = kept_for.map(|_| self.use_session(by, id.clone())).transpose()?;
         let (client, _) = self.open(by, id, from, connect).await?;
-        place.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());
-        Ok(Inside { client, _permit: permit, _place: place })
+        if let Some(session) = &mut session {
+            session.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());
+        }
+        Ok(Inside { client, _permit: permit, _session: session })
     }
 
     /// The worker for the client ID `id`.
@@ -95,4 +97,13 @@ impl Messages {
         });
         Ok((near, ticket, worker))
     }
+}
+
+fn too_many(Exceeded(tier): Exceeded) -> Refused {
+    if tier != Tier::Client {
+        return Refused::busy("the node has no room for more subscribers over HTTP: try another node");
+    }
+    let most = CONNECTIONS.client;
+    let why = format!("the client has {most} subscriptions and requests over HTTP at this node, and may have no more");
+    Refused::with(ReasonCode::QUOTA_EXCEEDED, why)
 }

@@ -10,6 +10,7 @@ use rookery_broker::mqtt::codec::{
 };
 use rookery_broker::transport::Incoming;
 use rookery_cluster::clock::SystemClock;
+use rookery_cluster::ids::{AccountId, NamespaceId};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::Acl;
 use tokio::task::JoinSet;
@@ -161,6 +162,11 @@ impl Gate for Fake {
 
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted> {
         Some(Admitted { broker, client: token.name.clone().into(), acl: Arc::new(Acl::all()), ..self.client() })
+    }
+
+    /// Each broker has a namespace of its own, in one account.
+    fn holder(&self, broker: BrokerId) -> Holder {
+        Holder::namespace(AccountId(1), NamespaceId(broker.0)).broker(broker)
     }
 
     fn worker(&self, _: BrokerId, _: &ClientId) -> Option<Arc<Mailbox>> {

@@ -11,7 +11,7 @@ pub(crate) mod fake;
 mod pace;
 mod publish;
 mod room;
-mod shares;
+mod sessions;
 mod stream;
 #[cfg(test)]
 mod tests;
@@ -30,17 +30,18 @@ use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
+use rookery_cluster::quota::{Holder, Limits, Quota};
 use rookery_cluster::rng::SharedRng;
 pub use room::Room;
-use shares::Shares;
+use sessions::Sessions;
 pub use stream::{Arrived, Kept, Subscription, Wanted};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use crate::auth::Denied;
 
 /// Most subscriptions and requests for answers at one time. The API's port accepts more connections than
 /// this, so there is always room for other requests.
-const MAX_CONNECTIONS: usize = 768;
+const CONNECTIONS: Limits = Limits { node: 1536, client: 32, ..Limits::NONE };
 
 /// The node, as far as messages over HTTP need it.
 pub trait Gate: Send + Sync + 'static {
@@ -48,6 +49,8 @@ pub trait Gate: Send + Sync + 'static {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>>;
     /// The rights of an API token that covers the broker: every topic. `None`: the broker does not exist.
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted>;
+    /// A broker, as quotas count it.
+    fn holder(&self, broker: BrokerId) -> Holder;
     /// The worker for all that this client does over HTTP. `None` if the node serves no clients now.
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
     /// A ticket for one connection with the rights of `by` and the client ID `client`.
@@ -79,9 +82,9 @@ struct Inner {
     clock: SharedClock,
     rng: SharedRng,
     pace: Pace,
-    shares: Shares,
-    connections: Arc<Semaphore>,
-    room: Arc<Semaphore>,
+    sessions: Sessions,
+    connections: Quota,
+    bodies: Quota,
     /// The port has hardly any place for further connections.
     crowded: AtomicBool,
     over: watch::Sender<bool>,
@@ -95,9 +98,9 @@ impl Messages {
             clock,
             rng,
             pace: Pace::default(),
-            shares: Shares::default(),
-            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            room: Arc::new(Semaphore::new(room::MOST)),
+            sessions: Sessions::default(),
+            connections: Quota::new(CONNECTIONS),
+            bodies: Quota::new(room::BODY_BYTES),
             crowded: AtomicBool::new(false),
             over: watch::Sender::new(false),
         }))

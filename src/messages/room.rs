@@ -1,30 +1,25 @@
 //! Memory for the bodies of requests. A body takes memory only as its bytes arrive.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use rookery_cluster::ids::BrokerId;
+use rookery_cluster::quota::{Limits, Permit};
 
 use super::{Messages, Refused};
 
-/// Most bytes of bodies in memory, in units of [`UNIT`].
-pub(super) const MOST: usize = 64 << 10;
-/// The unit in which the memory for bodies is counted, bytes.
-pub(super) const UNIT: usize = 1 << 10;
+/// Bytes of bodies in memory.
+pub(super) const BODY_BYTES: Limits = Limits { node: 64 << 20, client: 16 << 20, ..Limits::NONE };
 /// How long a body waits for more memory. Then it is refused: otherwise bodies that have a part of theirs would wait
 /// for each other.
 const WAIT: Duration = Duration::from_secs(2);
 
 /// The memory of one body. It is given back when this is dropped.
-pub struct Room {
-    all: Arc<Semaphore>,
-    own: Option<OwnedSemaphorePermit>,
-}
+pub struct Room(Permit);
 
 impl Messages {
-    /// Memory for a new body: none at first.
-    pub fn room(&self) -> Room {
-        Room { all: self.0.room.clone(), own: None }
+    /// Memory for a new body of a client: none at first.
+    pub fn room(&self, broker: BrokerId, client: &str) -> Room {
+        Room(self.0.bodies.permit(self.0.gate.holder(broker).client(client)))
     }
 }
 
@@ -32,25 +27,18 @@ impl Room {
     /// Waits until there is memory for `bytes` bytes of the body, those before included.
     ///
     /// # Errors
-    /// Other bodies have all the memory.
+    /// Other bodies have all the memory that the client may use.
     pub async fn hold(&mut self, bytes: usize) -> Result<(), Refused> {
-        let own = self.own.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let more = bytes.div_ceil(UNIT).saturating_sub(own);
-        if more == 0 {
+        let more = (bytes as u64).saturating_sub(self.0.amount());
+        if more == 0 || self.0.try_grow(more).is_ok() {
             return Ok(());
         }
-        let full = || Refused::busy("the node has no memory for more messages now");
-        let more = self.all.clone().acquire_many_owned(u32::try_from(more).map_err(|_| full())?);
-        let more = tokio::time::timeout(WAIT, more).await.ok().and_then(Result::ok).ok_or_else(full)?;
-        match &mut self.own {
-            Some(own) => own.merge(more),
-            none => *none = Some(more),
-        }
-        Ok(())
+        let full = |_| Refused::busy("too many uploads are in progress at this node: send the request again");
+        tokio::time::timeout(WAIT, self.0.grow(more)).await.map_err(full)
     }
 
     /// Gives all of it back, because the body is thrown away.
     pub fn clear(&mut self) {
-        self.own = None;
+        self.0.set(0);
     }
 }

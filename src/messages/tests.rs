@@ -6,8 +6,7 @@ use rookery_broker::core::Settings;
 use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
 
 use super::fake::{Fake, subscribed};
-use super::room::{MOST, UNIT};
-use super::shares::CONNECTIONS;
+use super::room::BODY_BYTES;
 use super::*;
 use crate::client::message;
 use crate::client::tests::Script;
@@ -93,16 +92,34 @@ async fn after_an_unknown_outcome_the_rest_is_not_published() {
 }
 
 #[tokio::test]
-async fn a_body_waits_for_memory_that_others_have() {
+async fn slow_uploads_leave_memory_for_other_clients_and_namespaces() {
     let messages = Fake::new(Settings::default()).messages();
-    let (mut one, mut other) = (messages.room(), messages.room());
-    one.hold(1).await.unwrap();
-    one.hold(MOST * UNIT).await.unwrap();
-    assert!(other.hold(1).now_or_never().is_none());
-    one.clear();
-    other.hold(MOST * UNIT).await.unwrap();
-    drop(other);
-    one.hold(1).await.unwrap();
+    let upload = |broker, client: &str| {
+        let mut room = messages.room(BrokerId(broker), client);
+        room.hold(1 << 20).now_or_never().map(|_| room)
+    };
+    let mut slow: Vec<Room> = std::iter::from_fn(|| upload(1, "slow")).collect();
+    assert_eq!(slow.len() as u64, BODY_BYTES.client >> 20);
+    assert!(upload(1, "other").is_some());
+    slow[0].clear();
+    assert!(upload(1, "slow").is_some());
+    slow.extend((0..).map_while(|n| upload(1, &n.to_string())));
+    assert!(upload(2, "other").is_some());
+}
+
+#[tokio::test]
+async fn the_clients_of_one_namespace_leave_connections_for_another() {
+    let fake = Fake::new(Settings::default());
+    let messages = fake.messages();
+    // A connection that has its permit fails later, and with another text.
+    fake.rests.store(true, Ordering::Relaxed);
+    let take = |n: u64| messages.0.connections.try_take(fake.holder(BrokerId(9)).client(&n), 1).ok();
+    let open: Vec<_> = (0..).map_while(take).collect();
+    assert!(open.len() >= 768, "{}", open.len());
+    for (broker, why) in [(BrokerId(9), "has no room"), (BrokerId(10), "serves no clients")] {
+        let refused = messages.connect(&Admitted { broker, ..fake.client() }, "id".into(), FROM, |_| {}).await.err();
+        assert!(refused.as_ref().is_some_and(|refused| refused.what.contains(why)), "{refused:?}");
+    }
 }
 
 #[tokio::test]
@@ -116,7 +133,7 @@ async fn one_client_leaves_connections_for_others() {
         script
     };
     let mut open = Vec::new();
-    for _ in 0..CONNECTIONS {
+    for _ in 0..CONNECTIONS.client {
         let (subscription, script) = tokio::join!(messages.subscribe(&by, &wanted, FROM), play());
         open.push((subscription.unwrap(), script));
     }
@@ -224,7 +241,9 @@ async fn the_answer_has_the_data_of_the_request() {
         }
         script
     };
-    let ask = |patience| messages.ask(&by, publish("own/a", "how warm?"), messages.room(), patience, FROM);
+    let ask = |patience| {
+        messages.ask(&by, publish("own/a", "how warm?"), messages.room(by.broker, &by.client), patience, FROM)
+    };
     let (answered, _script) = tokio::join!(ask(Duration::from_secs(60)), play(ReasonCode::SUCCESS, true));
     assert!(matches!(&answered, Asked::Answered(answer) if answer.payload == "21"), "{answered:?}");
     let nobody = tokio::join!(ask(Duration::from_secs(60)), play(ReasonCode::NO_MATCHING_SUBSCRIBERS, false)).0;
@@ -252,7 +271,7 @@ async fn on_a_topic_of_the_caller_an_answer_needs_the_data_of_the_request() {
         }
         script
     };
-    let asked = messages.ask(&by, request, messages.room(), Duration::from_secs(60), FROM);
+    let asked = messages.ask(&by, request, messages.room(by.broker, &by.client), Duration::from_secs(60), FROM);
     let (answered, _script) = tokio::join!(asked, play);
     assert!(matches!(&answered, Asked::Answered(answer) if answer.payload == "21"), "{answered:?}");
 }

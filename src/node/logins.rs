@@ -6,7 +6,7 @@ use rookery_broker::Mail;
 use rookery_broker::core::AuthRequest;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
-use rookery_cluster::ids::{AccountId, BrokerId};
+use rookery_cluster::ids::BrokerId;
 use rookery_cluster::limits::CONNECT_DEADLINE;
 use rookery_cluster::metadata::{LoginFrom, Metadata, State};
 use rookery_cluster::pki::subject_of;
@@ -14,7 +14,7 @@ use rookery_cluster::pki::subject_of;
 use super::checks::Check;
 use super::services::{NameOf, NodeServices, broker_of_name};
 use crate::auth::{Denied, LoginMemory, LoginRequest, Verified, check_token};
-use crate::logins::{KeySets, LONGEST_ASK, Place, Places, ask};
+use crate::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
 use crate::outbound::Outbound;
 
 /// An answer is remembered for at least this long. The check that asked needs it once more.
@@ -27,13 +27,13 @@ const _: () = assert!(LONGEST_ASK.as_secs() < CONNECT_DEADLINE.as_secs());
 pub(super) struct Logins {
     pub key_sets: Arc<KeySets>,
     memory: LoginMemory,
-    places: Places,
+    quotas: LoginQuotas,
 }
 
 impl Logins {
     pub fn new(outbound: Arc<Outbound>, metadata: Metadata, clock: SharedClock) -> Self {
         let key_sets = Arc::new(KeySets::new(outbound, metadata, clock));
-        Self { key_sets, memory: LoginMemory::default(), places: Places::default() }
+        Self { key_sets, memory: LoginMemory::default(), quotas: LoginQuotas::default() }
     }
 }
 
@@ -87,24 +87,24 @@ impl NodeServices {
         if !matches!(denied, Denied::NotAsked | Denied::UnknownLoginKey) {
             return Some(check);
         }
-        let Some((account, broker)) = self.broker_named(&check.request) else { return Some(check) };
+        let Some(broker) = self.broker_named(&check.request) else { return Some(check) };
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
-        let Some(place) = self.logins.places.take(account, broker) else {
+        let Some(waiting) = self.logins.quotas.enter(self.metadata.view().holder(broker)) else {
             answer.post(Mail::Authenticated { conn, result: Err(ReasonCode::SERVER_BUSY) });
             return None;
         };
         let (handshakes, for_keys) = (self.handshakes.clone(), *denied == Denied::UnknownLoginKey);
-        // One task for each waiting client; `place` bounds them, and each has a time limit.
+        // One task for each waiting client; `waiting` bounds them, and each has a time limit.
         handshakes.spawn(async move {
             let asked = match for_keys {
                 true => {
                     self.logins.key_sets.find_new_key(broker).await;
                     Ok(())
                 }
-                false => self.ask_server(broker, &place, &request).await,
+                false => self.ask_server(broker, &waiting, &request).await,
             };
-            drop(place);
+            drop(waiting);
             match asked {
                 Ok(()) => self.check_later(answer, conn, request, true),
                 Err(why) => {
@@ -116,18 +116,17 @@ impl NodeServices {
         None
     }
 
-    /// The broker whose host name the client connected to, and the account that has it.
-    fn broker_named(&self, request: &AuthRequest) -> Option<(AccountId, BrokerId)> {
+    /// The broker whose host name the client connected to.
+    fn broker_named(&self, request: &AuthRequest) -> Option<BrokerId> {
         let state = self.metadata.view();
         let NameOf::Broker(broker) = broker_of_name(&state, request.server_name.as_deref()?, &self.domain) else {
             return None;
         };
-        let namespace = state.namespace(state.broker(broker)?.namespace)?;
-        Some((namespace.account, broker))
+        Some(broker)
     }
 
     /// Asks the login server of `broker`, and remembers its answer.
-    async fn ask_server(&self, broker: BrokerId, place: &Place, request: &AuthRequest) -> Result<(), String> {
+    async fn ask_server(&self, broker: BrokerId, waiting: &Waiting, request: &AuthRequest) -> Result<(), String> {
         let state = self.metadata.view();
         // If the rules have changed meanwhile, the next check sees that.
         let Some(login) = state.login(broker).cloned() else { return Ok(()) };
@@ -145,7 +144,7 @@ impl NodeServices {
         let name = state.broker(broker).and_then(|it| Some((state.namespace(it.namespace)?, it)));
         let name = name.map(|(namespace, it)| format!("{}.{}", it.name, namespace.name)).unwrap_or_default();
         drop(state);
-        let (decided, age) = ask(&self.outbound, place, &asked, &name).await?;
+        let (decided, age) = ask(&self.outbound, waiting, &asked, &name).await?;
         let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).max(LEAST_AGE_MS);
         let until = UnixMillis(self.clock.wall().0.saturating_add(age));
         self.logins.memory.remember(&asked, decided, Some(until));

@@ -6,6 +6,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClientsFound, PushProgress, SeenPush};
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::State;
+use rookery_cluster::quota::Quota;
 use tokio::task::JoinSet;
 
 use super::NodeError;
@@ -17,7 +18,7 @@ use super::visitors::Visitors;
 use crate::config::OutboundConfig;
 use crate::messages::Messages;
 use crate::outbound::Notifier;
-use crate::push::{self, Parts, PushStats, Rooms};
+use crate::push::{self, Parts, PushStats};
 use crate::telemetry::Page;
 
 /// Starts the driver as one of `tasks`. The workers must have the sessions from this node's disk by now.
@@ -38,7 +39,7 @@ pub(super) fn start(
         clock: services.clock.clone(),
         domain: services.domain.clone(),
         notifier: Notifier::start(outbound).map_err(NodeError::Outbound)?,
-        rooms: Rooms::default(),
+        bodies: Quota::new(push::BODY_BYTES),
         stats: services.pushes.clone(),
     };
     spawn_apart(tasks, push::run(parts))

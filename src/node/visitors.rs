@@ -12,6 +12,7 @@ use rookery_broker::{Mailbox, Services as _};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
+use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::topics::Acl;
 use tokio::sync::Semaphore;
@@ -99,6 +100,10 @@ impl Gate for Visitors {
             certificate: None,
             ingest: None,
         })
+    }
+
+    fn holder(&self, broker: BrokerId) -> Holder {
+        self.services.metadata.view().holder(broker)
     }
 
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>> {

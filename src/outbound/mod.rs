@@ -33,8 +33,8 @@ use crate::config::OutboundConfig;
 use names::CheckedNames;
 
 /// Requests at a time, of all tenants together: each may need a connection, and so a file descriptor. Further requests
-/// wait. Callers bound the requests of one tenant.
-const REQUESTS: usize = 1024;
+/// wait. The quotas of hooks, logins and hubs add up to less, so none of them waits for another.
+const REQUESTS: usize = 2048;
 /// Time limit for a new connection, from the look-up of the host's name to the end of the TLS handshake. Requests have
 /// shorter limits, but a request may get another connection first. Then the client still waits for the new one.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -6,15 +6,15 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use tokio::sync::Semaphore;
+use rookery_cluster::quota::{Holder, Limits, Quota};
 
 use super::OutboundError;
 use super::address::{check, is_allowed};
 use crate::config::Network;
 
 /// Names that are looked up at a time. Each takes a thread, which waits for the system's resolver, and goes on waiting
-/// when the request has ended. One account's requests with slow names must leave some for others.
-pub(super) const LOOKUPS: usize = 256;
+/// when the request has ended. Each name counts as a client, so a name whose server hangs leaves threads for others.
+pub(super) const LOOKUPS: Limits = Limits { node: 256, client: 16, ..Limits::NONE };
 
 /// Resolves the names of hosts.
 pub trait Names: Send + Sync + 'static {
@@ -23,19 +23,19 @@ pub trait Names: Send + Sync + 'static {
 }
 
 /// The system's resolver. Each value has look-ups of its own.
-pub struct SystemNames(Arc<Semaphore>);
+pub struct SystemNames(Quota);
 
 impl Default for SystemNames {
     fn default() -> Self {
-        Self(Arc::new(Semaphore::new(LOOKUPS)))
+        Self(Quota::new(LOOKUPS))
     }
 }
 
 impl Names for SystemNames {
     fn lookup(&self, host: String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> {
-        let permits = self.0.clone();
+        let lookups = self.0.clone();
         Box::pin(async move {
-            let permit = permits.acquire_owned().await.map_err(io::Error::other)?;
+            let permit = lookups.take(Holder::NODE.client(&host), 1).await;
             let found = tokio::task::spawn_blocking(move || {
                 // The thread stays busy even if nobody waits for the answer any more.
                 let _permit = permit;

@@ -6,13 +6,12 @@
 //!
 //! Three modules are pure. [`place`] chooses the node, [`backlog`] decides what is sent when, and [`letters`] writes
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
-//! batch. [`room`] bounds the memory for bodies.
+//! batch.
 
 mod backlog;
 mod delivery;
 mod letters;
 mod place;
-mod room;
 mod send;
 mod stats;
 mod subscription;
@@ -27,10 +26,11 @@ use rookery_broker::core::Settings;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Broker, State};
+use rookery_cluster::quota::Quota;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::room::Rooms;
+pub use self::send::BODY_BYTES;
 pub use self::stats::PushStats;
 use crate::auth::Sealer;
 use crate::messages::Messages;
@@ -59,7 +59,7 @@ pub struct Parts {
     /// Sends the requests.
     pub notifier: Notifier,
     /// Bounds the bodies of the requests.
-    pub rooms: Rooms,
+    pub bodies: Quota,
     /// Shows how the subscriptions go.
     pub stats: Arc<PushStats>,
 }

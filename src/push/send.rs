@@ -2,13 +2,12 @@
 
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
-use rookery_cluster::ids::AccountId;
 use rookery_cluster::metadata::{Broker, Push, State};
+use rookery_cluster::quota::{Holder, Limits, Permit};
 
 use super::Parts;
 use super::backlog::Failure;
 use super::letters::{self, Envelope, Taken};
-use super::room::Room;
 use super::stats::Fate;
 use super::subscription::admitted;
 use crate::auth::signing_key;
@@ -18,6 +17,14 @@ use crate::messages::Published;
 /// Most bytes of an answer that are read. After a longer one, the next request may need a new connection.
 const ANSWER_BYTES: usize = 1 << 20;
 
+/// Bodies up to this size do not count, and never wait. Their number is bounded, because each subscription has one
+/// request at a time.
+pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
+/// Bytes of larger bodies in memory. Further requests wait; those of one namespace in the order in which they came.
+pub const BODY_BYTES: Limits = Limits { node: 128 << 20, account: 64 << 20, ..Limits::NONE };
+/// No body counts for more, so that each can be sent while the URLs of another namespace hang.
+const LARGEST_BODY_BYTES: u64 = BODY_BYTES.account / 4;
+
 /// How the sending of a batch ended.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Sent {
@@ -25,7 +32,7 @@ pub enum Sent {
     Delivered(usize),
     /// The URL has taken none, with the error for people.
     Failed(Failure, String),
-    /// No request began: the subscription was changed, or the node stopped serving, while the request waited for room.
+    /// No request began: the subscription was changed, or the node stopped serving, while the request waited for memory.
     Withdrawn,
     /// For each message, whether its dead letter was published or dropped. If one was neither, the error says why.
     DeadLetters(Vec<bool>, Option<String>),
@@ -38,8 +45,9 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
         Some((broker, namespace)) => {
             let host = signed::host_name(broker, namespace, &parts.domain);
             let bytes = letters::most_body_bytes(&host, push.name.as_str(), messages);
-            let Some(room) = wait_for_room(parts, push, namespace.account, bytes).await else { return Sent::Withdrawn };
-            request(parts, broker, &host, push, messages, room).await
+            let holder = Holder::namespace(namespace.account, namespace.id);
+            let Some(memory) = wait_for_memory(parts, push, holder, bytes).await else { return Sent::Withdrawn };
+            request(parts, broker, &host, push, messages, memory).await
         }
         None => Err(no_key()),
     };
@@ -60,15 +68,26 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
 }
 
 /// `None` if the request must not begin any more. The wait may be long, and no request begins after `push pause`.
-async fn wait_for_room(parts: &Parts, push: &Push, account: AccountId, bytes: usize) -> Option<Room> {
+async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usize) -> Option<Permit> {
     let mut views = parts.state.clone();
     let is_same = |state: &State| state.push(push.broker, push.id).is_some_and(|it| it.modified_on == push.modified_on);
-    let room = tokio::select! {
+    let take = async {
+        match counted(bytes) {
+            0 => parts.bodies.permit(holder),
+            bytes => parts.bodies.take(holder, bytes).await,
+        }
+    };
+    let memory = tokio::select! {
         biased;
         true = async { views.wait_for(|state| !is_same(state)).await.is_ok() } => return None,
-        room = parts.rooms.take(account, bytes) => room,
+        memory = take => memory,
     };
-    parts.messages.gate().worker(push.broker, &push.client_id()).map(|_| room)
+    parts.messages.gate().worker(push.broker, &push.client_id()).map(|_| memory)
+}
+
+/// What a body counts for in [`BODY_BYTES`].
+fn counted(bytes: usize) -> u64 {
+    if bytes <= SMALL_BODY_BYTES { 0 } else { LARGEST_BODY_BYTES.min(bytes as u64) }
 }
 
 async fn request(
@@ -77,12 +96,12 @@ async fn request(
     host: &str,
     push: &Push,
     messages: &[Taken],
-    mut room: Room,
+    mut memory: Permit,
 ) -> Result<u16, (Outcome, String)> {
     let key = broker.active_key().and_then(|key| signing_key(&parts.sealer, key).ok()).ok_or_else(no_key)?;
     let mut body = letters::body(host, push.name.as_str(), messages);
     body.shrink_to_fit();
-    room.shrink_to(body.len());
+    memory.set(counted(body.len()));
     let request = signed::request(&key, parts.clock.wall(), &push.target.url, body, ANSWER_BYTES);
     parts.notifier.notify(request).await.map_err(|error| (Outcome::of(&error), error.to_string()))
 }

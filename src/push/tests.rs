@@ -10,11 +10,12 @@ use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, PushId, R
 use rookery_cluster::metadata::{
     BrokerSettings, Command, CommandBody, Level, Name, Outcome, Push, PushChange, PushPatch, PushTarget, apply,
 };
+use rookery_cluster::quota::{Holder, Permit};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::validate_filter;
 
 use super::letters::Taken;
-use super::room::{ACCOUNT_BODY_BYTES, SMALL_BODY_BYTES};
+use super::send::SMALL_BODY_BYTES;
 use super::send::Sent;
 use super::*;
 use crate::auth::generate_key;
@@ -87,7 +88,7 @@ impl World {
             clock: Arc::new(SystemClock),
             domain: "example.com".into(),
             notifier: testing::notifier(),
-            rooms: Rooms::default(),
+            bodies: Quota::new(BODY_BYTES),
             stats: Arc::default(),
         };
         let push = state.push(BROKER, PushId(1)).unwrap().clone();
@@ -162,24 +163,30 @@ fn the_filter_is_allowed_after_the_limits_of_the_broker_were_lowered() {
     assert!(by.settings.wildcard_available && by.settings.exempt);
 }
 
+fn all_memory_of(world: &World, namespace: Holder) -> Vec<Permit> {
+    std::iter::from_fn(|| world.parts.bodies.try_take(namespace, SMALL_BODY_BYTES as u64).ok()).collect()
+}
+
 #[tokio::test]
 async fn a_large_body_waits_for_room_and_a_small_one_overtakes_it() {
     let (at, _, _server) = testing::server(testing::ok("")).await;
     let world = World::new(&format!("http://{at}"));
-    let all = world.parts.rooms.take(ACCOUNT, ACCOUNT_BODY_BYTES).await;
+    let all = all_memory_of(&world, world.views.borrow().namespace_holder(BROKER));
     let mut large = pin!(world.send(SMALL_BODY_BYTES / 4));
     assert_eq!((&mut large).now_or_never(), None);
     assert_eq!(world.send(100).await, Sent::Delivered(1));
     drop(all);
-    assert!(world.parts.rooms.take(ACCOUNT, ACCOUNT_BODY_BYTES).now_or_never().is_none(), "the large body has room");
+    assert!(world.parts.bodies.held(&Holder::NODE) > 0, "the large body has room");
     assert_eq!(large.await, Sent::Delivered(1));
-    assert!(world.parts.rooms.take(ACCOUNT, ACCOUNT_BODY_BYTES).now_or_never().is_some());
+    assert_eq!(world.parts.bodies.held(&Holder::NODE), 0);
+    let _hanging = all_memory_of(&world, Holder::namespace(ACCOUNT, NamespaceId(99)));
+    assert!(world.parts.bodies.has_room(&world.views.borrow().namespace_holder(BROKER), 8 << 20));
 }
 
 #[tokio::test]
 async fn a_request_that_waits_for_room_does_not_begin_after_a_pause() {
     let world = World::new("unused");
-    let all = world.parts.rooms.take(ACCOUNT, ACCOUNT_BODY_BYTES).await;
+    let all = all_memory_of(&world, world.views.borrow().namespace_holder(BROKER));
     let mut large = pin!(world.send(SMALL_BODY_BYTES));
     assert_eq!((&mut large).now_or_never(), None);
     let patch = PushPatch { paused: Some(true), ..PushPatch::default() };

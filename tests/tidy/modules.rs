@@ -328,6 +328,7 @@ pub const MODULES: &[Module] = &[
         "src/hooks",
         &["base64", "futures_util", "parking_lot", "tokio"],
         &[
+            QUOTA,
             CLOCK,
             CONDITIONS,
             IDS,
@@ -340,12 +341,13 @@ pub const MODULES: &[Module] = &[
             "src/outbound",
         ],
     ),
-    driver("src/outbound", &["futures_util", "reqwest", "tokio"], &[PKI, "src/config"]),
+    driver("src/outbound", &["futures_util", "reqwest", "tokio"], &[QUOTA, PKI, "src/config"]),
     // What programs do with messages over HTTP.
     driver(
         "src/messages",
         &["parking_lot", "tokio"],
         &[
+            QUOTA,
             CLOCK,
             CONSENSUS,
             HANDLE,
@@ -369,6 +371,7 @@ pub const MODULES: &[Module] = &[
         "src/push",
         &["futures_util", "parking_lot", "tokio"],
         &[
+            QUOTA,
             CLOCK,
             CONDITIONS,
             HANDLE,
@@ -400,7 +403,7 @@ pub const MODULES: &[Module] = &[
     driver(
         INGEST_LOG,
         &["futures_util", "parking_lot", "postcard", "tokio"],
-        &[CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
+        &[QUOTA, CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
     ),
     // Azure Web PubSub.
     pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[]),
@@ -420,6 +423,7 @@ pub const MODULES: &[Module] = &[
             "ulid",
         ],
         &[
+            QUOTA,
             CLOCK,
             CONSENSUS,
             HANDLE,
@@ -443,7 +447,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/logins",
         &["futures_util", "parking_lot", "tokio"],
-        &[CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
+        &[QUOTA, CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
     ),
     driver("src/telemetry", &["axum", "parking_lot", "tracing_subscriber"], &[CLOCK, CONDITIONS, "src/config"]),
     // The administration API.
@@ -508,6 +512,7 @@ pub const MODULES: &[Module] = &[
         "src/node",
         &["axum", "futures_util", "parking_lot", "rustls", "serde_json", "tokio", "tonic"],
         &[
+            QUOTA,
             BACKUP,
             "cluster/raft/src",
             "cluster/src/claims",

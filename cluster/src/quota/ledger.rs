@@ -56,21 +56,24 @@ impl Limits {
 
 /// Who holds something: its ID at each tier at which it is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holder([Option<u128>; TIERS.len()]);
+pub struct Holder([Option<Id>; TIERS.len()]);
+
+/// As bytes, because the alignment of `u128` would double the size of a [`Holder`].
+type Id = [u8; 16];
 
 impl Holder {
     /// Is counted for the node only.
-    pub const NODE: Self = Self([Some(0), None, None, None, None]);
+    pub const NODE: Self = Self([Some([0; 16]), None, None, None, None]);
 
     /// A namespace of an account.
     pub const fn namespace(account: AccountId, namespace: NamespaceId) -> Self {
-        Self([Some(0), Some(account.0), Some(namespace.0), None, None])
+        Self([Some([0; 16]), Some(account.0.to_be_bytes()), Some(namespace.0.to_be_bytes()), None, None])
     }
 
     /// A broker of this namespace.
     #[must_use]
     pub const fn broker(mut self, broker: BrokerId) -> Self {
-        self.0[Tier::Broker as usize] = Some(broker.0);
+        self.0[Tier::Broker as usize] = Some(broker.0.to_be_bytes());
         self
     }
 
@@ -80,12 +83,13 @@ impl Holder {
         let mut hasher = DefaultHasher::new();
         (self.0, name).hash(&mut hasher);
         // With the broker's ID, so that no name can be chosen to collide with a client of another broker.
-        self.0[Tier::Client as usize] = Some(self.0[Tier::Broker as usize].unwrap_or(0) ^ u128::from(hasher.finish()));
+        let broker = self.0[Tier::Broker as usize].map_or(0, u128::from_be_bytes);
+        self.0[Tier::Client as usize] = Some((broker ^ u128::from(hasher.finish())).to_be_bytes());
         self
     }
 
     fn keys(&self) -> impl DoubleEndedIterator<Item = (Tier, u128)> {
-        TIERS.into_iter().zip(self.0).filter_map(|(tier, id)| Some((tier, id?)))
+        TIERS.into_iter().zip(self.0).filter_map(|(tier, id)| Some((tier, u128::from_be_bytes(id?))))
     }
 }
 

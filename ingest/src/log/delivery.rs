@@ -9,12 +9,12 @@ use futures_util::future::{self, BoxFuture, join_all};
 use futures_util::{StreamExt as _, stream};
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Destination, Ingest};
+use rookery_cluster::quota::Permit;
 use rookery_proto::ingest::CopyRequest;
-use tokio::sync::SemaphorePermit;
 
 use super::Log;
 use super::files::{SegmentId, Stage};
-use super::share::OBJECT_BYTES;
+use super::quotas::OBJECT_BYTES;
 use super::state::Sealed;
 use crate::record::Segment;
 use crate::render::{Marker, Object, Place};
@@ -31,8 +31,8 @@ const OBJECTS: usize = 4;
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// Objects, with the memory of their account that they take.
-type Charged<'a> = (Vec<Object>, Option<SemaphorePermit<'a>>);
+/// Objects, with the memory that they take.
+type Charged = (Vec<Object>, Permit);
 
 /// A destination, with the record that it was made of.
 type Opened = (Arc<Ingest>, Arc<dyn Store>);
@@ -149,14 +149,13 @@ async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &Plac
     Ok(uploaded)
 }
 
-/// Reads a segment and runs `work`, which also learns whether a part of the file is damaged. The account's next
-/// conversion waits until there is memory for these objects.
-async fn convert<'a, T: Send + 'static>(
-    log: &'a Arc<Log>,
+/// Reads a segment and runs `work`, which also learns whether a part of the file is damaged.
+async fn convert<T: Send + 'static>(
+    log: &Arc<Log>,
     &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
     work: impl FnOnce(&Segment, bool) -> Result<(T, Vec<Object>), String> + Send + 'static,
-) -> Result<(T, Charged<'a>), String> {
-    let (_account_turn, node_turn) = (log.share.conversion.acquire().await, log.shared.conversions.acquire().await);
+) -> Result<(T, Charged), String> {
+    let _turn = turn_to_convert(log).await;
     let converted = blocking(log, move |log| {
         let files = &log.shared.files;
         let mut bytes = match files.read(id, stage) {
@@ -172,19 +171,33 @@ async fn convert<'a, T: Send + 'static>(
         work(&segment, (segment.bytes().len() as u64) < expected)
     });
     let (result, objects) = converted.await?;
-    drop(node_turn);
-    let bytes = objects.iter().map(|object| object.bytes.len()).sum::<usize>().min(OBJECT_BYTES as usize);
-    Ok((result, (objects, log.share.object_bytes.acquire_many(bytes as u32).await.ok())))
+    let mut memory = log.shared.quotas.object_bytes.permit(log.namespace);
+    // With more, one conversion could take what is left for other namespaces.
+    memory.set(objects.iter().map(|object| object.bytes.len() as u64).sum::<u64>().min(OBJECT_BYTES.namespace));
+    Ok((result, (objects, memory)))
 }
 
-/// Runs a request to the destination in a turn of the account.
+/// Waits until the namespace has memory for more objects, and a conversion may begin. No log holds a turn while it
+/// waits for memory, because a destination that hangs frees none.
+async fn turn_to_convert(log: &Log) -> Permit {
+    let quotas = &log.shared.quotas;
+    loop {
+        drop(quotas.object_bytes.take(log.namespace, 1).await);
+        let turn = quotas.conversions.take(log.namespace, 1).await;
+        if quotas.object_bytes.has_room(&log.namespace, 1) {
+            return turn;
+        }
+    }
+}
+
+/// Runs a request to the destination in a turn of the namespace.
 async fn request<T>(log: &Log, request: BoxFuture<'_, T>) -> T {
-    let _turn = log.share.requests.acquire().await;
+    let _turn = log.shared.quotas.requests.take(log.namespace, 1).await;
     request.await
 }
 
 /// Begins no upload after one has failed. Those in progress end first, so that none overtakes the next try.
-async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged<'_>) -> Result<(), String> {
+async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged) -> Result<(), String> {
     let failure = std::sync::OnceLock::new();
     let objects = stream::iter(objects).take_while(|_| future::ready(failure.get().is_none()));
     let put = async |object| _ = request(log, store.put(object)).await.map_err(|error| failure.set(error));

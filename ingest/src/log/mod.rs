@@ -1,7 +1,7 @@
 //! The logs of a node: one for each ingest for which it has accepted something.
 //!
 //! Each log has a thread that writes (`writer`) and a task that delivers (`delivery`). They meet in `state`. `files`
-//! has the names on the disk, `copies` what the node keeps for other nodes, and `share` the limits of an account.
+//! has the names on the disk, `copies` what the node keeps for other nodes, and `quotas` what tenants share.
 //!
 //! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
 
@@ -9,36 +9,32 @@ mod copies;
 mod delivery;
 mod files;
 mod one;
-mod share;
+mod quotas;
 mod state;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{AccountId, IngestId, NodeId, NodeLife};
+use rookery_cluster::ids::{IngestId, NodeId, NodeLife};
 use rookery_cluster::metadata::Ingest;
+use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SharedRng;
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 
 use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
-use self::share::Share;
+use self::quotas::Quotas;
 use crate::store::Store;
 
-/// Segments that a node converts at a time, of all accounts together. One account has one turn at most.
-const CONVERSIONS: usize = 3;
-/// Bytes of the bodies of requests in memory, of all accounts together.
-const BODY_BYTES: usize = 512 << 20;
 /// How often a stopping node looks whether all is delivered.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -46,8 +42,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 pub trait Node: Send + Sync + 'static {
     /// The current record of an ingest. `None`: it was deleted.
     fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>>;
-    /// The account that an ingest belongs to. `None`: its broker was deleted.
-    fn account(&self, ingest: &Ingest) -> Option<AccountId>;
+    /// The namespace of an ingest, as quotas count it.
+    fn namespace(&self, ingest: &Ingest) -> Holder;
     /// The destination of an ingest, or why it cannot be used. May read files.
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
     /// Bytes that may still be written to the disk of the logs.
@@ -88,9 +84,9 @@ pub struct Parts {
 struct Shared {
     parts: Parts,
     files: Files,
-    conversions: Semaphore,
-    body_bytes: Semaphore,
-    accounts: Mutex<BTreeMap<Option<AccountId>, Arc<Share>>>,
+    quotas: Quotas,
+    /// The logs whose callers wait for room. Any other log may make it.
+    await_room: Mutex<BTreeMap<IngestId, Weak<Log>>>,
 }
 
 /// The logs of a node.
@@ -104,8 +100,8 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let (conversions, body_bytes) = (Semaphore::new(CONVERSIONS), Semaphore::new(BODY_BYTES));
-        let shared = Arc::new(Shared { parts, files, conversions, body_bytes, accounts: Mutex::default() });
+        let quotas = Quotas::new(parts.backlog_bytes);
+        let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default() });
         let mut all = BTreeMap::new();
         let resume = |(id, found)| match Log::resume(&shared, id, found) {
             Ok(log) => _ = all.insert(id, log),

@@ -1,22 +1,21 @@
 //! The log of one ingest, as its callers see it.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
 use rookery_cluster::ids::IngestId;
 use rookery_cluster::metadata::Ingest;
+use rookery_cluster::quota::{Holder, Permit};
 use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, oneshot};
 
 use super::files::{Found, SegmentId, Stage};
-use super::share::Share;
+use super::quotas::DiskBytes;
 use super::state::{Entry, Sealed, State};
 use super::{Shared, copies, delivery, writer};
 use crate::frame::Frames;
 
-/// Bytes of one ingest's requests that a node holds in memory. Further requests are refused.
-const MAX_REQUEST_BYTES: usize = 64 << 20;
 /// Nothing is written unless this much of the disk stays free, bytes. The Raft logs need the same disk.
 const RESERVED_BYTES: u64 = 128 << 20;
 
@@ -24,7 +23,10 @@ const RESERVED_BYTES: u64 = 128 << 20;
 pub struct Log {
     pub(super) id: IngestId,
     pub(super) shared: Arc<Shared>,
-    pub(super) share: Arc<Share>,
+    this: Weak<Self>,
+    pub(super) namespace: Holder,
+    /// Changed only while `state` is locked.
+    disk_bytes: Mutex<DiskBytes>,
     pub(super) state: Mutex<State>,
     /// The newest record that this node has seen.
     record: Mutex<Arc<Ingest>>,
@@ -54,25 +56,22 @@ pub enum Refused {
     Failed,
 }
 
-/// The body of a request while it arrives. It counts towards the memory of its ingest, its account and its node.
+/// The body of a request while it arrives.
 pub struct Request {
-    body: Vec<u8>,
-    memory: Memory,
-}
-
-struct Memory {
     log: Arc<Log>,
-    bytes: usize,
+    body: Vec<u8>,
+    memory: Permit,
 }
 
 impl Log {
     pub(super) fn new(shared: &Arc<Shared>, record: Arc<Ingest>, state: State) -> Arc<Self> {
-        let account = shared.parts.node.account(&record);
-        let new_share = || Arc::new(Share::new(shared.parts.backlog_bytes));
-        let log = Arc::new(Self {
+        let namespace = shared.parts.node.namespace(&record);
+        Arc::new_cyclic(|this| Self {
             id: record.id,
             shared: shared.clone(),
-            share: shared.accounts.lock().entry(account).or_insert_with(new_share).clone(),
+            this: this.clone(),
+            namespace,
+            disk_bytes: Mutex::new(shared.quotas.disk_bytes(namespace)),
             state: Mutex::new(state),
             record: Mutex::new(record),
             to_write: Condvar::new(),
@@ -80,9 +79,7 @@ impl Log {
             changed: Notify::new(),
             planning: Mutex::new(()),
             copying: Mutex::new(()),
-        });
-        log.share.join(&log);
-        log
+        })
     }
 
     /// Starts its writer and its delivery.
@@ -170,7 +167,8 @@ impl Log {
         if self.is_full() {
             return Err(self.refuse(Refused::Full));
         }
-        Ok(Request { body: Vec::new(), memory: Memory { log: self.clone(), bytes: 0 } })
+        let memory = self.shared.quotas.body_bytes.permit(self.namespace.client(&self.id));
+        Ok(Request { log: self.clone(), body: Vec::new(), memory })
     }
 
     fn refuse(&self, why: Refused) -> Refused {
@@ -184,7 +182,7 @@ impl Log {
     }
 
     fn lacks_room(&self, state: &State) -> bool {
-        state.is_full(self.shared.parts.backlog_bytes) || self.share.is_full()
+        state.is_full(self.shared.parts.backlog_bytes) || self.shared.quotas.is_full(&self.namespace)
     }
 
     /// Calls `then` once the log is not full, or closed.
@@ -192,18 +190,23 @@ impl Log {
         self.update(|state| state.await_room.push(then));
     }
 
-    /// Changes the state, charges the account for its bytes, and tells those who wait for room if there is some now.
+    /// Changes the state, charges the namespace for its bytes, and tells those who wait for room if there is some now.
     pub(super) fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
         let bytes = state.counted.backlog_bytes + state.counted.copied_bytes;
-        let frees_account = self.share.charge(std::mem::replace(&mut state.charged, bytes), bytes);
+        let has_freed = self.disk_bytes.lock().set(bytes);
+        if !state.await_room.is_empty() {
+            // Before the check: another log may make room right after it.
+            self.shared.await_room.lock().insert(self.id, self.this.clone());
+        }
         let has_room = state.is_closed || !self.lacks_room(&state);
         let waiting = if has_room { std::mem::take(&mut state.await_room) } else { Vec::new() };
         drop(state);
         waiting.into_iter().for_each(|then| then());
-        if frees_account {
-            self.share.logs().iter().for_each(|log| log.wake());
+        if has_freed {
+            let logs = std::mem::take(&mut *self.shared.await_room.lock());
+            logs.values().filter_map(Weak::upgrade).for_each(|log| log.wake());
         }
         result
     }
@@ -243,12 +246,15 @@ impl Log {
         self.plan().map(drop)
     }
 
-    /// Checks that the disk and the account have room for `bytes`.
+    /// Checks that the disk and the namespace have room for `bytes`.
     pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
-        let why = if self.shared.parts.node.free_bytes() < RESERVED_BYTES + bytes {
+        let (free, quotas) = (self.shared.parts.node.free_bytes(), &self.shared.quotas);
+        let why = if free < RESERVED_BYTES + bytes {
             format!("the last {} MiB of the disk are not for ingests", RESERVED_BYTES >> 20)
-        } else if self.share.is_overfull() {
-            "the account's ingests have too much on the disk".to_owned()
+        } else if free - RESERVED_BYTES - bytes < quotas.must_leave(&self.namespace) {
+            "the rest of the disk is kept for the ingests of other namespaces".to_owned()
+        } else if quotas.is_overfull(&self.namespace) {
+            "the ingests of the namespace or its account have too much on the disk".to_owned()
         } else {
             return Ok(());
         };
@@ -306,22 +312,9 @@ impl Request {
     /// Adds a part of the body.
     ///
     /// # Errors
-    /// The requests of the ingest, the account or the node have too much memory.
+    /// The requests of the ingest have their share of the memory.
     pub fn extend(&mut self, part: &[u8]) -> Result<(), Refused> {
-        let Memory { log, bytes } = &mut self.memory;
-        let mut state = log.state.lock();
-        let fits = state.request_bytes + part.len() <= MAX_REQUEST_BYTES;
-        let taken = [&log.share.body_bytes, &log.shared.body_bytes].map(|of| of.try_acquire_many(part.len() as u32));
-        let (true, [Ok(of_account), Ok(of_node)]) = (fits, taken) else {
-            drop(state);
-            return Err(log.refuse(Refused::Busy));
-        };
-        // `Memory` gives them back.
-        of_account.forget();
-        of_node.forget();
-        state.request_bytes += part.len();
-        *bytes += part.len();
-        drop(state);
+        self.memory.try_grow(part.len() as u64).map_err(|_| self.log.refuse(Refused::Busy))?;
         self.body.extend_from_slice(part);
         Ok(())
     }
@@ -331,10 +324,10 @@ impl Request {
     /// # Errors
     /// It is not in the log.
     pub async fn commit(self) -> Result<(), Refused> {
-        let (Self { body, memory }, mut frames) = (self, Frames::default());
+        let (Self { log, body, memory }, mut frames) = (self, Frames::default());
         frames.push_http(&body);
         drop(body);
-        let (log, (tell, told)) = (memory.log.clone(), oneshot::channel());
+        let (tell, told) = oneshot::channel();
         // The memory counts until the writer is done, even if the sender does not wait that long.
         let done = move |is_written| {
             drop(memory);
@@ -342,13 +335,5 @@ impl Request {
         };
         log.enter(frames, false, Box::new(done));
         if told.await == Ok(true) { Ok(()) } else { Err(log.refuse(Refused::Failed)) }
-    }
-}
-
-impl Drop for Memory {
-    fn drop(&mut self) {
-        self.log.state.lock().request_bytes -= self.bytes;
-        self.log.share.body_bytes.add_permits(self.bytes);
-        self.log.shared.body_bytes.add_permits(self.bytes);
     }
 }

@@ -43,8 +43,6 @@ pub struct Sealed {
 #[derive(Default)]
 pub struct State {
     pub waiting: VecDeque<Entry>,
-    /// Bytes of the requests that are being read or written.
-    pub request_bytes: usize,
     /// When the first frame of the open segment was written.
     pub open_since: Option<Moment>,
     pub sealed: VecDeque<Sealed>,
@@ -54,8 +52,6 @@ pub struct State {
     pub doubted: BTreeMap<SegmentId, u64>,
     /// The nodes that know of each of these.
     pub told: BTreeSet<(SegmentId, NodeId)>,
-    /// The bytes on the disk that its account knows of.
-    pub charged: u64,
     /// The records of the ingest that are on the disk, by revision.
     pub plans: BTreeMap<UnixMillis, Arc<Ingest>>,
     /// The counters, `backlog_bytes` and `copied_bytes`.

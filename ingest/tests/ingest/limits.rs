@@ -1,4 +1,4 @@
-//! One account takes only its part of a node.
+//! One namespace takes only its part of a node.
 
 use std::sync::mpsc;
 
@@ -7,10 +7,10 @@ use rookery_cluster::ids::IngestId;
 use rookery_ingest::frame::{Frames, MAX_BODY_BYTES};
 use rookery_ingest::log::Refused;
 
-use crate::world::{ID, World, until};
+use crate::world::{ID, NEIGHBOUR, World, until};
 
 #[test]
-fn the_backlogs_of_deleted_ingests_count_for_their_account() {
+fn the_backlogs_of_deleted_ingests_count_for_their_namespace() {
     let (world, disk) = (World::new(|_| {}), MemDisk::new(1));
     world.change(|facts| facts.puts_left = Some(0));
     let run = world.start(1, &disk);
@@ -31,10 +31,31 @@ fn the_backlogs_of_deleted_ingests_count_for_their_account() {
     frames.push_mqtt("t", b"waits");
     world.change(|facts| facts.more = [IngestId(6)].into());
     run.log_of(IngestId(6)).append(frames, Box::new(move |is_synced| _ = tell.send(is_synced)));
-    run.until(|it| it.error.contains("the account's ingests have too much"));
+    run.until(|it| it.error.contains("have too much on the disk"));
     assert!(has_room.try_recv().is_err() && told.try_recv().is_err());
     world.change(|facts| facts.puts_left = None);
     assert_eq!((has_room.recv(), told.recv()), (Ok("room"), Ok(true)));
+}
+
+#[test]
+fn a_dead_bucket_stops_no_ingest_of_another_namespace() {
+    let (world, ids) = (World::new(|_| {}), || (2..6).map(IngestId));
+    world.change(|facts| (facts.puts_left, facts.more) = (Some(0), ids().collect()));
+    let run = world.start(1, &MemDisk::new(1));
+    ids().for_each(|id| assert_eq!(run.post_to(id, &" ".repeat(4500)), Ok(())));
+    assert_eq!((run.post("refused"), run.post_to(NEIGHBOUR, "1")), (Err(Refused::Full), Ok(())));
+    world.change(|facts| facts.more.clear());
+    assert_eq!(run.post_to(NEIGHBOUR, "2"), Ok(()));
+}
+
+#[test]
+fn a_namespace_leaves_a_part_of_a_small_disk_to_others() {
+    let world = World::new(|it| it.seal_bytes = 1024);
+    world.change(|facts| facts.puts_left = Some(0));
+    let run = world.start(1, &MemDisk::new(1));
+    assert_eq!(run.post(&" ".repeat(3000)), Ok(()));
+    world.change(|facts| facts.free_bytes = Some((128 << 20) + 3000));
+    assert_eq!((run.post("refused"), run.post_to(NEIGHBOUR, "1")), (Err(Refused::Failed), Ok(())));
 }
 
 #[test]
@@ -42,31 +63,36 @@ fn an_open_segment_does_not_grow_into_the_reserve() {
     let world = World::new(|_| {});
     let run = world.start(1, &MemDisk::new(1));
     assert_eq!(run.post("1"), Ok(()));
-    world.change(|facts| facts.is_crowded = true);
+    world.change(|facts| facts.free_bytes = Some(1 << 20));
     assert_eq!(run.post("2"), Err(Refused::Failed));
 }
 
 #[test]
-fn the_ingests_of_an_account_share_the_memory_for_bodies() {
+fn the_ingests_of_a_namespace_share_the_memory_for_bodies() {
     let (world, ids) = (World::new(|_| {}), [ID, IngestId(2), IngestId(3)]);
     world.change(|facts| facts.more = ids.into());
     let (run, body) = (world.start(1, &MemDisk::new(1)), vec![b' '; MAX_BODY_BYTES]);
     let request = |id: &IngestId| run.log_of(*id).request().and_then(|mut it| it.extend(&body).map(|()| it)).ok();
     for _ in 0..2 {
-        assert_eq!(ids.iter().cycle().map_while(request).collect::<Vec<_>>().len(), 32);
+        let held: Vec<_> = ids.iter().cycle().map_while(request).collect();
+        assert!((32..48).contains(&held.len()), "{}", held.len());
+        assert!(request(&NEIGHBOUR).is_some());
     }
 }
 
 #[test]
-fn a_stalled_destination_holds_a_bounded_number_of_requests() {
+fn a_stalled_destination_holds_a_bounded_number_of_requests_and_leaves_some_to_another_namespace() {
     let world = World::new(|it| (it.seal_bytes, it.outputs.parquet) = (100, true));
     let ids = || (1..=48).map(IngestId);
     world.change(|facts| facts.more = ids().collect());
     let (run, stalls) = (world.start(1, &MemDisk::new(1)), world.store_works.blocking_lock());
     ids().for_each(|id| assert_eq!(run.post_to(id, "1"), Ok(())));
     until(|| world.facts.lock().uploads.0 >= 64);
+    assert_eq!(run.post_to(NEIGHBOUR, "1"), Ok(()));
+    // Its segment and its Parquet file.
+    until(|| world.facts.lock().uploads.0 >= 66);
     drop(stalls);
     run.stop();
-    assert_eq!(world.facts.lock().uploads, (0, 64));
-    assert_eq!(world.delivered().len(), 48);
+    assert_eq!(world.facts.lock().uploads, (0, 66));
+    assert_eq!(world.delivered().len(), 49);
 }

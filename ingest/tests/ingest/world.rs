@@ -9,8 +9,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
 use rookery_cluster::disk::MemDisk;
-use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, IngestId, NodeId, NodeLife};
+use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, IngestId, NamespaceId, NodeId, NodeLife};
 use rookery_cluster::metadata::{Destination, Ingest, IngestSettings, Name};
+use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SystemRng;
 use rookery_ingest::log::{Log, Logs, Node, Parts, Refused};
 use rookery_ingest::record::Segment;
@@ -21,15 +22,17 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 pub const ID: IngestId = IngestId(1);
+/// The only ingest of another namespace in the same account.
+pub const NEIGHBOUR: IngestId = IngestId(999);
 pub const FOLDER: &str = "/data/ingest";
 
 #[derive(Default)]
 pub struct Facts {
     pub ingest: Option<Arc<Ingest>>,
-    /// These IDs are further ingests like it, in the same account.
+    /// These IDs are further ingests like it, in the same namespace.
     pub more: BTreeSet<IngestId>,
-    /// Whether the disks have no room for ingests.
-    pub is_crowded: bool,
+    /// Free bytes of each disk. `None`: plenty.
+    pub free_bytes: Option<u64>,
     /// Uploads that have begun and not ended, and the most that they have been.
     pub uploads: (usize, usize),
     /// How many more objects the destination takes. `None`: all.
@@ -202,12 +205,12 @@ impl Seen {
 impl Node for Seen {
     fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>> {
         let facts = self.world.facts.lock();
-        let first = facts.ingest.as_deref().filter(|_| id == ID || facts.more.contains(&id))?;
+        let first = facts.ingest.as_deref().filter(|_| id == ID || id == NEIGHBOUR || facts.more.contains(&id))?;
         Some(Arc::new(Ingest { id, ..first.clone() }))
     }
 
-    fn account(&self, _: &Ingest) -> Option<AccountId> {
-        None
+    fn namespace(&self, ingest: &Ingest) -> Holder {
+        Holder::namespace(AccountId(1), NamespaceId(if ingest.id == NEIGHBOUR { 2 } else { 1 }))
     }
 
     fn store(&self, _: &Ingest) -> Result<Arc<dyn Store>, String> {
@@ -216,7 +219,7 @@ impl Node for Seen {
 
     fn free_bytes(&self) -> u64 {
         drop(self.world.disk_works.lock());
-        if self.world.facts.lock().is_crowded { 1 << 20 } else { u64::MAX }
+        self.world.facts.lock().free_bytes.unwrap_or(u64::MAX)
     }
 
     fn others(&self) -> Vec<NodeId> {

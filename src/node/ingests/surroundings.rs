@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rookery_cluster::disk::free_bytes;
-use rookery_cluster::ids::{AccountId, IngestId, NodeId};
+use rookery_cluster::ids::{IngestId, NodeId};
 use rookery_cluster::metadata::{BucketAccess, Destination, Ingest, Metadata};
 use rookery_cluster::net::SharedPeers;
+use rookery_cluster::quota::Holder;
 use rookery_ingest::log::Node;
 use rookery_ingest::store::{Credentials, Folder, S3, Store, Web, WebAnswer, WebRequest};
 use rookery_proto::ingest::{CopyRequest, SegmentName};
@@ -64,9 +65,8 @@ impl Node for Surroundings {
         self.metadata.view().ingest(id).cloned()
     }
 
-    fn account(&self, ingest: &Ingest) -> Option<AccountId> {
-        let state = self.metadata.view();
-        Some(state.namespace(state.broker(ingest.broker)?.namespace)?.account)
+    fn namespace(&self, ingest: &Ingest) -> Holder {
+        self.metadata.view().namespace_holder(ingest.broker)
     }
 
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String> {

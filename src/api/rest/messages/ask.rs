@@ -22,7 +22,7 @@ pub async fn ask(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
         return Err(Failure::new(INVALID, "the path must end with the topic of the request"));
     }
     let patience = Duration::from_secs(visit.given.number("timeout").unwrap_or(PATIENCE));
-    let mut room = visit.service.messages().room();
+    let mut room = visit.service.messages().room(visit.by.broker, &visit.by.client);
     let message = message(&visit, body, &mut room).await?;
     let topic = message.topic.clone();
     match visit.service.messages().ask(&visit.by, message, room, patience, visit.from).await {

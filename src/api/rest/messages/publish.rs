@@ -24,7 +24,7 @@ const MAX_LISTED: usize = 100;
 const FORM: &str = "application/x-www-form-urlencoded";
 
 pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
-    let mut room = visit.service.messages().room();
+    let mut room = visit.service.messages().room(visit.by.broker, &visit.by.client);
     if !visit.topic.is_empty() {
         let message = message(&visit, body, &mut room).await?;
         let outcomes = visit.service.messages().publish(&visit.by, vec![message]).await.map_err(|(_, why)| why)?;

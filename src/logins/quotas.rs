@@ -1,0 +1,67 @@
+//! Bounds the clients that wait for servers outside the cluster. So a server that hangs delays only the clients of its
+//! own broker, and many delay only those of their own namespace.
+
+use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
+
+/// Clients that may wait. Each keeps its CONNECT in memory.
+const WAITING: Limits = Limits { node: 4096, account: 2048, broker: 256, ..Limits::NONE };
+/// Clients for which a server is asked at a time.
+const REQUESTS: Limits = Limits { node: 256, account: 128, broker: 16, ..Limits::NONE };
+
+/// The clients that wait, and the requests for them.
+#[derive(Debug)]
+pub struct LoginQuotas {
+    waiting: Quota,
+    requests: Quota,
+}
+
+/// A client that waits.
+#[derive(Debug)]
+pub struct Waiting {
+    broker: Holder,
+    requests: Quota,
+    _permit: Permit,
+}
+
+impl Default for LoginQuotas {
+    fn default() -> Self {
+        Self { waiting: Quota::new(WAITING), requests: Quota::new(REQUESTS) }
+    }
+}
+
+impl LoginQuotas {
+    /// Lets a client of `broker` wait; `None` if too many do.
+    pub fn enter(&self, broker: Holder) -> Option<Waiting> {
+        Some(Waiting { broker, requests: self.requests.clone(), _permit: self.waiting.try_take(broker, 1).ok()? })
+    }
+}
+
+impl Waiting {
+    /// Waits until the server may be asked for this client.
+    pub async fn turn(&self) -> Permit {
+        self.requests.take(self.broker, 1).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId};
+
+    use super::*;
+
+    #[test]
+    fn the_hanging_servers_of_a_namespace_leave_requests_for_the_other_namespaces_of_its_account() {
+        let quotas = LoginQuotas::default();
+        let fill = |namespace, broker| {
+            let broker = Holder::namespace(AccountId(1), NamespaceId(namespace)).broker(BrokerId(broker));
+            let waiting: Vec<Waiting> = std::iter::from_fn(|| quotas.enter(broker)).collect();
+            let turns: Vec<Permit> = waiting.iter().filter_map(|client| client.turn().now_or_never()).collect();
+            (waiting, turns)
+        };
+        let hanging: Vec<_> = (0..100).map(|broker| fill(1, broker)).collect();
+        assert_eq!((hanging[99].0.len(), hanging[99].1.len()), (0, 0));
+        let (waiting, turns) = fill(2, 100);
+        assert_eq!((waiting.len() as u64, turns.len() as u64), (WAITING.broker, REQUESTS.broker));
+    }
+}
