@@ -23,7 +23,7 @@ pub use ask::{Asked, MOST_PATIENCE};
 pub use durable::Durable;
 pub use error::Refused;
 use pace::Pace;
-pub use publish::Published;
+pub use publish::{Checked, Published};
 use rookery_broker::Mailbox;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::SharedClock;

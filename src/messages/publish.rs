@@ -40,6 +40,25 @@ impl Published {
     }
 }
 
+/// A message that breaks no rule that does not depend on the time, as a PUBLISH packet.
+#[derive(Clone, Debug)]
+pub struct Checked(Bytes);
+
+impl Checked {
+    /// Checks `message` as one of an MQTT client with the rights of `by`.
+    ///
+    /// # Errors
+    /// The rule that it breaks.
+    pub fn new(by: &Admitted, message: Publish) -> Result<Self, Refused> {
+        packet(by, message).map(Self)
+    }
+
+    /// Its size, bytes.
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+}
+
 impl Messages {
     /// Publishes messages with the rights of `by`, in their order. Returns when all of them are acknowledged.
     ///
@@ -50,8 +69,13 @@ impl Messages {
     /// The message at this position breaks a rule that does not depend on the time. Nothing was published.
     pub async fn publish(&self, by: &Admitted, messages: Vec<Publish>) -> Result<Vec<Published>, (usize, Refused)> {
         let packets = messages.into_iter().enumerate();
-        let packets = packets.map(|(at, message)| packet(by, message).map_err(|why| (at, why)));
-        let packets = packets.collect::<Result<Vec<Bytes>, _>>()?;
+        let packets = packets.map(|(at, message)| Checked::new(by, message).map_err(|why| (at, why)));
+        let packets = packets.collect::<Result<Vec<_>, _>>()?;
+        Ok(self.publish_checked(by, &packets).await)
+    }
+
+    /// As [`Messages::publish`], for messages that were checked with the rights of `by`.
+    pub async fn publish_checked(&self, by: &Admitted, packets: &[Checked]) -> Vec<Published> {
         let mut outcomes = Vec::with_capacity(packets.len());
         for part in packets.chunks(AT_ONCE) {
             // One worker takes all messages of a client, so their order holds.
@@ -60,7 +84,7 @@ impl Messages {
                 break;
             };
             let (mut mail, mut answers, mut too_fast) = (Vec::with_capacity(part.len()), Vec::new(), None);
-            for packet in part {
+            for Checked(packet) in part {
                 if let Err(why) = self.0.pace.take(by, self.0.clock.now(), packet.len()) {
                     too_fast = Some(Published::Refused(why));
                     break;
@@ -81,7 +105,7 @@ impl Messages {
                 break;
             }
         }
-        Ok(outcomes)
+        outcomes
     }
 }
 

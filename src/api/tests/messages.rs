@@ -80,6 +80,17 @@ async fn several_messages_and_what_became_of_them() {
 }
 
 #[tokio::test]
+async fn p12_the_properties_of_the_url_count_for_each_line() {
+    let world = World::with_broker().await;
+    let path = format!("/publish?user=a={}", "b".repeat(60_000));
+    let lines = |count| "{\"topic\": \"own/a\"}\n".repeat(count);
+    let (status, answer) = world.publish(&path, SECRET, &lines(300)).await;
+    assert_eq!((status, &answer["errors"][0]["code"]), (413, &json!(1002)), "{answer}");
+    assert!(world.gate.published.lock().is_empty());
+    assert_eq!(world.publish(&path, SECRET, &lines(3)).await.0, 200);
+}
+
+#[tokio::test]
 async fn what_comes_after_an_unknown_outcome_can_be_sent_again() {
     let world = World::with_broker().await;
     let lines = format!("{{\"topic\": \"own/unknown\"}}\n{}", "{\"topic\": \"own/a\"}\n".repeat(999));

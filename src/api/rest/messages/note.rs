@@ -83,7 +83,7 @@ impl Note {
             None => usual.qos,
             Some(qos) => QoS::from_u8(qos).ok_or("qos must be 0, 1 or 2")?,
         };
-        let common = usual.properties.clone();
+        let common = &usual.properties;
         let own_users = !self.user_properties.is_empty();
         Ok(Publish {
             topic: self.topic,
@@ -93,10 +93,10 @@ impl Note {
             properties: MessageProperties {
                 payload_format,
                 message_expiry: self.expiry.or(common.message_expiry),
-                content_type: self.content_type.or(common.content_type),
-                response_topic: self.response_topic.or(common.response_topic),
+                content_type: self.content_type.or_else(|| common.content_type.clone()),
+                response_topic: self.response_topic.or_else(|| common.response_topic.clone()),
                 correlation_data,
-                user_properties: if own_users { self.user_properties } else { common.user_properties },
+                user_properties: if own_users { self.user_properties } else { common.user_properties.clone() },
             },
             ..Publish::default()
         })

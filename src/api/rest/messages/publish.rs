@@ -6,17 +6,21 @@ use axum::response::Response;
 use rookery_broker::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
 use serde_json::{Value, json};
 
-use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, UNAVAILABLE};
+use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, TOO_LARGE, UNAVAILABLE};
 use super::super::{envelope, text};
 use super::body::read;
 use super::note::{Note, usual};
 use super::{Visit, code};
-use crate::messages::{Published, Refused, Room};
+use crate::messages::{Checked, Published, Refused, Room};
 
 /// Largest body with several messages, bytes.
 const MAX_LINES_BYTES: usize = 4 << 20;
+/// Most bytes of the packets that these messages become. Each has its own copy of the URL's properties.
+const MAX_PACKETS_BYTES: usize = 16 << 20;
 /// Most messages in a body.
 const MAX_LINES: usize = 10_000;
+/// After a line that got more bytes than this from the URL, other requests have their turn.
+const CHEAP_PROPERTIES_BYTES: usize = 256;
 /// Most refused messages that an answer lists.
 const MAX_LISTED: usize = 100;
 
@@ -35,12 +39,9 @@ pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> 
         };
     }
     let body = read(body, MAX_LINES_BYTES, &mut room).await?;
-    let (lines, messages): (Vec<usize>, Vec<Publish>) = lines(&visit, &body)?.into_iter().unzip();
+    let (lines, packets) = lines(&visit, &body, &mut room).await?;
     drop(body);
-    let outcomes = visit.service.messages().publish(&visit.by, messages).await.map_err(|(at, refused)| {
-        let Refused { reason, what } = refused;
-        Failure::new(code(reason), format!("line {}: {what}; nothing was published", lines[at]))
-    })?;
+    let outcomes = visit.service.messages().publish_checked(&visit.by, &packets).await;
     summary(&lines, outcomes)
 }
 
@@ -56,24 +57,39 @@ pub async fn message(visit: &Visit<'_>, body: Body, room: &mut Room) -> Result<P
     Ok(Publish { topic: visit.topic.clone(), payload, ..message })
 }
 
-/// The messages with the numbers of their lines.
-fn lines(visit: &Visit<'_>, body: &[u8]) -> Result<Vec<(usize, Publish)>, Failure> {
+/// The numbers of the lines, and their messages. Each message is checked, and gets its memory from `room`, before the
+/// next line is read.
+async fn lines(visit: &Visit<'_>, body: &[u8], room: &mut Room) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
     let usual = usual(&visit.given, visit.by.settings.qos());
-    let lines = body.split(|byte| *byte == b'\n').enumerate().filter(|(_, line)| !line.trim_ascii().is_empty());
-    let read = |(at, line): (usize, &[u8])| {
-        let wrong = |why: String| Failure::new(NOT_JSON, format!("line {}: {why}; nothing was published", at + 1));
-        let note: Note = serde_json::from_slice(line).map_err(|error| wrong(error.to_string()))?;
-        Ok((at + 1, note.into_message(&usual).map_err(wrong)?))
-    };
-    let messages: Vec<_> = lines.take(MAX_LINES + 1).map(read).collect::<Result<_, Failure>>()?;
-    match messages.len() {
-        0 => Err(Failure::new(
-            INVALID,
-            "nothing to publish: the path must end with a topic, or each line of the body must be a JSON object with a topic",
-        )),
-        1..=MAX_LINES => Ok(messages),
-        _ => Err(Failure::new(INVALID, format!("more than {MAX_LINES} messages; nothing was published"))),
+    let (mut numbers, mut packets, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        if packets.len() == MAX_LINES {
+            return Err(Failure::new(INVALID, format!("more than {MAX_LINES} messages; nothing was published")));
+        }
+        let wrong = |code, why: &str| Failure::new(code, format!("line {number}: {why}; nothing was published"));
+        let note: Note = serde_json::from_slice(line).map_err(|error| wrong(NOT_JSON, &error.to_string()))?;
+        let message = note.into_message(&usual).map_err(|why| wrong(NOT_JSON, &why))?;
+        let packet = Checked::new(&visit.by, message).map_err(|Refused { reason, what }| wrong(code(reason), &what))?;
+        bytes += packet.bytes();
+        if bytes > MAX_PACKETS_BYTES {
+            let why = format!("with the properties of the URL, the messages have more than {MAX_PACKETS_BYTES} bytes");
+            return Err(wrong(TOO_LARGE, &why));
+        }
+        room.hold(body.len() + bytes).await?;
+        if packet.bytes() > line.len() + CHEAP_PROPERTIES_BYTES {
+            tokio::task::yield_now().await;
+        }
+        numbers.push(number);
+        packets.push(packet);
     }
+    if packets.is_empty() {
+        let why = "nothing to publish: the path must end with a topic, or each line of the body must be a JSON object with a topic";
+        return Err(Failure::new(INVALID, why));
+    }
+    Ok((numbers, packets))
 }
 
 fn outcome(reason: ReasonCode) -> Value {
