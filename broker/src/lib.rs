@@ -1,8 +1,10 @@
 //! The workers, which serve the clients. `mqtt` is the protocol, `core` decides (both PURE), and `worker` does the I/O.
 
 mod accountant;
+pub mod budgets;
 pub mod core;
 mod mailbox;
+pub mod measured;
 pub mod mqtt;
 mod quota;
 mod rare;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use rookery_cluster::limits::RELEASE_FLUSH;
 
-use super::core::{ConnKey, Input, Watch};
+use super::budgets::{FREE_BYTES, Hold, Payer};
+use super::core::{ConnKey, Holding, Input, Watch};
 use super::transport::{Incoming, Read};
 use super::worker::Shared;
 
@@ -27,11 +28,40 @@ enum End {
     Offended,
 }
 
+/// What the core holds for a connection, in the node's budgets.
+struct Memory {
+    /// `None` while it is too little to count.
+    hold: Option<Hold>,
+    is_authenticated: bool,
+}
+
+impl Memory {
+    /// Brings the budgets up to date. Returns whether the connection may stay.
+    fn settle(&mut self, shared: &Shared, key: ConnKey, cx: &Context<'_>) -> bool {
+        let Some(Holding { broker, bytes }) = shared.core.borrow().holding(key) else { return true };
+        let Some(payer) = broker.map(Payer::Broker) else {
+            let stays = |hold: &mut Hold| hold.resize(bytes).is_ok() && hold.charge().poll_evicted(cx).is_pending();
+            return self.hold.as_mut().is_none_or(stays);
+        };
+        if !std::mem::replace(&mut self.is_authenticated, true)
+            && let Some(hold) = &self.hold
+        {
+            hold.charge().authenticate(payer);
+        }
+        if bytes <= FREE_BYTES {
+            self.hold = None;
+            return true;
+        }
+        self.hold.get_or_insert_with(|| shared.config.services.budgets().of(payer).hold()).resize(bytes).is_ok()
+    }
+}
+
 /// Serves one connection until it ends.
 pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<Incoming>) {
     let mut watched = false;
+    let mut memory = Memory { hold: incoming.charge().map(|charge| charge.hold()), is_authenticated: false };
     let end = poll_fn(|cx| {
-        let turn = turn(&shared, key, &mut incoming, cx);
+        let turn = turn(&shared, key, &mut incoming, &mut memory, cx);
         watched = watched || watch(&shared, key, &mut incoming);
         turn
     })
@@ -95,9 +125,18 @@ async fn dismiss(shared: &Shared, incoming: &mut Incoming) -> io::Result<()> {
     Ok(())
 }
 
-fn turn(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, cx: &mut Context<'_>) -> Poll<End> {
+fn turn(
+    shared: &Rc<Shared>,
+    key: ConnKey,
+    incoming: &mut Incoming,
+    memory: &mut Memory,
+    cx: &mut Context<'_>,
+) -> Poll<End> {
     shared.register(key, cx.waker());
     for _ in 0..READS_PER_TURN {
+        if !memory.settle(shared, key, cx) {
+            shared.step(Input::NoMemory { conn: key });
+        }
         // A device may send CONNECT and PUBLISH, and close its socket without waiting. Then the CONNACK cannot be
         // written, but what has arrived still counts.
         let is_broken = matches!(write(shared, key, incoming, cx), Poll::Ready(Err(_)));

@@ -10,6 +10,7 @@ use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, W
 use rookery_cluster::retained::Time;
 use rookery_cluster::retained::store::Store;
 
+use super::budgets::Budgets;
 use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
 use super::mailbox::{Answer, Mailbox};
 
@@ -19,6 +20,8 @@ pub trait Services: Send + Sync + 'static {
     fn view(&self) -> &dyn View;
     /// The node's counts of connections and subscribers.
     fn quota(&self) -> Box<dyn Quota>;
+    /// The node's budgets for the memory of connections and subscriptions.
+    fn budgets(&self) -> &Arc<Budgets>;
     /// Where the workers exchange figures for `$SYS` topics, if these are enabled.
     fn bulletin(&self) -> Option<Box<dyn Bulletin>>;
     /// The client of a token that was checked before and is still valid. Takes no longer than handling a packet. `None`

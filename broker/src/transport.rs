@@ -22,7 +22,9 @@ use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
 
+use super::budgets::{Charge, NoMemory};
 use super::core::Outbound;
+use super::measured::Measured;
 use super::{Seat, Source};
 
 /// Slices in one vectored write: enough for the shared payloads of a turn, and small enough for the stack.
@@ -43,12 +45,19 @@ pub struct Movable {
     parked: Option<std::net::TcpStream>,
     /// Given back when the socket is dropped.
     seat: Seat,
+    /// Counts what is read, until the client has shown a credential.
+    charge: Option<Charge>,
 }
 
 impl Movable {
     /// A non-blocking socket without a runtime. It occupies `seat` until it is dropped.
-    pub fn parked(socket: std::net::TcpStream, seat: Seat) -> Self {
-        Self { socket: None, parked: Some(socket), seat }
+    pub fn parked(socket: std::net::TcpStream, seat: Seat, charge: Charge) -> Self {
+        Self { socket: None, parked: Some(socket), seat, charge: Some(charge) }
+    }
+
+    /// The connection's memory; `None` some time after the client has shown a credential.
+    pub fn charge(&self) -> Option<&Charge> {
+        self.charge.as_ref()
     }
 
     /// Counts its seat for `source`; `false` if the source has reached its bound.
@@ -95,7 +104,17 @@ fn probe(socket: impl AsFd, patience: Duration) -> io::Result<()> {
 
 impl AsyncRead for Movable {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.socket()?.poll_read(cx, buf)
+        self.charge.take_if(|charge| charge.is_authenticated());
+        if self.charge.as_ref().is_some_and(|charge| charge.poll_evicted(cx).is_ready()) {
+            return Poll::Ready(Err(NoMemory.into()));
+        }
+        let before = buf.filled().len();
+        ready!(self.socket()?.poll_read(cx, buf))?;
+        // An eviction wakes this task, and the next read fails.
+        if let Some(charge) = &self.charge {
+            let _ = charge.received(buf.filled().len() - before);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -128,9 +147,9 @@ pub enum Incoming<S = Movable> {
     /// Bytes over TLS.
     Tls(Box<TlsStream<S>>),
     /// WebSocket messages over TCP.
-    Ws(Box<WebSocketStream<S>>),
+    Ws(Box<WebSocketStream<Measured<S>>>),
     /// WebSocket messages over TLS.
-    Wss(Box<WebSocketStream<TlsStream<S>>>),
+    Wss(Box<WebSocketStream<Measured<TlsStream<S>>>>),
     /// Bytes from this process, which serves an HTTP request.
     Inside(DuplexStream),
 }
@@ -156,6 +175,8 @@ pub enum Offence {
     Protocol,
     /// A message larger than the listener's bound; close code 1009.
     TooLarge,
+    /// A message for which the budget has no room; close code 1013.
+    Memory,
 }
 
 impl Offence {
@@ -165,6 +186,7 @@ impl Offence {
             Self::Text => "text",
             Self::Protocol => "protocol",
             Self::TooLarge => "too_large",
+            Self::Memory => "memory",
         }
     }
 
@@ -173,6 +195,7 @@ impl Offence {
             Self::Text => (CloseCode::Unsupported, "mqtt is sent in binary messages"),
             Self::Protocol => (CloseCode::Protocol, ""),
             Self::TooLarge => (CloseCode::Size, ""),
+            Self::Memory => (CloseCode::Again, "the node has no more memory for this connection"),
         };
         CloseFrame { code, reason: reason.into() }
     }
@@ -185,12 +208,18 @@ impl Offence {
             tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => None,
             tungstenite::Error::Protocol(_) => Some(Self::Protocol),
             tungstenite::Error::Capacity(_) => Some(Self::TooLarge),
+            tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => Some(Self::Memory),
             _ => None,
         }
     }
 }
 
 impl Incoming {
+    /// See [`Movable::charge`].
+    pub fn charge(&mut self) -> Option<&Charge> {
+        self.socket()?.charge()
+    }
+
     /// See [`Movable::probe`].
     pub fn probe(&mut self, patience: Duration) -> io::Result<()> {
         self.socket().map_or(Ok(()), |socket| socket.probe(patience))
@@ -212,8 +241,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         Some(match self {
             Self::Tcp(socket) => socket,
             Self::Tls(tls) => tls.get_mut().0,
-            Self::Ws(ws) => ws.get_mut(),
-            Self::Wss(ws) => ws.get_mut().get_mut().0,
+            Self::Ws(ws) => ws.get_mut().get_mut(),
+            Self::Wss(ws) => ws.get_mut().get_mut().get_mut().0,
             Self::Inside(_) => return None,
         })
     }
@@ -222,7 +251,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
     pub fn certificates(&self) -> Option<Arc<[Bytes]>> {
         let shown = match self {
             Self::Tls(tls) => tls.get_ref().1.peer_certificates(),
-            Self::Wss(ws) => ws.get_ref().get_ref().1.peer_certificates(),
+            Self::Wss(ws) => ws.get_ref().get_ref().get_ref().1.peer_certificates(),
             Self::Tcp(_) | Self::Ws(_) | Self::Inside(_) => None,
         }?;
         Some(shown.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect())

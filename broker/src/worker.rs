@@ -347,6 +347,7 @@ const READ_BYTES: usize = 128 << 10;
 async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Moment) {
     let mut core = Core::new(config.id, config.life, config.seed);
     core.share_quota(config.services.quota());
+    core.share_budget(config.services.budgets().clone());
     if let Some(bulletin) = config.services.bulletin() {
         core.publish_figures(bulletin);
     }

@@ -206,7 +206,8 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
         default: "100000",
         doc: "Client connections of this node. More are closed at once and counted. Each needs a file descriptor, \
-              and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too.",
+              and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. In a \
+              cgroup with a memory limit, the default is at most one connection for each 16 KiB of it.",
     },
     Field {
         key: "limits.connections_per_address",
@@ -223,7 +224,25 @@ pub const FIELDS: &[Field] = &[
         default: "2048",
         doc: "Memory for messages that wait on this node for slow clients and for other nodes, of all brokers \
               together. One broker may use as much as it leaves free for the others. Above that, its messages are \
-              dropped for clients that already have some waiting, and counted as `node_memory`.",
+              dropped for clients that already have some waiting, and counted as `node_memory`. In a cgroup with a \
+              memory limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.client_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "2048",
+        doc: "Memory for subscriptions, unfinished packets and requests, topic aliases and the buffers of WebSockets, \
+              of all brokers together. One broker may use as much as it leaves free for the others. Above that, its \
+              subscriptions are refused, and connections that need more are closed. In a cgroup with a memory \
+              limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.unauthenticated_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "256",
+        doc: "Memory for connections that have not shown a credential yet, at all listeners and at the ports of the \
+              administration API together. When it is used up, large connections are closed first, and then the \
+              oldest. In a cgroup with a memory limit, the default is at most an eighth of it.",
     },
     Field {
         key: "limits.sys_interval",

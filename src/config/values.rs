@@ -70,6 +70,11 @@ impl Values {
         ConfigError::Invalid { at, key, problem }
     }
 
+    /// Whether no source has set `key`.
+    pub(super) fn is_default(&self, key: &'static str) -> bool {
+        self.0.get(key).is_none_or(|(_, source)| *source == Source::Default)
+    }
+
     pub(super) fn text(&self, key: &'static str) -> &str {
         self.0.get(key).map_or("", |(text, _)| text)
     }

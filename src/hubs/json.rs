@@ -102,10 +102,11 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
         orders::command(vec![member], |reply| Command::Close(why.clone(), reply)).await;
         return Err(refuse("broker", Problem::new(503, why)));
     }
+    let charge = arrival.charge.clone();
     hubs.spawn(async move {
         // Otherwise the connection ends when it has waited long enough for its socket.
         if let Ok(upgraded) = upgrade.await {
-            let _ = member.commands.send(Command::Attach(Box::new(websocket(upgraded, false).await))).await;
+            let _ = member.commands.send(Command::Attach(Box::new(websocket(upgraded, false, &charge).await))).await;
         }
     });
     Ok(subprotocol)
@@ -158,10 +159,14 @@ pub(super) fn recover(
     let [id, token] = ["awps_connection_id", "awps_reconnection_token"].map(|it| by.query.get(it).unwrap_or_default());
     let is_good = |key: &_| subprotocol == Some(RELIABLE) && is_recovery_token(key, id, token);
     let pass = hubs.find_by_key(name, &by.host, |key| is_good(key).then(Claims::default).ok_or(BadToken::Signature));
+    if let Ok(pass) = &pass {
+        by.admitted(pass);
+    }
     let (hubs, id, token, from) = (hubs.clone(), id.to_owned(), token.to_owned(), by.from);
+    let charge = by.charge;
     hubs.clone().spawn(async move {
         let Ok(upgraded) = upgrade.await else { return };
-        let socket = websocket(upgraded, false).await;
+        let socket = websocket(upgraded, false, &charge).await;
         let (broker, refused) = match pass {
             Ok(pass) => (Some(pass.hub.broker), resume(&hubs, pass, (&id, token), from, socket).await),
             Err(barred) => (barred.broker, Some((socket, code::POLICY, "the reconnection token is not valid".into()))),

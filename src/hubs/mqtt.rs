@@ -38,7 +38,7 @@ use super::members::{Member, Seat, Successor};
 use super::orders::Order;
 use super::pipe::{Opened, Pipe};
 use super::serve::{Arrival, Unwelcome, Welcome};
-use super::socket::{Socket, code, websocket};
+use super::socket::{NO_MEMORY, Socket, code, websocket};
 use crate::auth::visitor_id;
 use crate::messages::Refused;
 
@@ -64,7 +64,8 @@ pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> R
 
 /// Reads the CONNECT. Returns the connection if it is admitted; otherwise closes it.
 async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<Relay>> {
-    let (mut socket, mut input) = (Socket::new(websocket(upgrade.await.ok()?, true).await), BytesMut::new());
+    let mut socket = Socket::new(websocket(upgrade.await.ok()?, true, &arrival.charge).await);
+    let mut input = BytesMut::new();
     let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
     let (version, most, connack) = match read.unwrap_or(Err((None, "the client has sent no CONNECT in time"))) {
         Ok(connect) => {
@@ -102,7 +103,10 @@ async fn read_connect(
             break frame;
         }
         match poll_fn(|cx| socket.poll_frame(cx)).await {
-            Ok(Message::Binary(bytes)) => input.extend_from_slice(&bytes),
+            Ok(Message::Binary(bytes)) => {
+                input.extend_from_slice(&bytes);
+                socket.hold_input(input.capacity()).map_err(|_| (None, NO_MEMORY))?;
+            }
             Ok(_) => return Err((None, "MQTT is sent in binary frames")),
             Err(_) => return Err((None, "the connection has ended before its CONNECT")),
         }

@@ -93,6 +93,7 @@ impl Hubs {
         pass: &Pass,
         path: &str,
     ) -> Result<Response, Problem> {
+        by.admitted(pass);
         let (head, body) = request.into_parts();
         let (head, mut room) = (Request::from_parts(head, ()), self.parts.messages.room(pass.hub.broker, PUBLISHER));
         let late = |_| Err(Problem::new(408, "the body has not arrived in time"));

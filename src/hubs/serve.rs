@@ -15,6 +15,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use rookery_broker::budgets::{Charge, Payer};
 use rookery_cluster::net::BoxStream;
 use rookery_webpubsub::events::{Event, Handshake, MqttConnect, Source, Verdict};
 use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, is_group, is_hub};
@@ -50,6 +51,15 @@ pub(super) struct Visitor {
     pub query: Query,
     /// Those that the client has shown.
     pub certificates: Vec<Bytes>,
+    /// The connection's memory.
+    pub charge: Charge,
+}
+
+impl Visitor {
+    /// The request may use the hub of `pass`, so the hub's broker pays for the connection's memory from now on.
+    pub fn admitted(&self, pass: &Pass) {
+        self.charge.authenticate(Payer::Broker(pass.hub.broker));
+    }
 }
 
 /// A client whose token is good, before anything is allocated for it.
@@ -57,6 +67,7 @@ pub(super) struct Arrival {
     pub from: SocketAddr,
     pub pass: Pass,
     pub handshake: Handshake,
+    pub charge: Charge,
 }
 
 /// A client that the connect handler has admitted, or that no handler was asked about.
@@ -117,11 +128,11 @@ pub(super) fn hub_name(text: &str) -> Result<String, Problem> {
 impl Hubs {
     /// Serves a network connection until it ends, or has become a WebSocket. With TLS, `tls` has the client's
     /// certificates.
-    pub async fn serve(self: Arc<Self>, stream: BoxStream, from: SocketAddr, tls: Option<Vec<Bytes>>) {
+    pub async fn serve(self: Arc<Self>, stream: BoxStream, from: SocketAddr, tls: Option<Vec<Bytes>>, charge: Charge) {
         let answer = service_fn(|request| {
-            let (hubs, tls) = (self.clone(), tls.clone());
+            let (hubs, tls, charge) = (self.clone(), tls.clone(), charge.clone());
             async move {
-                let answer = Box::pin(hubs.answer_request(request, from, tls)).await;
+                let answer = Box::pin(hubs.answer_request(request, from, tls, charge)).await;
                 Ok::<_, Infallible>(answer.unwrap_or_else(|problem| last(refusal(&problem))))
             }
         });
@@ -137,6 +148,7 @@ impl Hubs {
         request: Request<Incoming>,
         from: SocketAddr,
         tls: Option<Vec<Bytes>>,
+        charge: Charge,
     ) -> Result<Response, Problem> {
         let (host, uri) = (text(&request, header::HOST).unwrap_or_default().to_owned(), request.uri().clone());
         // It becomes a part of tokens and links.
@@ -146,7 +158,7 @@ impl Hubs {
         let (scheme, query) =
             (if tls.is_some() { "https" } else { "http" }, Query::parse(uri.query().unwrap_or_default()));
         let (visitor, path) = (
-            Visitor { from, scheme, host, query, certificates: tls.unwrap_or_default() },
+            Visitor { from, scheme, host, query, certificates: tls.unwrap_or_default(), charge },
             uri.path().trim_end_matches('/'),
         );
         if let Some(rest) = path.strip_prefix("/api/") {
@@ -177,8 +189,9 @@ impl Hubs {
         let subprotocol = if !is_mqtt && visitor.query.get("awps_connection_id").is_some() {
             json::recover(self, name, visitor, &subprotocols, upgrade)
         } else {
-            let (pass, Visitor { from, query, certificates, .. }) =
-                (self.pass(&request, &visitor, name, is_mqtt)?, visitor);
+            let pass = self.pass(&request, &visitor, name, is_mqtt)?;
+            visitor.admitted(&pass);
+            let Visitor { from, query, certificates, charge, .. } = visitor;
             let headers = request.headers().iter();
             let headers =
                 headers.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_ref()).into()));
@@ -189,7 +202,7 @@ impl Hubs {
                 subprotocols,
                 certificates,
             };
-            let arrival = Arrival { from, pass, handshake };
+            let arrival = Arrival { from, pass, handshake, charge };
             if is_mqtt { mqtt::begin(self, arrival, upgrade)? } else { json::begin(self, arrival, upgrade).await? }
         };
         if let Some(chosen) = subprotocol.and_then(|name| HeaderValue::try_from(name).ok()) {

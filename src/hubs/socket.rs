@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -10,6 +11,8 @@ use bytes::BytesMut;
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use rookery_broker::budgets::{Charge, NoMemory};
+use rookery_broker::measured::{BATCH_BYTES, Measured};
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Sleep, sleep, timeout};
@@ -34,7 +37,10 @@ const SMALL_PACKETS: usize = 64 << 10;
 /// Most bytes in the library's buffer, pongs included. In JSON, a byte of text may take six.
 const WRITE_BYTES: usize = 7 * MAX_MESSAGE_BYTES;
 
-pub(super) type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
+/// Why a connection ends whose buffers do not fit into the share of its hub's broker.
+pub(super) const NO_MEMORY: &str = "the hub has used up its memory on this node";
+
+pub(super) type WebSocket = WebSocketStream<Measured<TokioIo<Upgraded>>>;
 
 /// Close codes (RFC 6455 §7.4).
 pub(super) mod code {
@@ -61,11 +67,11 @@ pub(super) enum Broken {
 }
 
 /// The WebSocket on a connection whose handshake is done.
-pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool) -> WebSocket {
+pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
     let most = Some(MAX_MESSAGE_BYTES + if mqtt { SMALL_PACKETS } else { 0 });
     let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(32 << 10);
     let config = config.max_write_buffer_size(WRITE_BYTES).max_message_size(most).max_frame_size(most);
-    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
+    WebSocketStream::from_raw_socket(Measured::new(TokioIo::new(upgraded), charge), Role::Server, Some(config)).await
 }
 
 /// Without a WebSocket, frames wait for one.
@@ -76,6 +82,8 @@ pub(super) struct Socket {
     queued: usize,
     /// MQTT packets for the next frame.
     pub packets: BytesMut,
+    /// See [`Socket::hold_input`].
+    input: usize,
     unflushed: bool,
     stall: Option<Pin<Box<Sleep>>>,
 }
@@ -103,12 +111,26 @@ impl Socket {
         self.queued + self.packets.len()
     }
 
+    /// Counts `bytes` that are kept of the client's frames, in a buffer that never shrinks.
+    pub fn hold_input(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.input = self.input.max(bytes);
+        self.settle()
+    }
+
+    /// Brings the connection's charge up to date.
+    fn settle(&mut self) -> Result<(), NoMemory> {
+        let bytes = self.input + self.waiting().saturating_sub(BATCH_BYTES);
+        self.stream.as_mut().map_or(Ok(()), |stream| stream.get_mut().hold_beside(bytes))
+    }
+
     /// Writes all that waits, with as few system calls as possible.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
         if self.stream.is_none() || self.waiting() == 0 && !self.unflushed {
             return Poll::Ready(Ok(()));
         }
-        if let Poll::Ready(written) = self.poll_write(cx) {
+        let written = self.poll_write(cx);
+        self.settle().map_err(|NoMemory| Broken::Offence(code::TRY_AGAIN, NO_MEMORY))?;
+        if let Poll::Ready(written) = written {
             self.stall = None;
             return Poll::Ready(written.map_err(|_| Broken::Lost));
         }
@@ -145,6 +167,9 @@ impl Socket {
             }
             Some(Err(Error::Utf8(_))) => Broken::Offence(code::INVALID, "a text frame is not UTF-8"),
             Some(Err(Error::Capacity(_))) => Broken::Offence(code::TOO_LARGE, "a message has at most 1 MiB"),
+            Some(Err(Error::Io(error))) if error.kind() == ErrorKind::OutOfMemory => {
+                Broken::Offence(code::TRY_AGAIN, NO_MEMORY)
+            }
             Some(Err(Error::Protocol(error))) if error != ProtocolError::ResetWithoutClosingHandshake => {
                 Broken::Offence(code::PROTOCOL, "a frame violates the WebSocket protocol")
             }
@@ -163,7 +188,7 @@ impl Socket {
             let _ = stream.flush().await;
             // To drop a socket with unread bytes resets it, and the client may lose the last frames.
             stream.get_mut().shutdown().await.ok()?;
-            tokio::io::copy(stream.get_mut(), &mut tokio::io::sink()).await.ok()
+            tokio::io::copy(stream.get_mut().get_mut(), &mut tokio::io::sink()).await.ok()
         };
         let _ = timeout(GOODBYE, goodbye).await;
     }

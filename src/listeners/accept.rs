@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use rookery_broker::budgets::Budgets;
 use rookery_broker::core::Transport;
 use rookery_broker::transport::Movable;
 use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
@@ -20,7 +21,7 @@ use super::budget::Budget;
 use super::handshake::{Arrived, Shaken, shake};
 use super::proxy::read_header;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, Refusal, Visits, setting};
+use super::{Bounds, Failure, ListenerStats, Refusal, Visits, bytes_of, setting};
 use crate::config::Network;
 
 /// Pause after an accept error. File descriptors become free when connections end.
@@ -41,6 +42,7 @@ pub(super) struct Listener {
     pub handshakes: Arc<Tally>,
     pub mailboxes: Arc<[Arc<Mailbox>]>,
     pub visits: Option<Visits>,
+    pub budgets: Arc<Budgets>,
     pub stats: Arc<Mutex<ListenerStats>>,
 }
 
@@ -151,7 +153,8 @@ impl Listener {
         }
         let seat = self.seats.take().ok_or(Refusal::Connections)?;
         let worker = seat.worker();
-        let accepted = Accepted { worker, socket: Movable::parked(socket, seat), from, _handshake: None };
+        let charge = self.budgets.unauthenticated(bytes_of(self.transport));
+        let accepted = Accepted { worker, socket: Movable::parked(socket, seat, charge), from, _handshake: None };
         if self.proxies.is_some() { Ok(accepted) } else { self.count_source(accepted) }
     }
 

@@ -11,7 +11,7 @@ pub(super) const STEPS_PER_TURN: usize = 16;
 
 /// The remaining steps of a turn. (Only one task uses it. It is atomic because the task may move to another thread.)
 #[derive(Clone, Debug)]
-pub(super) struct Budget(Arc<AtomicUsize>);
+pub(crate) struct Budget(Arc<AtomicUsize>);
 
 impl Budget {
     pub fn new() -> Self {
@@ -35,7 +35,7 @@ impl Budget {
 }
 
 /// See [`Budget::meter`].
-pub(super) struct Metered<F> {
+pub(crate) struct Metered<F> {
     handshake: Pin<Box<F>>,
     budget: Budget,
 }

@@ -44,7 +44,8 @@ pub(super) async fn shake(
     tls: Option<&ClientTls>,
     hubs: bool,
 ) -> Result<Shaken, Failure> {
-    let visit = |stream, read| Visit::new(stream, read).map(Shaken::Hub).map_err(|_| Failure::Gone);
+    let charge = socket.charge().ok_or(Failure::Gone)?.clone();
+    let visit = |stream, read| Visit::new(stream, read, charge.clone()).map(Shaken::Hub).map_err(|_| Failure::Gone);
     Ok(Shaken::Mqtt(match transport {
         Transport::Tcp | Transport::Http => Arrived::tcp(socket),
         Transport::Tls => {
@@ -54,7 +55,7 @@ pub(super) async fn shake(
         }
         Transport::Ws => {
             let (stream, server_name) = match request(&mut socket, None, hubs).await? {
-                Request::Mqtt(answer) => accept(socket, answer).await?,
+                Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Plain(socket), read),
             };
             Arrived { incoming: Incoming::Ws(Box::new(stream)), server_name, resumed: false }
@@ -63,7 +64,7 @@ pub(super) async fn shake(
             let (mut stream, server_name) = secure(transport, socket, tls).await?;
             let resumed = resumed(&stream);
             let (stream, server_name) = match request(&mut stream, server_name, hubs).await? {
-                Request::Mqtt(answer) => accept(stream, answer).await?,
+                Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
             };
             Arrived { incoming: Incoming::Wss(Box::new(stream)), server_name, resumed }

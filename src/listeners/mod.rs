@@ -5,7 +5,7 @@
 
 mod accept;
 mod bind;
-mod budget;
+pub(crate) mod budget;
 mod handshake;
 pub mod pem;
 pub mod proxy;
@@ -26,6 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
 use rookery_broker::core::Transport;
 use rookery_broker::{Mailbox, Seats, Tally};
 use rookery_cluster::limits::CONNECT_DEADLINE;
@@ -65,9 +66,13 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// The limits in the settings, and the constants of this file.
+    /// The limits in the settings, and the constants of this file. A listener's handshakes take at most half of the
+    /// memory for connections without a credential: in a storm, the next clients must wait and not evict them.
     pub fn of(limits: &LimitsConfig) -> Self {
-        Self { per_address: limits.connections_per_address, ..Self::new(limits.connections) }
+        let handshakes = MAX_HANDSHAKES.min(limits.unauthenticated / 2 / TLS_BYTES);
+        let handshakes_per_address = handshakes * MAX_HANDSHAKES_PER_ADDRESS / MAX_HANDSHAKES;
+        let per_address = limits.connections_per_address;
+        Self { per_address, handshakes, handshakes_per_address, ..Self::new(limits.connections) }
     }
 
     /// A limit of `connections`, which a single address may use up, and the constants of this file.
@@ -122,10 +127,11 @@ impl Listeners {
         mailboxes: Vec<Arc<Mailbox>>,
         threads: &Handle,
     ) -> io::Result<Self> {
-        Self::start_with(config, bounds, tls, mailboxes, None, threads)
+        Self::start_with(config, bounds, tls, mailboxes, None, &Budgets::unlimited(), threads)
     }
 
-    /// As [`Listeners::start`]. Connections that ask for a path of hubs go to `visits`.
+    /// As [`Listeners::start`]. Connections that ask for a path of hubs go to `visits`. All connections take their
+    /// memory from `budgets`.
     ///
     /// # Errors
     /// The same.
@@ -135,6 +141,7 @@ impl Listeners {
         tls: Option<Arc<ClientTls>>,
         mailboxes: Vec<Arc<Mailbox>>,
         visits: Option<Visits>,
+        budgets: &Arc<Budgets>,
         threads: &Handle,
     ) -> io::Result<Self> {
         let seats = Seats::new(mailboxes.len(), bounds.connections, bounds.per_address);
@@ -155,6 +162,7 @@ impl Listeners {
                 handshakes: handshakes.clone(),
                 mailboxes: mailboxes.clone(),
                 visits: visits.clone(),
+                budgets: budgets.clone(),
                 stats: stats.0.entry(transport).or_default().clone(),
             });
         }
@@ -226,6 +234,16 @@ fn listen(transport: Transport, address: SocketAddr, has_tls: bool) -> io::Resul
         let why = why_not(address, &error);
         io::Error::new(error.kind(), format!("cannot listen on {address} ({name}): {why}"))
     })
+}
+
+/// What a connection of this kind takes before anything is read, bytes.
+fn bytes_of(transport: Transport) -> usize {
+    match transport {
+        Transport::Tcp | Transport::Http => SOCKET_BYTES,
+        Transport::Tls => SOCKET_BYTES + TLS_BYTES,
+        Transport::Ws => SOCKET_BYTES + HTTP_BYTES,
+        Transport::Wss => SOCKET_BYTES + TLS_BYTES + HTTP_BYTES,
+    }
 }
 
 /// The setting that opens this kind of listener.

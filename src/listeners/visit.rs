@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
+use rookery_broker::budgets::Charge;
 use rookery_broker::transport::Movable;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::server::TlsStream;
@@ -23,6 +24,7 @@ pub struct Visit {
     /// What the listener has read already.
     read: Bytes,
     stream: Stream,
+    charge: Charge,
 }
 
 pub(super) enum Stream {
@@ -32,8 +34,8 @@ pub(super) enum Stream {
 
 impl Visit {
     /// Takes the socket out of the listener's runtime.
-    pub(super) fn new(stream: Stream, read: Vec<u8>) -> io::Result<Self> {
-        let mut visit = Self { read: read.into(), stream };
+    pub(super) fn new(stream: Stream, read: Vec<u8>, charge: Charge) -> io::Result<Self> {
+        let mut visit = Self { read: read.into(), stream, charge };
         // Some containers have no such option, which is no reason to refuse the connection.
         let _ = visit.socket().probe(UNREACHABLE);
         visit.socket().park().map(|()| visit)
@@ -42,6 +44,11 @@ impl Visit {
     /// Registers the socket with the current runtime.
     pub fn attach(&mut self) -> io::Result<()> {
         self.socket().attach()
+    }
+
+    /// The connection's memory.
+    pub fn charge(&self) -> &Charge {
+        &self.charge
     }
 
     /// Whether it has TLS.

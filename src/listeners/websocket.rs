@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_broker::budgets::{Budgets, Charge};
+use rookery_broker::measured::{MAX_MESSAGE_BYTES, Measured};
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
@@ -13,9 +15,6 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use super::Failure;
 use super::upgrade::{Answer, Upgrade};
 
-/// Largest message, bytes: one packet of the largest size and several small ones. A client with more to send uses
-/// several messages; packets may span them (MQTT-6.0.0-2).
-const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
 /// Size of the read buffer, which every connection has as long as it is open.
 const READ_BUFFER_BYTES: usize = 4 << 10;
 /// Bytes per read of a request.
@@ -26,18 +25,19 @@ const LINGER: Duration = Duration::from_millis(500);
 const LINGER_BYTES: u64 = 64 << 10;
 
 /// Performs the handshake over `stream`, whose TLS server name was `sni`. Returns the host name that the client used.
+/// The connection counts in no budget of a node.
 ///
 /// # Errors
 /// The client was refused and told why, or is gone.
 pub async fn websocket<S>(
     mut stream: S,
     sni: Option<Arc<str>>,
-) -> Result<(WebSocketStream<S>, Option<Arc<str>>), Failure>
+) -> Result<(WebSocketStream<Measured<S>>, Option<Arc<str>>), Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     match request(&mut stream, sni, false).await? {
-        Request::Mqtt(answer) => accept(stream, answer).await,
+        Request::Mqtt(answer) => accept(stream, answer, &Budgets::unlimited().unauthenticated(0)).await,
         Request::Hub(_) => Err(Failure::Path),
     }
 }
@@ -54,7 +54,8 @@ pub(super) enum Request {
 pub(super) async fn accept<S>(
     mut stream: S,
     Answer { response, verdict }: Answer,
-) -> Result<(WebSocketStream<S>, Option<Arc<str>>), Failure>
+    charge: &Charge,
+) -> Result<(WebSocketStream<Measured<S>>, Option<Arc<str>>), Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -62,6 +63,7 @@ where
     match verdict {
         Ok(name) => {
             written.map_err(|_| Failure::Gone)?;
+            let stream = Measured::new(stream, charge);
             Ok((WebSocketStream::from_raw_socket(stream, Role::Server, Some(config())).await, name))
         }
         Err(failure) => {

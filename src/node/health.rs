@@ -82,6 +82,7 @@ impl Health for NodeHealth {
         pushes::metrics(&services.pushes, &services.metadata.view(), services.clock.now(), page);
         services.ingests.metrics(&services.metadata.view(), page);
         services.hubs.metrics(page);
+        super::memory::metrics(&services.budgets, page);
         if let Some(life) = &*self.life.read() {
             workers(life, page);
             forward(&life.forward, page);
@@ -267,6 +268,7 @@ fn workers(life: &LifeStats, page: &mut Page) {
         s.disconnects_sent.iter().for_each(|(code, n)| *sent.entry(*code).or_insert(0) += n);
     }
     let mut offences = std::collections::BTreeMap::<&str, u64>::new();
+    super::memory::filters(&stats, page);
     stats.iter().flat_map(|(s, _)| &s.transport_errors).for_each(|(why, n)| *offences.entry(why).or_default() += n);
     let reason = |(why, n): (&str, u64)| ([("reason", why.to_owned())], n);
     page.counters(

@@ -65,8 +65,9 @@ pub(super) fn start(
         let hubs = hubs.clone();
         handle.spawn(async move {
             let tls = visit.is_secure().then(|| visit.certificates());
+            let charge = visit.charge().clone();
             if visit.attach().is_ok() {
-                hubs.serve(Box::pin(visit), from, tls).await;
+                hubs.serve(Box::pin(visit), from, tls, charge).await;
             }
         });
     }))

@@ -66,6 +66,7 @@ enum End {
 /// Why the node cannot serve.
 pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
     rookery_cluster::pki::install_crypto();
+    let config = super::cgroup::fit(config);
     tokio::pin!(stop);
     loop {
         let mut node = tokio::select! {
@@ -186,6 +187,7 @@ impl Node {
         );
         let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
         let services = NodeServices::new(Parts {
+            budgets: parts::budgets(config),
             lease: lease.clone(),
             metadata: metadata.clone(),
             sessions: sessions.clone(),

@@ -5,6 +5,7 @@ mod view;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
 
+use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::Sessions;
@@ -63,6 +64,7 @@ pub struct NodeServices {
     pub(super) handshakes: Handle,
     pub(super) verifier: Verifier,
     quota: SharedQuota,
+    pub(super) budgets: Arc<Budgets>,
     /// Permits to count subscribers on other nodes.
     counts: Semaphore,
     figures: Option<NodeFigures>,
@@ -100,6 +102,7 @@ pub struct Parts {
     pub domain: String,
     pub mailboxes: Vec<Arc<Mailbox>>,
     pub store: Store,
+    pub budgets: Arc<Budgets>,
     /// The figures below `$SYS`; `None` if they are off.
     pub figures: Option<NodeFigures>,
     pub outbound: Arc<Outbound>,
@@ -108,7 +111,7 @@ pub struct Parts {
 impl NodeServices {
     pub fn new(parts: Parts) -> Arc<Self> {
         let Parts { lease, metadata, sessions, handover, meta, calls, clock, handshakes, domain, .. } = parts;
-        let Parts { mailboxes, store, figures, outbound, .. } = parts;
+        let Parts { mailboxes, store, figures, outbound, budgets, .. } = parts;
         let catch_up = CatchUp::new(metadata.clone(), clock.clone());
         let logins = Logins::new(outbound.clone(), metadata.clone(), clock.clone());
         Arc::new_cyclic(|me| Self {
@@ -122,6 +125,7 @@ impl NodeServices {
             calls,
             clock,
             catch_up,
+            budgets,
             domain,
             control: Handle::current(),
             handshakes,
@@ -253,6 +257,10 @@ impl Services for NodeServices {
 
     fn quota(&self) -> Box<dyn Quota> {
         Box::new(self.quota.clone())
+    }
+
+    fn budgets(&self) -> &Arc<Budgets> {
+        &self.budgets
     }
 
     fn bulletin(&self) -> Option<Box<dyn Bulletin>> {

@@ -1,13 +1,25 @@
 //! Keeps the tenants' accounts of buffered bytes up to date (R19).
 
+use std::sync::Arc;
+
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
 
-use super::clients::Buffered;
-use super::tenants::{MemoryLimit, Usage};
+use super::clients::{Buffered, Holding};
+use super::tenants::{MemoryLimit, SubscriptionBudget, Usage};
 use super::{ConnKey, Core};
 
 impl Core {
+    /// Takes the memory for subscriptions from the node's budget.
+    pub fn share_budget(&mut self, budget: Arc<dyn SubscriptionBudget>) {
+        self.tenants.share_budget(budget);
+    }
+
+    /// What is held of a connection's input; `None` if it is closing. The driver counts it in the node's budgets.
+    pub fn holding(&self, key: ConnKey) -> Option<Holding> {
+        self.clients.holding(key)
+    }
+
     /// Takes the accounts that must be reported to the node's accountant: those that changed by `ACCOUNT_STEP_BYTES` or
     /// more, and at each tick all that changed. The answer to each goes to [`Core::set_memory_limit`].
     pub fn take_usage(&mut self, into: &mut Vec<Usage>) {

@@ -23,6 +23,11 @@ pub enum Input<'a> {
     Read { conn: ConnKey, bytes: &'a [u8] },
     /// The socket is gone.
     Closed { conn: ConnKey },
+    /// The node's budgets have no room for what is held for the connection, so it must end.
+    NoMemory {
+        /// The connection.
+        conn: ConnKey,
+    },
     /// The token was checked. After an error, CONNACK has this reason code.
     Authenticated { conn: ConnKey, result: Result<Admitted, ReasonCode> },
     /// News about a claim.

@@ -61,7 +61,7 @@ use rookery_cluster::ids::{NodeLife, WorkerId};
 
 pub use self::backup::CopyCursor;
 use self::clients::Clients;
-pub use self::clients::Watch;
+pub use self::clients::{Holding, Watch};
 pub use self::deliver::origin;
 use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims};
@@ -85,7 +85,7 @@ use self::subscribe::Barriers;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
-pub use self::tenants::{Counts, Figures, Limited, MemoryLimit, Quota, Tally, Usage};
+pub use self::tenants::{Counts, Figures, Limited, MemoryLimit, Quota, SubscriptionBudget, Tally, Usage};
 use self::trace::Traces;
 pub use self::view::{Admitted, AuthRequest, Certificate, Transport, Unkept, View};
 use self::will::Wills;
@@ -213,6 +213,7 @@ impl Core {
         match input {
             Input::Read { conn, bytes } => self.on_read(now, conn, bytes, out),
             Input::Closed { conn } => self.on_closed(conn, out),
+            Input::NoMemory { conn } => self.on_no_memory(conn, out),
             Input::Authenticated { conn, result } => self.on_authenticated(now, conn, result, out),
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),

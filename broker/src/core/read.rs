@@ -7,6 +7,9 @@ use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split};
 use crate::mqtt::session::Ending;
 
+/// The rest of a buffer moves to a new one once this much of it was parsed, bytes.
+const KEPT_BUFFER_BYTES: usize = 4 << 10;
+
 /// Whether a packet was handled.
 pub(super) enum Taken {
     /// It was.
@@ -52,8 +55,21 @@ impl Core {
             unread.extend_from_slice(bytes);
             let used = self.parse(now, key, &unread, out);
             unread.advance(used);
+            // A few bytes must not keep a large buffer alive: only the capacity behind them is counted.
+            if used > KEPT_BUFFER_BYTES.max(unread.len()) {
+                unread = BytesMut::from(&unread[..]);
+            }
         }
         self.clients.keep_unread(key, unread);
+    }
+
+    /// Ends a connection that holds more memory than its budget has left.
+    pub(super) fn on_no_memory(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
+        let ending = match self.clients.holding(key).and_then(|holding| holding.broker) {
+            Some(_) => Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has used up its memory on this node"),
+            None => Ending::with(ReasonCode::SERVER_BUSY, "too many connections wait to be admitted at this node"),
+        };
+        self.end_all(vec![(key, ending)], out);
     }
 
     /// Continues with all connections that need not wait any longer.
@@ -113,6 +129,11 @@ impl Core {
         };
         client.session_mut().heard(now);
         let (version, metered) = (client.session().version, client.is_metered());
+        if frame.is_publish() && self.tenants[client.tenant()].has_matched_too_much() {
+            self.stats.matching_pauses += 1;
+            self.clients.pause(key);
+            return Ok(Taken::NotYet);
+        }
         if metered {
             self.clients.meter(now, key, frame.total)?;
         }

@@ -108,6 +108,10 @@ pub struct Stats {
     pub protocol_errors: u64,
     /// Connections ended because the client broke WebSocket's rules, by the label of the reason.
     pub transport_errors: BTreeMap<&'static str, u64>,
+    /// Subscriptions that were refused because their broker has no room for them, by the limit.
+    pub subscriptions_refused: BTreeMap<&'static str, u64>,
+    /// How often a publisher had to wait because its broker's topics were costly to match.
+    pub matching_pauses: u64,
     /// States that should be impossible but occurred.
     pub impossible: BTreeMap<&'static str, u64>,
 }

@@ -108,8 +108,14 @@ impl Core {
         out: &mut Vec<Effect>,
     ) -> Result<(ReasonCode, Option<u64>), ReasonCode> {
         let client = self.clients.active(key).ok_or(ReasonCode::UNSPECIFIED_ERROR)?;
-        if !client.may_have(wanted)? && client.is_uncounted(&wanted.filter) {
-            return Err(uncounted);
+        if !client.may_have(wanted)? {
+            if client.is_uncounted(&wanted.filter) {
+                return Err(uncounted);
+            }
+            if let Err(limit) = self.tenants.check_room(client.tenant(), &wanted.filter) {
+                *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
+                return Err(ReasonCode::QUOTA_EXCEEDED);
+            }
         }
         let qos = wanted.qos.min(client.settings().qos());
         let options = Options { qos, no_local: wanted.no_local, retain_as_published: wanted.retain_as_published, id };

@@ -26,6 +26,7 @@ mod exempt;
 mod farewell;
 mod hook;
 mod ingest;
+mod memory;
 mod qos2;
 mod retained;
 mod roster;

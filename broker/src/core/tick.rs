@@ -35,6 +35,7 @@ impl Core {
         self.release_overdue_claims(now);
         self.confirm_kept(now, out);
         self.retain_again(now);
+        self.tenants.repay();
         self.clients.resume_paced(now);
         for route in self.routes.stuck(now) {
             // Reads from the route's publishers again, and refuses their publishes (R10): QoS 0 is dropped, QoS 1 and 2

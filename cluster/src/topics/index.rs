@@ -9,7 +9,7 @@ use std::sync::Arc;
 use hashbrown::HashTable;
 
 pub use self::fingerprints::Fingerprints;
-use self::shapes::{Pattern, Shapes, hash_of};
+use self::shapes::{Pattern, STEP_BYTES, Shapes, hash_of};
 use super::hash::Seeded;
 use crate::small_map::SmallMap;
 
@@ -60,6 +60,12 @@ impl<K: Ord, V> Index<K, V> {
     /// Whether some filter begins with this level, which begins with `$`.
     pub fn has_first_level(&self, level: &str) -> bool {
         self.reserved.contains_key(level)
+    }
+
+    /// Whether look-ups stay short with `filter`: the index has its shape, or has room for it. [`Index::insert`] takes
+    /// other filters too, because other workers and nodes have accepted them.
+    pub fn takes_shape(&self, filter: &str) -> bool {
+        self.shapes.takes(filter)
     }
 
     /// Adds or replaces the entry of `key` under `filter`. Gives the old one.
@@ -122,12 +128,17 @@ impl<K: Ord, V> Index<K, V> {
 
     /// Calls `visit` for every entry whose filter matches `topic`. Entries under one filter come in the order of their
     /// keys. A key under several matching filters comes once for each.
-    pub fn for_each_match(&self, topic: &str, mut visit: impl FnMut(&K, &V)) {
-        self.shapes.for_each(self.hasher, topic, &mut |hash, pattern: Pattern| {
+    ///
+    /// Returns the work of finding the filters, in steps of about one hash and one probe of a table.
+    pub fn for_each_match(&self, topic: &str, mut visit: impl FnMut(&K, &V)) -> usize {
+        let mut compared = 0;
+        let walked = self.shapes.for_each(self.hasher, topic, &mut |hash, pattern: Pattern| {
             if let Some(filter) = self.filters.find(hash, |it| pattern.is(&it.text, topic)) {
+                compared += 1 + (topic.len() + filter.text.len()) / STEP_BYTES;
                 filter.entries.iter().for_each(|(key, value)| visit(key, value));
             }
         });
+        walked + compared
     }
 
     /// The filters under which `key` has an entry, sorted.

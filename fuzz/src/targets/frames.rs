@@ -63,7 +63,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     ensure(closed, || "no end of saying goodbye".to_owned())?;
     let Incoming::Ws(stream) = &incoming else { return Err("another stream".to_owned()) };
     compared(&brought, &expected(frames))?;
-    said(&stream.get_ref().sent, &brought)
+    said(&stream.get_ref().get_ref().sent, &brought)
 }
 
 /// Most bytes of one read or write.

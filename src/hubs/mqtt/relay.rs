@@ -24,7 +24,7 @@ use crate::hubs::members::Command;
 use crate::hubs::pipe::Raw;
 use crate::hubs::records::{Counter, cut};
 use crate::hubs::rest::packet;
-use crate::hubs::socket::{Broken, Socket, code};
+use crate::hubs::socket::{Broken, NO_MEMORY, Socket, code};
 
 /// Replaces a topic or a filter that the roles do not allow. No client may use it, so the worker refuses the packet as it
 /// refuses those of other clients, and its answers keep their order.
@@ -167,7 +167,13 @@ impl Relay {
 
     fn attend(&mut self, news: News) -> Result<(), End> {
         match news {
-            News::Frame(Message::Binary(bytes)) => self.input.extend_from_slice(&bytes),
+            News::Frame(Message::Binary(bytes)) => {
+                self.input.extend_from_slice(&bytes);
+                let held = self.input.capacity() + self.aliases.values().map(String::len).sum::<usize>();
+                if self.link.socket.hold_input(held).is_err() {
+                    return Err(self.dismiss("broker", ReasonCode::QUOTA_EXCEEDED, NO_MEMORY));
+                }
+            }
             News::Frame(_) => return Err(End::silent("offence", "MQTT is sent in binary frames", code::UNSUPPORTED)),
             News::Broken(Broken::Offence(code, why)) => return Err(End::silent("offence", why, code)),
             News::Broken(_) => return Err(End::silent("lost", "the network connection was lost", code::NORMAL)),

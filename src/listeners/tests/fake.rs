@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
     Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Quota, Settings, Tally, Transport, Verdict, View,
 };
@@ -30,6 +31,7 @@ pub const PEER: NodeId = NodeId(2);
 pub struct Fake {
     mailboxes: Vec<Arc<Mailbox>>,
     settings: Arc<Settings>,
+    budgets: Arc<Budgets>,
     state: Mutex<State>,
 }
 
@@ -58,8 +60,8 @@ impl State {
 }
 
 impl Fake {
-    pub fn new(mailboxes: Vec<Arc<Mailbox>>, settings: Settings) -> Self {
-        Self { mailboxes, settings: Arc::new(settings), state: Mutex::default() }
+    pub fn new(mailboxes: Vec<Arc<Mailbox>>, settings: Settings, budgets: Arc<Budgets>) -> Self {
+        Self { mailboxes, settings: Arc::new(settings), budgets, state: Mutex::default() }
     }
 
     /// The server names that clients used since the last call.
@@ -168,6 +170,10 @@ impl View for Fake {
 }
 
 impl Services for Fake {
+    fn budgets(&self) -> &Arc<Budgets> {
+        &self.budgets
+    }
+
     fn ingest(&self, _: Arc<Mailbox>, _: rookery_cluster::ids::IngestId, _: u64, _: rookery_broker::core::IngestBatch) {
     }
     fn view(&self) -> &dyn View {

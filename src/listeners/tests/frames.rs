@@ -12,8 +12,8 @@ const REQUEST: &str = "GET /mqtt HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nU
                        Sec-WebSocket-Protocol: mqtt\r\nSec-WebSocket-Extensions: permessage-deflate\r\n\r\n";
 
 const TEXT: u8 = 0x81;
-const BINARY: u8 = 0x82;
-const CLOSE: u8 = 0x88;
+pub(super) const BINARY: u8 = 0x82;
+pub(super) const CLOSE: u8 = 0x88;
 const PING: u8 = 0x89;
 
 /// A frame from a client, with a mask of zeros.
@@ -23,11 +23,11 @@ fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// The beginning of a frame of `length` bytes.
-fn long(first: u8, length: u64) -> Vec<u8> {
+pub(super) fn long(first: u8, length: u64) -> Vec<u8> {
     [&[first, 0xff][..], &length.to_be_bytes(), &[0; 4]].concat()
 }
 
-async fn upgraded(world: &World) -> TcpStream {
+pub(super) async fn upgraded(world: &World) -> TcpStream {
     let mut socket = world.tcp(Transport::Ws).await;
     // Sends the request byte by byte. Browsers send it in one piece, but others need not.
     socket.set_nodelay(true).unwrap();
@@ -44,7 +44,7 @@ async fn upgraded(world: &World) -> TcpStream {
 }
 
 /// The next frame of the server: its first byte and its payload.
-async fn answer(socket: &mut TcpStream) -> (u8, Vec<u8>) {
+pub(super) async fn answer(socket: &mut TcpStream) -> (u8, Vec<u8>) {
     let (first, length) = (within(socket.read_u8()).await.unwrap(), within(socket.read_u8()).await.unwrap());
     assert!(length < 126, "the server does not mask, and says nothing long here");
     let mut payload = vec![0; usize::from(length)];
@@ -53,7 +53,7 @@ async fn answer(socket: &mut TcpStream) -> (u8, Vec<u8>) {
 }
 
 /// A WebSocket whose client was admitted.
-async fn admitted(world: &World) -> TcpStream {
+pub(super) async fn admitted(world: &World) -> TcpStream {
     let mut socket = upgraded(world).await;
     socket.write_all(&frame(BINARY, &bytes(&[connect("c")]))).await.unwrap();
     let (first, payload) = answer(&mut socket).await;

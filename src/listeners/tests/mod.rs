@@ -2,6 +2,7 @@
 
 mod fake;
 mod frames;
+mod memory;
 mod opening;
 mod pem;
 mod proxied;
@@ -82,12 +83,30 @@ impl World {
     }
 
     fn of(config: &ListenersConfig, workers: u16, settings: Settings, bounds: Bounds) -> Self {
+        Self::within(Budgets::unlimited(), config, workers, settings, bounds)
+    }
+
+    fn within(
+        budgets: Arc<Budgets>,
+        config: &ListenersConfig,
+        workers: u16,
+        settings: Settings,
+        bounds: Bounds,
+    ) -> Self {
         let mailboxes: Vec<Arc<Mailbox>> = (0..workers).map(|_| Arc::default()).collect();
-        let fake = Arc::new(Fake::new(mailboxes.clone(), settings));
+        let fake = Arc::new(Fake::new(mailboxes.clone(), settings, budgets.clone()));
         let (resolver, ca_pem) = resolver();
         let tls = ClientTls::new(resolver.clone(), Arc::new(SystemClock), Box::new(|_| false)).unwrap();
-        let listeners =
-            Listeners::start(config, bounds, Some(tls.clone()), mailboxes.clone(), &Handle::current()).unwrap();
+        let listeners = Listeners::start_with(
+            config,
+            bounds,
+            Some(tls.clone()),
+            mailboxes.clone(),
+            None,
+            &budgets,
+            &Handle::current(),
+        )
+        .unwrap();
         let start = |id| {
             let config = WorkerConfig {
                 id: WorkerId(id),

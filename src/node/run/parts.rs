@@ -1,5 +1,6 @@
 //! Parts of a node that [`super::Node`] creates.
 
+use rookery_broker::budgets::Budgets;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::keep_renewed;
 use rookery_cluster::metadata::Lease;
@@ -115,6 +116,11 @@ pub(super) fn endpoint(config: &Config) -> BrokerEndpoint {
     }
 }
 
+/// The budgets for the memory of connections and subscriptions.
+pub(super) fn budgets(config: &Config) -> Arc<Budgets> {
+    Budgets::new(config.limits.unauthenticated, config.limits.clients)
+}
+
 /// Publishes and subscribes for HTTP requests.
 pub(super) fn messages(services: &Arc<NodeServices>, clock: &SharedClock, rng: &SharedRng) -> Messages {
     Messages::new(Arc::new(Visitors::new(services.clone(), rng.clone())), clock.clone(), rng.clone())
@@ -130,7 +136,8 @@ impl Node {
     ) -> Result<Listeners, NodeError> {
         let visits = hubs::start(tasks, &self.services, &self.authority)?;
         let (bounds, threads) = (Bounds::of(&self.config.limits), self.handshake_threads.handle());
-        Listeners::start_with(&self.config.listeners, bounds, Some(tls), mailboxes, Some(visits), &threads)
+        let budgets = &self.services.budgets;
+        Listeners::start_with(&self.config.listeners, bounds, Some(tls), mailboxes, Some(visits), budgets, &threads)
             .map_err(NodeError::Listen)
     }
 

@@ -237,6 +237,11 @@ impl Client {
         self.recent = small.then(|| Recent { topic: topic.into(), generation, matches: matches.clone() });
     }
 
+    /// Bytes of the topics that are remembered for it: its aliases, and its last topic.
+    pub fn topic_bytes(&self) -> usize {
+        self.session.alias_bytes() + self.recent.as_ref().map_or(0, |recent| recent.topic.len())
+    }
+
     /// Notes that the client published a message that other workers or nodes must accept.
     pub fn forwarded(&mut self, now: Moment) {
         self.forwarded = Some(now);

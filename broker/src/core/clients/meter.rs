@@ -12,11 +12,16 @@ use crate::mqtt::session::{Ending, Rates, allow};
 #[derive(Debug, Default)]
 pub(super) struct Meter {
     rates: Rates,
-    /// Whether the client has sent more bytes than its rate allows. Then nothing is read until the rate is met again.
+    /// Whether the client has sent more bytes than its rate allows, or its tenant has matched too much. Then nothing is
+    /// read until a tick finds that the rate is met.
     waits: bool,
 }
 
 impl Meter {
+    pub fn pause(&mut self) {
+        self.waits = true;
+    }
+
     pub fn waits(&self) -> bool {
         self.waits
     }

@@ -6,6 +6,7 @@ mod client;
 mod connecting;
 mod connection;
 mod deadlines;
+mod holding;
 mod ingest;
 mod meter;
 mod output;
@@ -29,6 +30,7 @@ pub use self::connecting::{Progress, Remains};
 use self::connection::{Conn, Phase};
 pub use self::connection::{Importing, Stage};
 pub use self::deadlines::Watch;
+pub use self::holding::Holding;
 pub use self::output::Skipped;
 use super::keys::{ConnKey, RouteIndex, TenantIndex};
 use super::view::{Admitted, Transport};
@@ -53,7 +55,7 @@ pub struct Clients {
     dirty: Vec<ConnKey>,
     /// Connections from which packets may be read again, beginning with those that have arrived already.
     resumable: Vec<ConnKey>,
-    /// Connections that have to wait because they exceeded their rate of bytes.
+    /// Connections that have to wait because they exceeded their rate of bytes, or for the next tick.
     paced: Vec<ConnKey>,
     /// Connections that are being ended together. Shared messages of one are not given to the others.
     ending: BTreeSet<ConnKey>,
@@ -286,6 +288,14 @@ impl Clients {
             self.paced.push(key);
         }
         Ok(())
+    }
+
+    /// Stops reading from the connection until the next tick.
+    pub fn pause(&mut self, key: ConnKey) {
+        if let Some(client) = self.active(key) {
+            client.meter.pause();
+            self.paced.push(key);
+        }
     }
 
     /// Reads again from connections that meet their rate of bytes again.

@@ -54,6 +54,9 @@ impl Core {
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);
         }
+        if self.tenants.find(broker).is_some_and(|tenant| self.tenants[tenant].has_matched_too_much()) {
+            return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's topics take too long to match"));
+        }
         let behind = || self.held.has_of(&(broker, publish.client.clone()));
         let asks = settings.hook.as_ref().map_or_else(behind, |hook| hook.selects(message.topic));
         let held = Held {

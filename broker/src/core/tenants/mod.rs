@@ -2,6 +2,7 @@
 
 mod account;
 mod counts;
+mod filter_bytes;
 mod groups;
 mod matches;
 mod options;
@@ -20,6 +21,7 @@ use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures};
+pub use self::filter_bytes::SubscriptionBudget;
 pub use self::groups::{GroupId, Member};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
@@ -30,6 +32,9 @@ use crate::mqtt::session::{Settings, Undelivered};
 
 /// Most tenants without clients whose counters are remembered.
 const PAST: usize = 4096;
+
+/// Most bytes in the caches of matches of all tenants of a worker, as of the last tick.
+const REMEMBERED_BYTES: usize = 32 << 20;
 
 /// All tenants of a worker.
 #[derive(Debug)]
@@ -47,6 +52,7 @@ pub struct Tenants {
     /// Tenants with shared messages that wait for another member.
     redelivering: BTreeSet<TenantIndex>,
     quota: Box<dyn Quota>,
+    budget: Option<Arc<dyn SubscriptionBudget>>,
 }
 
 impl Index<TenantIndex> for Tenants {
@@ -75,6 +81,7 @@ impl Tenants {
             last_reports: Vec::new(),
             redelivering: BTreeSet::new(),
             quota: Box::new(Tally::default()),
+            budget: None,
         }
     }
 
@@ -105,7 +112,8 @@ impl Tenants {
         if !self.table.get(tenant).is_some_and(Tenant::is_idle) {
             return;
         }
-        let gone = self.table.remove(tenant);
+        let mut gone = self.table.remove(tenant);
+        gone.book_filters(self.budget.as_deref());
         self.by_broker.remove(&gone.broker());
         self.last_reports.extend(gone.last_report());
         let (broker, counts) = (gone.broker(), gone.into_counts());
@@ -151,6 +159,11 @@ impl Tenants {
         }
     }
 
+    /// A tick has passed, so each tenant may match more topics.
+    pub fn repay(&mut self) {
+        self.table.iter_mut().for_each(|(_, tenant)| tenant.repay());
+    }
+
     /// Begins to add up all buffered bytes again. [`Tenants::end_recount`] ends it.
     pub fn begin_recount(&mut self) {
         for (_, tenant) in &mut self.table {
@@ -176,9 +189,20 @@ impl Tenants {
     /// All bytes were added: schedules reports of the changes.
     pub fn end_recount(&mut self) {
         for (index, tenant) in &mut self.table {
+            tenant.book_filters(self.budget.as_deref());
             if tenant.account.end_recount() {
                 self.unreported.push(index);
             }
+        }
+        self.trim_remembered();
+    }
+
+    /// Empties the largest caches of matches until all of them fit into [`REMEMBERED_BYTES`].
+    fn trim_remembered(&mut self) {
+        while self.table.iter().map(|(_, tenant)| tenant.remembered_bytes()).sum::<usize>() > REMEMBERED_BYTES
+            && let Some((_, largest)) = self.table.iter_mut().max_by_key(|(_, tenant)| tenant.remembered_bytes())
+        {
+            largest.free_matches();
         }
     }
 
@@ -234,6 +258,25 @@ impl Tenants {
     /// Counts connections and subscribers together with the node's other workers.
     pub fn share_quota(&mut self, quota: Box<dyn Quota>) {
         self.quota = quota;
+    }
+
+    /// Takes the memory for subscriptions from the node's budget.
+    pub fn share_budget(&mut self, budget: Arc<dyn SubscriptionBudget>) {
+        self.budget = Some(budget);
+    }
+
+    /// Checks that the tenant has room for a new subscription of `filter`.
+    ///
+    /// # Errors
+    /// The label of the counter for the limit that it has reached.
+    pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), &'static str> {
+        let tenant = &mut self.table[tenant];
+        let broker = tenant.broker();
+        let room = self.budget.as_deref().map(|budget| tenant.filter_bytes.book(broker, budget));
+        if room.is_some_and(|room| room < filter_bytes::of_subscription(filter)) {
+            return Err("memory");
+        }
+        if tenant.takes_shape(filter) { Ok(()) } else { Err("shapes") }
     }
 
     /// Counts a new connection of `broker` on the node; `false` if there are `most` already (0: no limit).

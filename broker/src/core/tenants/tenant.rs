@@ -1,6 +1,7 @@
 //! One tenant on one worker: the subscriptions of clients, and the interest of other workers and nodes.
 
 mod counters;
+mod work;
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -11,6 +12,7 @@ use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
 use super::account::Account;
+use super::filter_bytes::{self, FilterBytes};
 use super::groups::{Group, Groups};
 use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
@@ -74,6 +76,8 @@ pub struct Tenant {
     untold: BTreeMap<Arc<str>, Untold>,
     remembered: HashMap<Box<str>, Rc<Matches>, Seeded>,
     remembered_bytes: usize,
+    /// Steps of costly look-ups that no tick has repaid yet.
+    debt: usize,
     /// Rises with every change of the index. Matches that are cached elsewhere are valid for one generation.
     generation: u64,
     /// Whether the index has a filter below [`DROPPED`].
@@ -87,6 +91,7 @@ pub struct Tenant {
     to_figures: u64,
     pub(super) redelivery: Redelivery,
     pub(super) account: Account,
+    pub(super) filter_bytes: FilterBytes,
     counts: Counts,
     /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
     strategy: ShareStrategy,
@@ -105,6 +110,7 @@ impl Tenant {
             untold: BTreeMap::new(),
             remembered: HashMap::with_hasher(Seeded::new(seed)),
             remembered_bytes: 0,
+            debt: 0,
             generation: 0,
             wants_dropped: false,
             connections: 0,
@@ -113,6 +119,7 @@ impl Tenant {
             to_figures: 0,
             redelivery: Redelivery::default(),
             account: Account::default(),
+            filter_bytes: FilterBytes::default(),
             counts,
             strategy: ShareStrategy::default(),
             settings: None,
@@ -174,10 +181,10 @@ impl Tenant {
         self.remembered_bytes = 0;
     }
 
-    fn find(&self, topic: &str) -> Matches {
+    fn find(&mut self, topic: &str) -> Matches {
         let mut receivers: Vec<Receiver> = Vec::new();
         let (mut routes, mut groups) = (Vec::new(), Vec::new());
-        self.index.for_each_match(topic, |subscriber, options| match subscriber {
+        let steps = self.index.for_each_match(topic, |subscriber, options| match subscriber {
             Subscriber::Route(route) => routes.push(*route),
             Subscriber::Group(group) => groups.push(*group),
             Subscriber::Connection(conn) => receivers.push(Receiver {
@@ -189,6 +196,7 @@ impl Tenant {
                 own: None,
             }),
         });
+        self.count_steps(topic, steps);
         self.elsewhere.for_each_match(topic, |route| routes.push(route));
         routes.sort_unstable();
         routes.dedup();
@@ -236,6 +244,7 @@ impl Tenant {
     fn subscribed(&mut self, filter: &Arc<str>, first: bool, replaced: bool, new_barrier: u64) -> Interest {
         if !replaced {
             self.subscriptions += 1;
+            self.filter_bytes.now += filter_bytes::of_subscription(filter);
             self.to_figures += u64::from(filter.starts_with(SYS));
         }
         match self.untold.get(filter) {
@@ -262,6 +271,7 @@ impl Tenant {
             self.changed();
         }
         self.subscriptions -= 1;
+        self.filter_bytes.now -= filter_bytes::of_subscription(filter);
         self.to_figures -= u64::from(filter.starts_with(SYS));
         let last = !self.is_held(filter);
         if last {
@@ -329,6 +339,7 @@ impl Tenant {
         }
         let group = self.groups.add(filter.clone());
         self.index.insert(inner(filter).into(), Subscriber::Group(group), ELSEWHERE);
+        self.filter_bytes.now += filter_bytes::of_entry(filter);
         self.changed();
         group
     }
@@ -337,6 +348,7 @@ impl Tenant {
     fn forget_group(&mut self, group: GroupId) {
         if let Some(filter) = self.groups.remove_idle(group) {
             self.index.remove(inner(&filter), &Subscriber::Group(group));
+            self.filter_bytes.now -= filter_bytes::of_entry(&filter);
             self.changed();
         }
     }
@@ -349,8 +361,8 @@ impl Tenant {
         }
         if self.elsewhere.takes(filter) {
             self.elsewhere.insert(filter, route);
-        } else {
-            self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE);
+        } else if self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE).is_none() {
+            self.filter_bytes.now += filter_bytes::of_entry(filter);
         }
         self.changed();
     }
@@ -375,8 +387,8 @@ impl Tenant {
         }
         if self.elsewhere.takes(filter) {
             self.elsewhere.remove(filter, route);
-        } else {
-            self.index.remove(filter, &Subscriber::Route(route));
+        } else if self.index.remove(filter, &Subscriber::Route(route)).is_some() {
+            self.filter_bytes.now -= filter_bytes::of_entry(filter);
         }
         self.changed();
     }

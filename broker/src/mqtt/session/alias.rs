@@ -16,12 +16,18 @@ const ALIASED_TOPIC_BYTES: usize = 1024;
 #[derive(Debug)]
 pub(super) struct InboundAliases {
     maximum: u16,
+    /// Bytes of the table and its topics.
+    bytes: u32,
     topics: Rare<Vec<Option<Arc<str>>>>,
 }
 
 impl InboundAliases {
     pub fn new(maximum: u16) -> Self {
-        Self { maximum, topics: Rare::default() }
+        Self { maximum, bytes: 0, topics: Rare::default() }
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes as usize
     }
 
     /// The topic of a PUBLISH with `alias`; sets the alias if `topic` is not empty.
@@ -41,10 +47,12 @@ impl InboundAliases {
             ));
         }
         if self.topics.len() <= slot {
+            self.bytes = self.bytes.saturating_add(((slot + 1 - self.topics.len()) * size_of::<Arc<str>>()) as u32);
             self.topics.made().resize(slot + 1, None);
         }
         if self.topics[slot].as_deref() != Some(topic) {
-            self.topics.made()[slot] = Some(topic.into());
+            let old = self.topics.made()[slot].replace(topic.into()).map_or(0, |old| old.len());
+            self.bytes = self.bytes.saturating_sub(old as u32).saturating_add(topic.len() as u32);
         }
         Ok(self.topics[slot].clone().unwrap_or_else(|| topic.into()))
     }

@@ -22,6 +22,11 @@ pub enum Incoming {
 }
 
 impl Session {
+    /// Bytes of the topic aliases that the client has set.
+    pub fn alias_bytes(&self) -> usize {
+        self.aliases.bytes()
+    }
+
     /// Checks a PUBLISH against the receive window and resolves its topic alias. [`super::allow::publish`] must have
     /// accepted it. For a new QoS 2 publish, the caller then calls [`Session::received`].
     #[inline]

@@ -5,10 +5,17 @@ use std::hash::BuildHasher;
 
 use crate::topics::{MAX_FILTER_LEVELS, Seeded};
 
+/// Most nodes in the tree of shapes. A look-up may have to visit all of them. All shapes of up to 11 levels fit.
+const MAX_NODES: usize = 4096;
+/// To read this many bytes of a topic costs about as much as to visit a node.
+pub(super) const STEP_BYTES: usize = 64;
+
 /// The shapes of all filters.
 #[derive(Debug, Default)]
 pub(super) struct Shapes {
     root: Node,
+    /// How many nodes are below the root.
+    nodes: usize,
     /// How many filters go on after each beginning that ends with `+`, by its hash. A look-up follows only such
     /// beginnings. Otherwise one client could make thousands of shapes below its own topics, and slow down all others.
     beginnings: BTreeMap<u64, usize>,
@@ -76,13 +83,13 @@ fn beginnings(hasher: Seeded, filter: &str) -> impl Iterator<Item = u64> {
 impl Shapes {
     /// Counts a filter.
     pub(super) fn add(&mut self, hasher: Seeded, filter: &str) {
-        self.root.add(filter);
+        self.nodes += self.root.add(filter);
         beginnings(hasher, filter).for_each(|hash| *self.beginnings.entry(hash).or_default() += 1);
     }
 
     /// Takes back [`Shapes::add`].
     pub(super) fn remove(&mut self, hasher: Seeded, filter: &str) {
-        self.root.remove(filter.split('/'));
+        self.nodes -= self.root.remove(filter.split('/'));
         for hash in beginnings(hasher, filter) {
             if let Some(count) = self.beginnings.remove(&hash).filter(|count| *count > 1) {
                 self.beginnings.insert(hash, count - 1);
@@ -90,14 +97,29 @@ impl Shapes {
         }
     }
 
-    #[cfg(test)]
-    pub(super) fn is_empty(&self) -> bool {
-        self.root.is_empty() && self.beginnings.is_empty()
+    /// Whether the shape of `filter` is known, or fits within [`MAX_NODES`]. Filters whose only wildcard is their last
+    /// level always fit: there are only three such shapes for each number of levels.
+    pub(super) fn takes(&self, filter: &str) -> bool {
+        if !filter.contains("+/") {
+            return true;
+        }
+        let (mut node, mut missing) = (Some(&self.root), 0);
+        for level in filter.split('/').filter(|level| *level != "#") {
+            node = node.and_then(|node| if level == "+" { node.single.as_deref() } else { node.named.as_deref() });
+            missing += usize::from(node.is_none());
+        }
+        missing == 0 || self.nodes + missing <= MAX_NODES
     }
 
-    /// Calls `visit` for each shape that can match `topic`, with the hash of the filter that it spells.
-    pub(super) fn for_each(&self, hasher: Seeded, topic: &str, visit: &mut impl FnMut(u64, Pattern)) {
-        self.walk(hasher, &self.root, Some(topic), (0, Pattern::default()), visit);
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        self.root.is_empty() && self.nodes == 0 && self.beginnings.is_empty()
+    }
+
+    /// Calls `visit` for each shape that can match `topic`, with the hash of the filter that it spells. Returns the
+    /// steps that it took.
+    pub(super) fn for_each(&self, hasher: Seeded, topic: &str, visit: &mut impl FnMut(u64, Pattern)) -> usize {
+        self.walk(hasher, &self.root, Some(topic), (0, Pattern::default()), visit)
     }
 
     /// `rest`: the levels of the topic that are left. `hash` and `pattern` belong to the levels before them.
@@ -108,7 +130,7 @@ impl Shapes {
         rest: Option<&str>,
         (hash, pattern): (u64, Pattern),
         visit: &mut impl FnMut(u64, Pattern),
-    ) {
+    ) -> usize {
         // §4.7.2: a leading wildcard does not match a topic that begins with `$`.
         let wildcards = pattern.levels > 0 || !rest.is_some_and(|topic| topic.starts_with('$'));
         // `a/#` matches `a` too, so this comes before the check for the end of the topic.
@@ -119,46 +141,56 @@ impl Shapes {
             if node.exact > 0 {
                 visit(hash, pattern);
             }
-            return;
+            return 1;
         };
         let after_single = pattern.levels.checked_sub(1).is_some_and(|last| pattern.is_single(last));
         if pattern.levels == MAX_FILTER_LEVELS || after_single && !self.beginnings.contains_key(&hash) {
-            return;
+            return 1;
         }
         let (level, rest) = rest.split_once('/').map_or((rest, None), |(level, rest)| (level, Some(rest)));
+        let mut steps = 1 + level.len() / STEP_BYTES;
         if let Some(child) = &node.named {
-            self.walk(hasher, child, rest, (extended(hasher, hash, level), pattern.and(false)), visit);
+            steps += self.walk(hasher, child, rest, (extended(hasher, hash, level), pattern.and(false)), visit);
         }
         if let Some(child) = node.single.as_ref().filter(|_| wildcards) {
-            self.walk(hasher, child, rest, (extended(hasher, hash, "+"), pattern.and(true)), visit);
+            steps += self.walk(hasher, child, rest, (extended(hasher, hash, "+"), pattern.and(true)), visit);
         }
+        steps
     }
 }
 
 impl Node {
-    fn add(&mut self, filter: &str) {
-        let mut node = self;
+    /// Returns how many nodes are new.
+    fn add(&mut self, filter: &str) -> usize {
+        let (mut node, mut new) = (self, 0);
         for level in filter.split('/') {
-            node = match level {
-                "#" => return node.multi += 1,
-                "+" => node.single.get_or_insert_default(),
-                _ => node.named.get_or_insert_default(),
+            let branch = match level {
+                "#" => {
+                    node.multi += 1;
+                    return new;
+                }
+                "+" => &mut node.single,
+                _ => &mut node.named,
             };
+            new += usize::from(branch.is_none());
+            node = branch.get_or_insert_default();
         }
         node.exact += 1;
+        new
     }
 
-    fn remove<'a>(&mut self, mut levels: impl Iterator<Item = &'a str>) {
+    /// Returns how many nodes are gone.
+    fn remove<'a>(&mut self, mut levels: impl Iterator<Item = &'a str>) -> usize {
         let branch = match levels.next() {
-            None => return self.exact -= 1,
-            Some("#") => return self.multi -= 1,
+            last @ (None | Some("#")) => {
+                *(if last.is_none() { &mut self.exact } else { &mut self.multi }) -= 1;
+                return 0;
+            }
             Some("+") => &mut self.single,
             Some(_) => &mut self.named,
         };
-        if let Some(child) = branch {
-            child.remove(levels);
-        }
-        branch.take_if(|child| child.is_empty());
+        let gone = branch.as_mut().map_or(0, |child| child.remove(levels));
+        gone + usize::from(branch.take_if(|child| child.is_empty()).is_some())
     }
 
     fn is_empty(&self) -> bool {

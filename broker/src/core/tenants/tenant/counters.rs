@@ -5,7 +5,7 @@ use rookery_cluster::topics::ShareStrategy;
 use super::Tenant;
 use crate::core::stats::DropReason;
 use crate::core::tenants::account::{MemoryLimit, Usage};
-use crate::core::tenants::{Counts, Figures};
+use crate::core::tenants::{Counts, Figures, SubscriptionBudget};
 
 impl Tenant {
     /// A client is served, or a session is prepared for keeping.
@@ -84,6 +84,21 @@ impl Tenant {
 
     pub(in crate::core::tenants) fn into_counts(self) -> Counts {
         self.counts
+    }
+
+    pub(in crate::core::tenants) fn book_filters(&mut self, budget: Option<&dyn SubscriptionBudget>) {
+        if let Some(budget) = budget.filter(|_| !self.filter_bytes.is_booked()) {
+            self.filter_bytes.book(self.broker, budget);
+        }
+    }
+
+    pub(in crate::core::tenants) fn remembered_bytes(&self) -> usize {
+        self.remembered_bytes
+    }
+
+    pub(in crate::core::tenants) fn free_matches(&mut self) {
+        self.forget_matches();
+        self.remembered.shrink_to_fit();
     }
 
     pub(in crate::core::tenants) fn begin_recount(&mut self) {

@@ -1,0 +1,93 @@
+//! The memory that connections and subscriptions make a node hold (P12). Messages that wait have the
+//! [`Accountant`](crate::Accountant).
+//!
+//! Each connection has a [`Charge`]. Until the connection shows a credential, the charge counts in one budget for all
+//! such connections. From then on it counts in the share of its [`Payer`].
+
+mod charge;
+mod shares;
+#[cfg(test)]
+mod tests;
+mod unauthenticated;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use rookery_cluster::ids::{AccountId, BrokerId};
+
+pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
+use self::shares::Shares;
+use self::unauthenticated::Unauthenticated;
+use crate::core::SubscriptionBudget;
+
+/// What a connection over TCP takes before anything is read, bytes.
+pub const SOCKET_BYTES: usize = 2 << 10;
+/// What TLS adds, bytes: a handshake, and one record.
+pub const TLS_BYTES: usize = 24 << 10;
+/// What HTTP or WebSocket adds, bytes.
+pub const HTTP_BYTES: usize = 12 << 10;
+
+/// Whose share the memory of a connection with a credential is taken from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Payer {
+    /// A client of this broker, of its hub or of one of its ingests.
+    Broker(BrokerId),
+    /// An administrator of this account.
+    Account(AccountId),
+    /// An administrator of the cluster, who is never refused.
+    Cluster,
+}
+
+/// The budgets of a node.
+#[derive(Debug)]
+pub struct Budgets {
+    unauthenticated: Mutex<Unauthenticated>,
+    shares: Mutex<Shares>,
+    evicted: AtomicU64,
+    refused: AtomicU64,
+}
+
+/// How the budgets are used.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BudgetStats {
+    /// Bytes of connections without a credential.
+    pub unauthenticated: usize,
+    /// Bytes of all payers.
+    pub clients: usize,
+    /// The brokers that hold 1 MiB or more, with their bytes.
+    pub large: Vec<(BrokerId, usize)>,
+    /// Connections without a credential that were closed to make room.
+    pub evicted: u64,
+    /// How often a connection with a credential got no more memory.
+    pub refused: u64,
+}
+
+impl Budgets {
+    /// `unauthenticated` bytes for connections without a credential, and `clients` bytes for all payers together.
+    pub fn new(unauthenticated: usize, clients: usize) -> Arc<Self> {
+        let (unauthenticated, shares) = (Unauthenticated::new(unauthenticated).into(), Shares::new(clients).into());
+        Arc::new(Self { unauthenticated, shares, evicted: AtomicU64::new(0), refused: AtomicU64::new(0) })
+    }
+
+    /// Budgets that refuse nothing.
+    pub fn unlimited() -> Arc<Self> {
+        Self::new(usize::MAX, usize::MAX)
+    }
+
+    /// The present values.
+    pub fn stats(&self) -> BudgetStats {
+        let unauthenticated = self.unauthenticated.lock().total();
+        let (evicted, refused) = (self.evicted.load(Ordering::Relaxed), self.refused.load(Ordering::Relaxed));
+        let shares = self.shares.lock();
+        BudgetStats { unauthenticated, clients: shares.total(), large: shares.large(), evicted, refused }
+    }
+}
+
+impl SubscriptionBudget for Budgets {
+    fn book(&self, broker: BrokerId, before: usize, now: usize) -> usize {
+        let mut shares = self.shares.lock();
+        shares.book(Payer::Broker(broker), before, now);
+        shares.room_for_subscriptions(Payer::Broker(broker))
+    }
+}

@@ -1,0 +1,201 @@
+//! The memory of one connection.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use parking_lot::Mutex;
+
+use super::unauthenticated::Eviction;
+use super::{Budgets, Payer};
+
+/// What a connection with a credential may hold outside of its payer's share, bytes. So small packets and requests take
+/// no lock of the node, and pass even if the share is used up. The limits of connections bound these bytes.
+pub const FREE_BYTES: usize = 8 << 10;
+
+/// The budget has no room. The connection must end, or its request must be refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the node has no more memory for this connection")]
+pub struct NoMemory;
+
+impl From<NoMemory> for io::Error {
+    fn from(error: NoMemory) -> Self {
+        Self::new(io::ErrorKind::OutOfMemory, error)
+    }
+}
+
+/// The memory of one connection. It is given back when the last clone and the last [`Hold`] are dropped.
+#[derive(Clone, Debug)]
+pub struct Charge(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    budgets: Arc<Budgets>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// Bytes of all its holds.
+    held: usize,
+    budget: Budget,
+}
+
+#[derive(Debug)]
+enum Budget {
+    /// `greeting`: bytes of the connection itself, and of all that was read from it.
+    Unauthenticated {
+        number: u64,
+        greeting: usize,
+        eviction: Arc<Eviction>,
+    },
+    Share(Payer),
+}
+
+/// A part of a connection's memory, such as a buffer. It is given back when this is dropped.
+#[derive(Debug)]
+pub struct Hold {
+    charge: Charge,
+    bytes: usize,
+}
+
+impl Budgets {
+    /// The charge of a new connection, which takes `bytes` before anything is read. Others may be evicted for it.
+    pub fn unauthenticated(self: &Arc<Self>, bytes: usize) -> Charge {
+        let eviction = Arc::<Eviction>::default();
+        let mut budget = self.unauthenticated.lock();
+        let number = budget.enter(eviction.clone());
+        let evicted = budget.book(number, bytes);
+        drop(budget);
+        evicted.iter().for_each(|eviction| eviction.wake());
+        self.charge(Budget::Unauthenticated { number, greeting: bytes, eviction })
+    }
+
+    /// A charge for a connection whose payer is known.
+    pub fn of(self: &Arc<Self>, payer: Payer) -> Charge {
+        self.charge(Budget::Share(payer))
+    }
+
+    fn charge(self: &Arc<Self>, budget: Budget) -> Charge {
+        Charge(Arc::new(Shared { budgets: self.clone(), state: Mutex::new(State { held: 0, budget }) }))
+    }
+
+    fn book_unauthenticated(&self, number: u64, bytes: usize, own: &Eviction) -> Result<(), NoMemory> {
+        let evicted = self.unauthenticated.lock().book(number, bytes);
+        evicted.iter().for_each(|eviction| eviction.wake());
+        if own.is_due() { Err(NoMemory) } else { Ok(()) }
+    }
+
+    /// A connection's holds change from `before` to `now` bytes. `forced`: even beyond the payer's share.
+    fn book_share(&self, payer: Payer, before: usize, now: usize, forced: bool) -> Result<(), NoMemory> {
+        let (before, now) = (before.saturating_sub(FREE_BYTES), now.saturating_sub(FREE_BYTES));
+        if before == now {
+            return Ok(());
+        }
+        let mut shares = self.shares.lock();
+        if !forced && now.saturating_sub(before) > shares.room(payer) {
+            self.refused.fetch_add(1, Ordering::Relaxed);
+            return Err(NoMemory);
+        }
+        shares.book(payer, before, now);
+        Ok(())
+    }
+}
+
+impl Charge {
+    /// A part that holds nothing yet.
+    pub fn hold(&self) -> Hold {
+        Hold { charge: self.clone(), bytes: 0 }
+    }
+
+    /// Whether the connection has shown a credential.
+    pub fn is_authenticated(&self) -> bool {
+        matches!(self.0.state.lock().budget, Budget::Share(_))
+    }
+
+    /// Counts bytes that were read before a credential. They count twice, because buffers grow by doubling.
+    ///
+    /// # Errors
+    /// The connection is evicted.
+    pub fn received(&self, bytes: usize) -> Result<(), NoMemory> {
+        let State { held, budget } = &mut *self.0.state.lock();
+        let Budget::Unauthenticated { number, greeting, eviction } = budget else { return Ok(()) };
+        *greeting += 2 * bytes;
+        self.0.budgets.book_unauthenticated(*number, *greeting + *held, eviction)
+    }
+
+    /// The connection has shown a credential of `payer`. That cancels an eviction which it has not noticed yet.
+    pub fn authenticate(&self, payer: Payer) {
+        let (budgets, mut state) = (&self.0.budgets, self.0.state.lock());
+        match std::mem::replace(&mut state.budget, Budget::Share(payer)) {
+            Budget::Unauthenticated { number, .. } => drop(budgets.unauthenticated.lock().leave(number)),
+            Budget::Share(known) if known == payer => return,
+            Budget::Share(other) => drop(budgets.book_share(other, state.held, 0, true)),
+        }
+        let _ = budgets.book_share(payer, 0, state.held, true);
+    }
+
+    /// Ready once the connection must close to make room for newer ones. Wakes only the task that polled last.
+    pub fn poll_evicted(&self, cx: &Context<'_>) -> Poll<()> {
+        match &self.0.state.lock().budget {
+            Budget::Unauthenticated { eviction, .. } => eviction.poll(cx),
+            Budget::Share(_) => Poll::Pending,
+        }
+    }
+}
+
+impl Hold {
+    /// Holds `bytes` from now on.
+    ///
+    /// # Errors
+    /// The payer's share has no room for more, or the connection is evicted. It holds as much as before.
+    #[inline]
+    pub fn resize(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        if bytes == self.bytes { Ok(()) } else { self.change(bytes, false) }
+    }
+
+    /// As [`Hold::resize`], for memory that is taken already. If that is too much, what comes next is refused.
+    pub fn force(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            let _ = self.change(bytes, true);
+        }
+    }
+
+    /// The connection's charge.
+    pub fn charge(&self) -> &Charge {
+        &self.charge
+    }
+
+    fn change(&mut self, bytes: usize, forced: bool) -> Result<(), NoMemory> {
+        let (budgets, mut state) = (&self.charge.0.budgets, self.charge.0.state.lock());
+        let held = state.held + bytes - self.bytes;
+        let booked = match &state.budget {
+            Budget::Unauthenticated { number, greeting, eviction } => {
+                budgets.book_unauthenticated(*number, greeting + held, eviction)
+            }
+            Budget::Share(payer) => budgets.book_share(*payer, state.held, held, forced),
+        };
+        if forced || bytes < self.bytes || booked.is_ok() {
+            (state.held, self.bytes) = (held, bytes);
+            return Ok(());
+        }
+        booked
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.force(0);
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        if let Budget::Unauthenticated { number, .. } = self.state.get_mut().budget
+            && self.budgets.unauthenticated.lock().leave(number).is_none()
+        {
+            self.budgets.evicted.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+use std::task::{Context, Waker};
+
+use super::*;
+
+const KIB: usize = 1 << 10;
+const MIB: usize = 1 << 20;
+const A: Payer = Payer::Broker(BrokerId(1));
+const B: Payer = Payer::Broker(BrokerId(2));
+
+fn is_evicted(charge: &Charge) -> bool {
+    charge.poll_evicted(&Context::from_waker(Waker::noop())).is_ready()
+}
+
+#[test]
+fn p12_large_connections_make_room_first_and_then_the_oldest() {
+    let budgets = Budgets::new(200 * KIB, 0);
+    let [old, large, young] = [(); 3].map(|()| budgets.unauthenticated(30 * KIB));
+    assert_eq!(large.received(50 * KIB), Ok(()));
+    let newer = budgets.unauthenticated(60 * KIB);
+    assert_eq!([&old, &large, &young, &newer].map(is_evicted), [false, true, false, false]);
+    assert_eq!(large.received(1), Err(NoMemory));
+    let newest = [(); 2].map(|()| budgets.unauthenticated(50 * KIB));
+    assert_eq!([&old, &young, &newer].map(is_evicted), [true, false, false]);
+    drop((old, large, young, newer, newest));
+    assert_eq!(budgets.stats(), BudgetStats { evicted: 2, ..BudgetStats::default() });
+}
+
+#[test]
+fn a_credential_moves_the_holds_to_its_payer_and_cancels_an_eviction() {
+    let budgets = Budgets::new(2 * MIB, 100 * MIB);
+    let charge = budgets.unauthenticated(KIB);
+    let mut hold = charge.hold();
+    assert_eq!(hold.resize(MIB + FREE_BYTES), Ok(()));
+    drop(budgets.unauthenticated(MIB));
+    assert!(is_evicted(&charge));
+    for (payer, broker) in [(A, 1), (B, 2)] {
+        charge.authenticate(payer);
+        let large = vec![(BrokerId(broker), MIB)];
+        assert_eq!(budgets.stats(), BudgetStats { clients: MIB, large, ..BudgetStats::default() });
+    }
+    assert!(!is_evicted(&charge));
+    drop((hold, charge));
+    assert_eq!(budgets.stats(), BudgetStats::default());
+}
+
+#[test]
+fn p12_a_broker_holds_as_much_as_it_leaves_to_the_others() {
+    let budgets = Budgets::new(0, 100 * MIB);
+    let [mut first, mut second, mut other, mut admin] = [A, A, B, Payer::Cluster].map(|it| budgets.of(it).hold());
+    assert_eq!(first.resize(50 * MIB + FREE_BYTES), Ok(()));
+    assert_eq!((second.resize(FREE_BYTES + 1), second.resize(FREE_BYTES)), (Err(NoMemory), Ok(())));
+    assert_eq!((other.resize(26 * MIB), other.resize(25 * MIB)), (Err(NoMemory), Ok(())));
+    assert_eq!(admin.resize(100 * MIB), Ok(()));
+    assert_eq!((first.resize(MIB), budgets.stats().refused), (Ok(()), 2));
+}
+
+#[test]
+fn subscriptions_leave_room_for_packets() {
+    let budgets = Budgets::new(0, 80 * MIB);
+    assert_eq!(budgets.book(BrokerId(1), 0, 0), 30 * MIB);
+    assert_eq!(budgets.book(BrokerId(1), 0, 30 * MIB), 0);
+    assert_eq!(budgets.of(A).hold().resize(10 * MIB), Ok(()));
+}
