@@ -41,7 +41,6 @@ mod lives;
 mod log_limit;
 mod logins;
 mod memory;
-mod monitoring;
 mod moves;
 mod older;
 mod owner;

@@ -10,6 +10,7 @@ mod action;
 mod awake;
 mod bearer;
 mod client_auth;
+mod connections;
 mod error;
 mod grpc;
 mod guesses;
@@ -32,6 +33,7 @@ mod tests;
 
 pub use action::{Action, BackupAsked, BrokerRef, StoredPage, Target};
 pub use client_auth::{AuthChange, NewAuthority, Wanted};
+pub use connections::Crowding;
 pub use error::{ApiError, ApiErrorKind};
 pub use grpc::{RETRY, routes};
 pub use hooks::HookChange;
@@ -41,6 +43,6 @@ pub use reply::{
     AccountView, AuditPage, AuditView, BackupPart, BrokerView, GroupView, LeaseView, MemberView, NamespaceView, Reply,
     RevocationView, StatusView, StoredList, StoredView, TokenView,
 };
-pub use serve::{Protocol, serve};
+pub use serve::{Port, Protocol, serve, serve_monitoring};
 pub use service::{BrokerEndpoint, ClusterView, Everywhere, IngestPort, Readiness, Service, Tools, administered_until};
 pub use time::rfc3339;

@@ -1,54 +1,54 @@
-//! The server of each protocol of the API: HTTP with or without TLS, limits of connections, and an orderly shutdown.
+//! The server of each port of the API: accepts connections with or without TLS, and stops in order. `connection` serves
+//! one of them, and `memory` counts what it holds.
+
+mod connection;
+mod memory;
 
 use std::future::Future;
-use std::io;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::net::{Accepted, BoxStream, Cut, CutSignal};
+use axum::Router;
+use futures_util::StreamExt as _;
+use futures_util::stream::{FuturesUnordered, unfold};
+use rookery_broker::Source;
+use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
+use rookery_cluster::clock::SharedClock;
+use rookery_cluster::net::BoxStream;
 use rustix::net::sockopt;
 use rustls::ServerConfig;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
-use tokio_stream::wrappers::ReceiverStream;
-use tonic::metadata::MetadataValue;
-use tonic::service::InterceptorLayer;
-use tonic::transport::Server;
-use tonic::{Request, Status};
 
-use super::Service;
-use super::awake::Awake;
-use super::bearer::ADDRESS;
-use super::{grpc, rest};
+use self::connection::Site;
+use self::memory::{Metered, Usage};
+use super::connections::{Connections, Crowding};
+use super::{Service, grpc, rest};
+use crate::listeners::budget::Budget;
 
-/// Most TLS handshakes at one time (R18). Further connections wait in the kernel's backlog.
-const HANDSHAKES: usize = 32;
-/// Longest duration of a handshake.
+/// Longest duration of a TLS handshake.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
-/// Most accepted connections that wait for the HTTP server.
-const ACCEPTED: usize = 16;
-/// Pause after an accept error of this node, such as no free file descriptor.
+/// Pause after an accept error of this node, such as no free file descriptor, and while the port is full.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Most calls at one time on one connection.
-const STREAMS: u32 = 256;
-/// A silent connection gets a ping after this time.
-const PING_EVERY: Duration = Duration::from_secs(30);
-const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// The kernel closes a connection of the REST API if the other side does not take what was sent for this long,
 /// milliseconds. Without it, a stream to a device that has vanished would take up its place for a quarter of an hour.
 const UNTAKEN_MS: u32 = 60_000;
-/// The port is crowded when less than one in so many of its connections is free.
-const CROWDED: usize = 8;
+/// The memory for the connections of the monitoring port, bytes. They never show a credential, so in the node's budget
+/// they would be the first to be closed.
+const MONITORING_BYTES: usize = 32 << 20;
 
 /// Limits of connections.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
-    /// Most connections at one time, including handshakes. Further ones wait in the kernel's backlog.
+    /// Most connections at one time, including handshakes. [`Connections`] says which of them makes room for a new one.
     pub(super) connections: usize,
-    /// How long a connection may wait before its first call. Until then the client has not shown a token.
+    /// How long a new connection has to show a credential before it may be closed for another one.
+    pub(super) protected: Duration,
+    /// How long a connection may wait before its first call.
     pub(super) first_call: Duration,
     /// How long a connection may stay open without calls. Longer than any call takes.
     pub(super) idle: Duration,
@@ -56,14 +56,18 @@ pub(super) struct Bounds {
     pub(super) grace: Duration,
 }
 
-/// There are few administrators. The node needs its file descriptors for clients.
-const MAX_CONNECTIONS: usize = 2048;
+/// The node needs its file descriptors for clients.
 pub(super) const BOUNDS: Bounds = Bounds {
-    connections: MAX_CONNECTIONS,
+    connections: 2048,
+    protected: Duration::from_secs(1),
     first_call: Duration::from_secs(10),
     idle: Duration::from_secs(300),
     grace: Duration::from_secs(2),
 };
+
+/// Enough for a few monitoring systems and probes. They pause for less than `idle` between two requests.
+const MONITORING: Bounds =
+    Bounds { connections: 64, protected: Duration::from_millis(100), idle: Duration::from_secs(90), ..BOUNDS };
 
 /// What a port speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,171 +78,149 @@ pub enum Protocol {
     Rest,
 }
 
-/// Serves on `listener` until `shutdown` resolves; with TLS if there is a configuration for it, whose ALPN must fit the
-/// protocol. All connections are closed when this function returns or is dropped.
-///
-/// # Errors
-/// The HTTP server failed as a whole. No caller can cause that.
+/// An open port.
+pub struct Port {
+    /// Its socket.
+    pub listener: TcpListener,
+    /// With this, connections use TLS. Its ALPN must fit the protocol.
+    pub tls: Option<Arc<ServerConfig>>,
+    /// The clock.
+    pub clock: SharedClock,
+    /// Counts what the port does when it is full.
+    pub crowding: Arc<Crowding>,
+}
+
+/// Serves the API on `port` until `shutdown` resolves. Connections take their memory from `budgets`. All of them are
+/// closed when this function returns or is dropped.
 pub async fn serve(
     protocol: Protocol,
     service: Service,
-    listener: TcpListener,
-    tls: Option<Arc<ServerConfig>>,
+    port: Port,
+    budgets: Arc<Budgets>,
     shutdown: impl Future<Output = ()> + Send,
-) -> io::Result<()> {
-    serve_within(BOUNDS, protocol, service, listener, tls, shutdown).await
+) {
+    serve_within(BOUNDS, protocol, service, port, budgets, shutdown).await;
+}
+
+/// As [`serve`], for routes that need no credential.
+pub async fn serve_monitoring(routes: Router, port: Port, shutdown: impl Future<Output = ()> + Send) {
+    let site = Site { protocol: Protocol::Rest, routes, service: None, bounds: MONITORING };
+    run(site, port, Budgets::new(MONITORING_BYTES, 0), shutdown).await;
 }
 
 pub(super) async fn serve_within(
     bounds: Bounds,
     protocol: Protocol,
     service: Service,
-    listener: TcpListener,
-    tls: Option<Arc<ServerConfig>>,
+    port: Port,
+    budgets: Arc<Budgets>,
     shutdown: impl Future<Output = ()> + Send,
-) -> io::Result<()> {
-    // Closes the connections when it is dropped, so also if this function ends early.
-    let cut = Arc::new(Cut::new());
-    let (to_server, connections) = mpsc::channel(ACCEPTED);
-    let acceptor = Arc::new(Acceptor { protocol, tls: tls.map(TlsAcceptor::from), bounds, to_server });
-    let messages = service.messages().clone();
-    let crowd = messages.clone();
-    let note_crowded = move |crowded| {
-        if protocol == Protocol::Rest {
-            crowd.note_crowded(crowded);
-        }
-    };
-    let mut accepting = JoinSet::new();
-    accepting.spawn(accept_all(listener, acceptor, cut.clone(), note_crowded));
-    let (end, ended) = tokio::sync::oneshot::channel::<()>();
+) {
     let routes = match protocol {
-        Protocol::Grpc => grpc::routes(service),
-        Protocol::Rest => rest::router(service).into(),
+        Protocol::Grpc => grpc::routes(service.clone()).prepare().into_axum_router(),
+        Protocol::Rest => rest::router(service.clone()),
     };
-    let server = Server::builder()
-        .accept_http1(protocol == Protocol::Rest)
-        .max_concurrent_streams(STREAMS)
-        .http2_keepalive_interval(Some(PING_EVERY))
-        .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .layer(InterceptorLayer::new(note_call))
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(ReceiverStream::new(connections), async {
-            // An error means that the sender is gone, which also means stop.
-            let _ = ended.await;
-        });
-    tokio::pin!(server);
+    let messages = service.messages().clone();
+    let shutdown = async move {
+        shutdown.await;
+        // Otherwise subscriptions would use up all the time for calls in progress.
+        messages.stop();
+    };
+    run(Site { protocol, routes, service: Some(service), bounds }, port, budgets, shutdown).await;
+}
+
+async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Future<Output = ()> + Send) {
+    let (site, stop, mut tasks) = (Arc::new(site), watch::Sender::new(false), JoinSet::new());
+    let connections = Connections::new(site.bounds.connections, site.bounds.protected, port.crowding.clone());
+    let acceptor = Acceptor { protocol: site.protocol, port, connections, budgets };
+    let start = |Accepted { stream, usage, from }| {
+        while tasks.try_join_next().is_some() {}
+        tasks.spawn(site.clone().serve(stream, usage, from, stop.subscribe()));
+    };
+    let steps = Budget::new();
     tokio::select! {
-        result = &mut server => return result.map_err(io::Error::other),
+        () = steps.per_turn(acceptor.accept_all(&steps, start)) => {}
         () = shutdown => {}
     }
-    // Otherwise subscriptions would use up all the time for calls in progress.
-    messages.stop();
-    accepting.shutdown().await;
-    drop(end);
-    let in_time = tokio::time::timeout(bounds.grace, &mut server).await;
-    if let Ok(result) = in_time {
-        return result.map_err(io::Error::other);
-    }
-    cut.now();
-    // A closed connection ends when it is polled next, and `cut.now` causes that.
-    tokio::time::timeout(bounds.grace, server).await.unwrap_or(Ok(())).map_err(io::Error::other)
+    drop(acceptor);
+    stop.send_replace(true);
+    let _ = tokio::time::timeout(site.bounds.grace, async { while tasks.join_next().await.is_some() {} }).await;
+    tasks.shutdown().await;
 }
 
-/// Notices the calls of a connection, and counts it for [`Bounds::connections`].
-#[derive(Clone)]
-struct Calls {
-    made: Arc<Notify>,
-    address: Option<IpAddr>,
-    _permit: Arc<OwnedSemaphorePermit>,
+struct Accepted {
+    stream: BoxStream,
+    usage: Arc<Usage>,
+    from: IpAddr,
 }
 
-/// Also writes the caller's address to the request, instead of what the caller wrote there.
-fn note_call(mut request: Request<()>) -> Result<Request<()>, Status> {
-    request.metadata_mut().remove(ADDRESS);
-    if let Some(calls) = request.extensions().get::<Calls>().cloned() {
-        calls.made.notify_one();
-        request.extensions_mut().insert(Awake(calls.made.clone()));
-        if let Some(address) = calls.address.and_then(|address| MetadataValue::try_from(address.to_string()).ok()) {
-            request.metadata_mut().insert(ADDRESS, address);
-        }
-    }
-    Ok(request)
-}
-
-/// Resolves when a connection has had no call for too long.
-async fn silent(calls: Arc<Notify>, bounds: Bounds) {
-    let mut patience = bounds.first_call;
-    while tokio::time::timeout(patience, calls.notified()).await.is_ok() {
-        patience = bounds.idle;
-    }
-}
-
-type ToServer = mpsc::Sender<io::Result<Accepted<BoxStream, Calls>>>;
-
-/// Accepts connections and passes them to the HTTP server.
 struct Acceptor {
     protocol: Protocol,
-    tls: Option<TlsAcceptor>,
-    bounds: Bounds,
-    to_server: ToServer,
+    port: Port,
+    connections: Arc<Connections>,
+    budgets: Arc<Budgets>,
 }
 
 impl Acceptor {
-    async fn admit(&self, stream: TcpStream, permit: OwnedSemaphorePermit, cut: CutSignal) {
-        // A client that has left already has none.
-        let address = stream.peer_addr().ok().map(|from| from.ip().to_canonical());
-        let stream: BoxStream = match &self.tls {
-            None => Box::pin(stream),
-            Some(acceptor) => match tokio::time::timeout(HANDSHAKE_DEADLINE, acceptor.accept(stream)).await {
-                Ok(Ok(stream)) => Box::pin(stream),
-                Ok(Err(error)) => return tracing::debug!(%error, "a TLS handshake on the API port failed"),
-                Err(_) => return tracing::debug!("a TLS handshake on the API port took too long"),
-            },
-        };
-        let (made, bounds) = (Arc::new(Notify::new()), self.bounds);
-        let calls = Calls { made: made.clone(), address, _permit: Arc::new(permit) };
-        let over = Box::pin(async move {
+    /// Accepts connections, and gives each to `start` after its handshake. This one task performs all handshakes, a few
+    /// steps in each turn (R18). One that waits for its client delays nobody.
+    async fn accept_all(&self, steps: &Budget, mut start: impl FnMut(Accepted)) {
+        let mut accepted = pin!(unfold((), async |()| Some((self.accept().await, ()))));
+        let mut handshakes = FuturesUnordered::new();
+        loop {
             tokio::select! {
-                () = cut => {}
-                () = silent(made, bounds) => tracing::debug!("closing a connection on the API port that made no calls"),
+                Some(accepted) = accepted.next() => match &self.port.tls {
+                    Some(tls) => handshakes.push(steps.meter(secure(tls.clone().into(), accepted))),
+                    None => start(accepted),
+                },
+                Some(secured) = handshakes.next(), if !handshakes.is_empty() => secured.into_iter().for_each(&mut start),
             }
-        });
-        // An error means that the server is stopping.
-        let _ = self.to_server.send(Ok(Accepted::new(stream, over, calls))).await;
-    }
-}
-
-/// `note_crowded` is told after each connection whether hardly any more fit.
-async fn accept_all(listener: TcpListener, acceptor: Arc<Acceptor>, cut: Arc<Cut>, note_crowded: impl Fn(bool) + Send) {
-    let connection_permits = Arc::new(Semaphore::new(acceptor.bounds.connections));
-    let handshake_permits = Arc::new(Semaphore::new(HANDSHAKES));
-    let mut handshakes = JoinSet::new();
-    // The semaphores are never closed.
-    while let (Ok(permit), Ok(handshake)) =
-        (connection_permits.clone().acquire_owned().await, handshake_permits.clone().acquire_owned().await)
-    {
-        while handshakes.try_join_next().is_some() {}
-        let Some(stream) = accept(&listener).await else { continue };
-        note_crowded(connection_permits.available_permits() < acceptor.bounds.connections.div_ceil(CROWDED));
-        if acceptor.protocol == Protocol::Rest {
-            // Some containers have no such option, which is no reason to refuse the connection.
-            let _ = sockopt::set_tcp_user_timeout(&stream, UNTAKEN_MS);
         }
-        let (acceptor, cut) = (acceptor.clone(), cut.signal());
-        handshakes.spawn(async move {
-            acceptor.admit(stream, permit, cut).await;
-            drop(handshake);
-        });
     }
-}
 
-async fn accept(listener: &TcpListener) -> Option<TcpStream> {
-    match listener.accept().await.and_then(|(stream, _)| stream.set_nodelay(true).map(|()| stream)) {
-        Ok(stream) => Some(stream),
-        Err(error) => {
-            tracing::warn!(%error, "a connection to the API port could not be accepted");
+    /// The next connection, once the port has room for it. Further ones wait in the kernel's backlog.
+    async fn accept(&self) -> Accepted {
+        let (socket, from) = self.next_socket().await;
+        let bytes = SOCKET_BYTES + HTTP_BYTES + if self.port.tls.is_some() { TLS_BYTES } else { 0 };
+        let charge = || self.budgets.unauthenticated(bytes);
+        loop {
+            if let Some(connection) = self.connections.enter(self.port.clock.now(), Source::of(from), charge) {
+                let usage = Usage::new(connection);
+                return Accepted { stream: Box::pin(Metered::new(socket, usage.clone())), usage, from };
+            }
             tokio::time::sleep(ACCEPT_PAUSE).await;
-            None
         }
     }
+
+    async fn next_socket(&self) -> (TcpStream, IpAddr) {
+        loop {
+            match self.port.listener.accept().await {
+                Ok((socket, from)) => {
+                    // Some containers have no such options, which is no reason to refuse the connection.
+                    let _ = socket.set_nodelay(true);
+                    if self.protocol == Protocol::Rest {
+                        let _ = sockopt::set_tcp_user_timeout(&socket, UNTAKEN_MS);
+                    }
+                    return (socket, from.ip().to_canonical());
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "a connection to a port of the API could not be accepted");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+async fn secure(tls: TlsAcceptor, Accepted { stream, usage, from }: Accepted) -> Option<Accepted> {
+    let shaken = tokio::select! {
+        shaken = tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(stream)) => shaken,
+        () = usage.connection().evicted() => return None,
+    };
+    match shaken {
+        Ok(Ok(stream)) => return Some(Accepted { stream: Box::pin(stream), usage, from }),
+        Ok(Err(error)) => tracing::debug!(%error, "a TLS handshake on the API port failed"),
+        Err(_) => tracing::debug!("a TLS handshake on the API port took too long"),
+    }
+    None
 }

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_broker::budgets::Budgets;
 use rookery_broker::core::Settings;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
@@ -27,7 +28,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Status};
 
-use super::serve::{BOUNDS, Bounds, Protocol, serve_within};
+use super::serve::{BOUNDS, Bounds, Port, Protocol, serve_within};
 use super::*;
 use crate::auth::{Sealer, Verifier, new_api_token};
 use crate::messages::fake::Fake;
@@ -37,6 +38,7 @@ mod accounts;
 mod audit;
 mod client_auth;
 mod clients;
+mod crowded;
 mod guesses;
 mod hooks;
 mod keys;
@@ -165,7 +167,7 @@ struct World {
     address: SocketAddr,
     stop: oneshot::Sender<()>,
     /// Stops the server when it is dropped.
-    server: JoinSet<std::io::Result<()>>,
+    server: JoinSet<()>,
 }
 
 impl World {
@@ -218,7 +220,14 @@ impl World {
         let (stop, stopped) = oneshot::channel();
         let stopped = async { drop(stopped.await) };
         let mut server = JoinSet::new();
-        server.spawn(serve_within(bounds, Protocol::Grpc, service.clone(), listener, config, stopped));
+        server.spawn(serve_within(
+            bounds,
+            Protocol::Grpc,
+            service.clone(),
+            port(listener, config),
+            Budgets::unlimited(),
+            stopped,
+        ));
         let channel = endpoint.connect_lazy();
         let token = Self::token_of(&metadata, Scope::All).await;
         Self { channel, service, token, metadata, others, gate, behind, address, stop, server }
@@ -266,6 +275,10 @@ impl World {
         world.create_broker("demo", "hello").await.unwrap();
         world
     }
+}
+
+fn port(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Port {
+    Port { listener, tls, clock: Arc::new(SystemClock), crowding: Arc::default() }
 }
 
 fn ask_as<T>(token: &str, message: T) -> Request<T> {

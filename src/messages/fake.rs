@@ -1,6 +1,7 @@
 //! Stands in for a node: one broker, one client, and a worker that the test plays.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_broker::Mail;

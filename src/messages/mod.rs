@@ -17,7 +17,6 @@ mod stream;
 mod tests;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use ask::{Asked, MOST_PATIENCE};
 pub use durable::Durable;
@@ -85,8 +84,6 @@ struct Inner {
     sessions: Sessions,
     connections: Quota,
     bodies: Quota,
-    /// The port has hardly any place for further connections.
-    crowded: AtomicBool,
     over: watch::Sender<bool>,
 }
 
@@ -101,7 +98,6 @@ impl Messages {
             sessions: Sessions::default(),
             connections: Quota::new(CONNECTIONS),
             bodies: Quota::new(room::BODY_BYTES),
-            crowded: AtomicBool::new(false),
             over: watch::Sender::new(false),
         }))
     }
@@ -109,16 +105,6 @@ impl Messages {
     /// The node's part.
     pub fn gate(&self) -> &dyn Gate {
         &*self.0.gate
-    }
-
-    /// Notes whether the port for these requests has hardly any place for further connections.
-    pub fn note_crowded(&self, crowded: bool) {
-        self.0.crowded.store(crowded, Ordering::Relaxed);
-    }
-
-    /// Whether a program should close its connection when it has its answer, to make place for others.
-    pub fn is_crowded(&self) -> bool {
-        self.0.crowded.load(Ordering::Relaxed)
     }
 
     /// Ends all subscriptions, because the node stops. Their programs go on at another node.

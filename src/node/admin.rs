@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use rookery_broker::budgets::Budgets;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus};
 use rookery_cluster::control::{AppliedPort, SharedControl, SharedMeta, await_everywhere};
@@ -25,12 +26,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::backup::Backups;
-use super::monitoring::Bounded;
 use super::older::Folder;
 use super::owner::note_address;
 use super::threads::Threads;
 use super::{NodeError, clients, distant};
-use crate::api::{self, BackupAsked, BackupPart, ClusterView, Everywhere, Protocol, Readiness, Service};
+use crate::api::{
+    self, BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
+};
 use crate::config::Config;
 use crate::telemetry::{self, Health, Page};
 
@@ -143,6 +145,7 @@ impl ClusterView for Admin {
 struct WithApi {
     health: Arc<dyn Health>,
     service: Service,
+    crowding: Arc<Crowding>,
 }
 
 impl Health for WithApi {
@@ -156,6 +159,11 @@ impl Health for WithApi {
             "rookery_api_refused_total",
             "Calls of the administration API refused because of their API token, by reason.",
             self.service.refused().map(|(why, n)| ([("reason", why.to_owned())], n)),
+        );
+        page.counters(
+            "rookery_api_crowded_total",
+            "Connections that were closed, and requests that were refused, because a port of the API was full.",
+            self.crowding.counted().map(|(outcome, n)| ([("outcome", outcome.to_owned())], n)),
         );
     }
 }
@@ -179,6 +187,7 @@ impl ApiPorts {
         health: Arc<dyn Health>,
         tls: &NodeTls,
         clock: SharedClock,
+        budgets: &Arc<Budgets>,
     ) -> Result<Self, NodeError> {
         let grpc = bind("api.grpc", config.api.grpc).await?;
         let rest = match config.api.rest {
@@ -196,7 +205,7 @@ impl ApiPorts {
         let mut administration = vec![(Protocol::Grpc, grpc, grpc_tls, Handle::current())];
         let mut rest_threads = None;
         if let Some((rest, at)) = rest {
-            let rest_tls = uses_tls(at).then(|| tls.rest_config(clock)).transpose()?;
+            let rest_tls = uses_tls(at).then(|| tls.rest_config(clock.clone())).transpose()?;
             // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
             let threads = Threads::rest().map_err(NodeError::Threads)?;
             let rest = threads.adopt(rest).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
@@ -214,24 +223,15 @@ impl ApiPorts {
                 () = ended => {}
             }
         });
-        let health = Arc::new(WithApi { health, service: service.clone() });
-        for (protocol, port, tls, threads) in administration {
-            let (service, ended) = (service.clone(), stopped(stop.subscribe()));
-            let serve = async move {
-                if let Err(error) = api::serve(protocol, service, port, tls, ended).await {
-                    tracing::error!(%error, ?protocol, "the administration API stopped");
-                }
-            };
-            tasks.spawn_on(serve, &threads);
+        let crowding = Arc::<Crowding>::default();
+        let health = Arc::new(WithApi { health, service: service.clone(), crowding: crowding.clone() });
+        let port = |listener, tls| Port { listener, tls, clock: clock.clone(), crowding: crowding.clone() };
+        for (protocol, listener, tls, threads) in administration {
+            let (port, ended) = (port(listener, tls), stopped(stop.subscribe()));
+            tasks.spawn_on(api::serve(protocol, service.clone(), port, budgets.clone(), ended), &threads);
         }
         if let Some(http) = http {
-            let ended = stopped(stop.subscribe());
-            tasks.spawn(async move {
-                let served = axum::serve(Bounded::new(http), telemetry::router(health)).with_graceful_shutdown(ended);
-                if let Err(error) = served.await {
-                    tracing::error!(%error, "the monitoring port stopped");
-                }
-            });
+            tasks.spawn(api::serve_monitoring(telemetry::router(health), port(http, None), stopped(stop.subscribe())));
         }
         Ok(Self { stop, tasks, _rest_threads: rest_threads })
     }

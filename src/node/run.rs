@@ -267,7 +267,8 @@ impl Node {
             outbound: services.outbound.clone(),
         };
         let ca = tls.ca_hash();
-        let api = ApiPorts::open(config, Service::new(tools), health.clone(), &tls, clock.clone()).await?;
+        let service = Service::new(tools);
+        let api = ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?;
         parts::keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(distant::watch(files.node, metadata.clone(), peers.distances()));
         parts::keep_keys(&mut tasks, &authority, &consensus);

@@ -476,6 +476,7 @@ pub const MODULES: &[Module] = &[
             "src/logins",
             "src/outbound",
             TOPICS,
+            "broker/src",
             "broker/src/core",
             "src/messages",
         ],
@@ -498,14 +499,15 @@ pub const MODULES: &[Module] = &[
             INGEST_LOG,
             "src/api",
             "src/auth",
+            "broker/src",
             "broker/src/core",
             "src/messages",
         ],
     ),
     driver(
         "src/api/serve",
-        &["rustix", "rustls", "tokio", "tokio_rustls", "tokio_stream", "tonic"],
-        &[NET, PKI, "src/api", "src/api/grpc", "src/api/rest"],
+        &["axum", "futures_util", "hyper", "hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls"],
+        &[CLOCK, NET, "broker/src", "src/api", "src/api/grpc", "src/api/rest", "src/listeners"],
     ),
     // The composition root connects the drivers, so it may use all of them.
     driver(

@@ -37,7 +37,7 @@ use super::reply::Reply;
 use super::service::{Call, Service};
 
 /// Largest request, bytes. The largest useful one names 100 client IDs.
-const MAX_REQUEST_BYTES: usize = 256 << 10;
+pub(super) const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// An entry in the metadata of a status. `no` means that the same call fails again until somebody acts.
 pub const RETRY: &str = "rookery-retry";
@@ -73,7 +73,7 @@ pub fn routes(service: Service) -> Routes {
         .with_service_name("rookery.ingest.v1.Ingests")
         .build_v1();
     match reflection {
-        Ok(reflection) => routes = routes.add_service(reflection),
+        Ok(reflection) => routes = routes.add_service(reflection.max_decoding_message_size(MAX_REQUEST_BYTES)),
         Err(error) => tracing::error!(%error, "bug: the API's descriptors are invalid; gRPC reflection is off"),
     }
     routes
@@ -112,7 +112,7 @@ impl GrpcApi {
     }
 }
 
-fn status(error: ApiError) -> Status {
+pub(super) fn status(error: ApiError) -> Status {
     let code = match error.kind {
         ApiErrorKind::Invalid => Code::InvalidArgument,
         ApiErrorKind::Unauthenticated => Code::Unauthenticated,

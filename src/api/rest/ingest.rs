@@ -54,7 +54,7 @@ pub fn find(path: &str) -> Option<Way<'_>> {
 }
 
 /// Why a request is refused.
-struct Refusal(StatusCode, String);
+pub struct Refusal(StatusCode, String);
 
 /// The answer to a request.
 pub async fn respond(service: &Service, way: Way<'_>, parts: &Parts, body: Body) -> Response {
@@ -80,7 +80,7 @@ fn accepted((): ()) -> Response {
     StatusCode::ACCEPTED.into_response()
 }
 
-fn refuse(Refusal(status, error): Refusal, method: &'static str) -> Response {
+pub fn refuse(Refusal(status, error): Refusal, method: &'static str) -> Response {
     let mut response = (status, axum::Json(json!({ "error": error }))).into_response();
     let header = match status {
         StatusCode::SERVICE_UNAVAILABLE => Some((RETRY_AFTER, "1")),

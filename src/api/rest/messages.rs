@@ -11,19 +11,21 @@ mod publish;
 mod subscribe;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_MAX_AGE,
-    CONNECTION, HOST,
+    HOST,
 };
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 pub use document::describe;
 use percent_encoding::percent_decode_str;
+use rookery_broker::budgets::Payer;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::ReasonCode;
 
@@ -35,6 +37,7 @@ use super::given::Given;
 use super::{BASE, envelope, text};
 use crate::api::action::{BrokerRef, account};
 use crate::api::bearer::{ADDRESS, address, bearer};
+use crate::api::connections::Connection;
 use crate::api::service::{Barred, Call, Service, Shown};
 use crate::auth::Denied;
 use crate::messages::Refused;
@@ -90,10 +93,6 @@ pub async fn respond(service: &Service, way: &Way<'_>, parts: &Parts, body: Body
             Deed::Publish | Deed::Ask => envelope::failure(&failure),
         }),
     };
-    // Many devices publish one message and then leave their connection open. HTTP/2 has no such header.
-    if way.deed == Deed::Publish && parts.version <= Version::HTTP_11 && service.messages().is_crowded() {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    }
     response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     response
 }
@@ -136,6 +135,9 @@ async fn answer(service: &Service, way: &Way<'_>, parts: &Parts, body: Body) -> 
     let topic = percent_decode_str(way.topic).decode_utf8();
     let topic = topic.map_err(|_| Failure::new(INVALID, "the topic in the URL is not UTF-8"))?.into_owned();
     let by = admit(service, way, parts, &given).await?;
+    if let Some(connection) = parts.extensions.get::<Arc<Connection>>() {
+        connection.admit(Some(Payer::Broker(by.broker)))?;
+    }
     let address = text(&parts.headers, ADDRESS).and_then(address).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
     let visit = Visit { service, by, topic, given, parts, from: SocketAddr::new(address, 0) };
     match way.deed {

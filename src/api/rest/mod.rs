@@ -18,9 +18,9 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::extract::{Request, State};
-use axum::http::header::{CONTENT_LENGTH, IF_MATCH};
+use axum::http::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONTENT_LENGTH, IF_MATCH};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method};
+use axum::http::{HeaderMap, HeaderValue, Method};
 use axum::response::Response;
 use futures_util::StreamExt as _;
 use rookery_cluster::clock::UnixMillis;
@@ -58,6 +58,29 @@ pub fn router(service: Service) -> Router {
 
 async fn handle(State(service): State<Service>, request: Request) -> Response {
     respond(&service, request).await
+}
+
+/// The answer to a request for `path` that is refused before anything else is looked at.
+pub(super) fn refusal(path: &str, error: ApiError) -> Response {
+    if ingest::find(path).is_some() {
+        return ingest::refuse(error.into(), "POST");
+    }
+    let mut response = envelope::failure(&error.into());
+    if messages::find(path).is_some() {
+        response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+    }
+    response
+}
+
+/// Most bytes of the request's body that are kept before its credential is checked. Messages and the data of ingests are
+/// read only after that, and have budgets of their own.
+pub(super) fn body_bytes(request: &Request<impl axum::body::HttpBody>) -> usize {
+    let path = request.uri().path();
+    if messages::find(path).is_some() || matches!(ingest::find(path), Some(ingest::Way::Data)) {
+        return 0;
+    }
+    let announced = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    announced.map_or(MAX_BODY_BYTES, |bytes| bytes.min(MAX_BODY_BYTES))
 }
 
 /// The answer to a request.

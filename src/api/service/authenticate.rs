@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_broker::budgets::Payer;
 use rookery_cluster::metadata::{ApiToken, Origin, Scope, State, TokenGrant};
 
 use super::{Call, Service};
@@ -9,7 +10,7 @@ use crate::api::action::Action;
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
 use crate::api::time::rfc3339;
-use crate::auth::{TokenDenied, check_api_token, is_ingest_bearer, is_owner, named_api_token};
+use crate::auth::{IngestKey, TokenDenied, check_api_token, is_ingest_bearer, is_owner, named_api_token};
 
 /// Who the audit log says it was if somebody can read a node's data folder.
 const OWNER: &str = "owner of a data folder";
@@ -37,6 +38,23 @@ impl Identity {
 }
 
 impl Service {
+    /// Who pays for the memory of a request with this API token or ingest key, if this node knows it to be valid. That
+    /// allows the request nothing.
+    pub(in crate::api) fn payer(&self, shown: &str) -> Option<Payer> {
+        let (state, now) = (self.0.metadata.view(), self.0.clock.wall());
+        if is_ingest_bearer(shown) {
+            let key = IngestKey::check_bearer(&state, &self.0.sealer, shown, now).ok()?;
+            return Some(Payer::Broker(key.ingest.broker));
+        }
+        if is_owner(&self.0.sealer, shown, now) {
+            return Some(Payer::Cluster);
+        }
+        Some(match check_api_token(&state, shown, now).ok()?.scope {
+            Scope::All => Payer::Cluster,
+            Scope::Account(account) => Payer::Account(account),
+        })
+    }
+
     /// Who asks for `action`, and a state that confirms it.
     pub(super) async fn identify(&self, call: &Call<'_>, action: &Action) -> Result<(Identity, Arc<State>), ApiError> {
         match call.token.filter(|token| is_ingest_bearer(token)) {

@@ -116,18 +116,6 @@ async fn a_payload_that_does_not_come_takes_no_memory() {
 }
 
 #[tokio::test]
-async fn a_crowded_port_wants_publishers_to_leave() {
-    let world = World::with_broker().await;
-    let authorization = format!("Bearer {SECRET}");
-    let headers = [("authorization", authorization.as_str())];
-    for crowded in [true, false] {
-        world.service.messages().note_crowded(crowded);
-        let response = world.send(Method::POST, "/publish/own/a", &headers, "1").await;
-        assert_eq!((response.status().as_u16(), response.headers().contains_key("connection")), (200, crowded));
-    }
-}
-
-#[tokio::test]
 async fn who_may_not_publish_is_told_why() {
     let world = World::at_latest_level().await;
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;

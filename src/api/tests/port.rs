@@ -17,7 +17,7 @@ use super::*;
 const SOON: Duration = Duration::from_millis(50);
 
 /// Resolves when the server has closed the connection.
-async fn closed(mut stream: TcpStream) {
+pub(super) async fn closed(mut stream: TcpStream) {
     let mut bytes = [0; 256];
     while stream.read(&mut bytes).await.is_ok_and(|n| n > 0) {}
 }
@@ -38,7 +38,7 @@ async fn reflection_lists_the_services() {
 }
 
 /// A node's certificate, and that of its authority as PEM.
-fn node_tls() -> (NodeTls, String) {
+pub(super) fn node_tls() -> (NodeTls, String) {
     let (clock, rng) = (Arc::new(SystemClock), SystemRng);
     let now: UnixMillis = rookery_cluster::clock::Clock::wall(&SystemClock);
     let ca = ClusterCa::generate(ClusterId(1), now, &rng).unwrap();
@@ -57,7 +57,8 @@ async fn the_rest_api_speaks_both_versions_of_http_with_tls() {
     let url = format!("https://localhost:{}/client/v4/memberships", listener.local_addr().unwrap().port());
     let config = Some(tls.rest_config(Arc::new(SystemClock)).unwrap());
     let mut server = JoinSet::new();
-    server.spawn(serve_within(BOUNDS, Protocol::Rest, world.service.clone(), listener, config, std::future::pending()));
+    let (port, budgets) = (port(listener, config), Budgets::unlimited());
+    server.spawn(serve_within(BOUNDS, Protocol::Rest, world.service.clone(), port, budgets, std::future::pending()));
     let old = reqwest::Client::builder().http1_only();
     for (client, version) in [(old, reqwest::Version::HTTP_11), (reqwest::Client::builder(), reqwest::Version::HTTP_2)]
     {
@@ -94,7 +95,7 @@ async fn the_end_waits_for_calls_but_not_for_ever() {
     }
     let silent = TcpStream::connect(world.address).await.unwrap();
     world.stop.send(()).unwrap();
-    world.server.join_next().await.unwrap().unwrap().unwrap();
+    world.server.join_next().await.unwrap().unwrap();
     call.join_next().await.unwrap().unwrap().unwrap_err();
     closed(silent).await;
     assert!(TcpStream::connect(world.address).await.is_err(), "the port is closed");
