@@ -15,8 +15,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use rookery_cluster::ids::{AccountId, BrokerId};
+use rookery_cluster::quota::Holder;
 
 pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
+pub use self::shares::Holders;
 use self::shares::Shares;
 use self::unauthenticated::Unauthenticated;
 use crate::core::SubscriptionBudget;
@@ -65,9 +67,15 @@ pub struct BudgetStats {
 
 impl Budgets {
     /// `unauthenticated` bytes for connections without a credential, and `clients` bytes for all payers together.
-    pub fn new(unauthenticated: usize, clients: usize) -> Arc<Self> {
-        let (unauthenticated, shares) = (Unauthenticated::new(unauthenticated).into(), Shares::new(clients).into());
+    pub fn shared_by(holders: Holders, unauthenticated: usize, clients: usize) -> Arc<Self> {
+        let (unauthenticated, shares) =
+            (Unauthenticated::new(unauthenticated).into(), Shares::new(clients, holders).into());
         Arc::new(Self { unauthenticated, shares, evicted: AtomicU64::new(0), refused: AtomicU64::new(0) })
+    }
+
+    /// As [`Budgets::shared_by`], for brokers that belong to no account.
+    pub fn new(unauthenticated: usize, clients: usize) -> Arc<Self> {
+        Self::shared_by(Box::new(|broker| Holder::NODE.broker(broker)), unauthenticated, clients)
     }
 
     /// Budgets that refuse nothing.
@@ -85,9 +93,11 @@ impl Budgets {
 }
 
 impl SubscriptionBudget for Budgets {
-    fn book(&self, broker: BrokerId, before: usize, now: usize) -> usize {
-        let mut shares = self.shares.lock();
-        shares.book(Payer::Broker(broker), before, now);
-        shares.room_for_subscriptions(Payer::Broker(broker))
+    fn book(&self, broker: BrokerId, before: usize, now: usize) {
+        self.shares.lock().book(Payer::Broker(broker), before, now);
+    }
+
+    fn has_room(&self, broker: BrokerId, more: usize) -> bool {
+        self.shares.lock().has_room_for_subscriptions(Payer::Broker(broker), more)
     }
 }

@@ -193,7 +193,7 @@ mod tests {
 
     #[tokio::test]
     async fn large_output_counts_as_long_as_the_connection_lasts() {
-        let budgets = Budgets::new(0, 1 << 20);
+        let budgets = Budgets::new(0, 2 << 20);
         let new = || Measured::new(tokio::io::sink(), &budgets.of(Payer::Broker(rookery_cluster::ids::BrokerId(1))));
         let (mut first, mut second, large) = (new(), new(), vec![0; 1 << 20]);
         first.write_all(&large).await.unwrap();

@@ -30,8 +30,6 @@ use super::connections::{Connections, Crowding};
 use super::{Service, grpc, rest};
 use crate::listeners::budget::Budget;
 
-/// Longest duration of a TLS handshake.
-const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 /// Pause after an accept error of this node, such as no free file descriptor, and while the port is full.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// The kernel closes a connection of the REST API if the other side does not take what was sent for this long,
@@ -48,6 +46,8 @@ pub(super) struct Bounds {
     pub(super) connections: usize,
     /// How long a new connection has to show a credential before it may be closed for another one.
     pub(super) protected: Duration,
+    /// Longest duration of a TLS handshake.
+    pub(super) handshake: Duration,
     /// How long a connection may wait before its first call.
     pub(super) first_call: Duration,
     /// How long a connection may stay open without calls. Longer than any call takes.
@@ -60,14 +60,20 @@ pub(super) struct Bounds {
 pub(super) const BOUNDS: Bounds = Bounds {
     connections: 2048,
     protected: Duration::from_secs(1),
+    handshake: Duration::from_secs(5),
     first_call: Duration::from_secs(10),
     idle: Duration::from_secs(300),
     grace: Duration::from_secs(2),
 };
 
 /// Enough for a few monitoring systems and probes. They pause for less than `idle` between two requests.
-const MONITORING: Bounds =
-    Bounds { connections: 64, protected: Duration::from_millis(100), idle: Duration::from_secs(90), ..BOUNDS };
+const MONITORING: Bounds = Bounds {
+    connections: 64,
+    protected: Duration::from_millis(100),
+    first_call: Duration::from_secs(90),
+    idle: Duration::from_secs(90),
+    ..BOUNDS
+};
 
 /// What a port speaks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +138,7 @@ pub(super) async fn serve_within(
 async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Future<Output = ()> + Send) {
     let (site, stop, mut tasks) = (Arc::new(site), watch::Sender::new(false), JoinSet::new());
     let connections = Connections::new(site.bounds.connections, site.bounds.protected, port.crowding.clone());
-    let acceptor = Acceptor { protocol: site.protocol, port, connections, budgets };
+    let acceptor = Acceptor { protocol: site.protocol, handshake: site.bounds.handshake, port, connections, budgets };
     let start = |Accepted { stream, usage, from }| {
         while tasks.try_join_next().is_some() {}
         tasks.spawn(site.clone().serve(stream, usage, from, stop.subscribe()));
@@ -156,6 +162,7 @@ struct Accepted {
 
 struct Acceptor {
     protocol: Protocol,
+    handshake: Duration,
     port: Port,
     connections: Arc<Connections>,
     budgets: Arc<Budgets>,
@@ -170,7 +177,7 @@ impl Acceptor {
         loop {
             tokio::select! {
                 Some(accepted) = accepted.next() => match &self.port.tls {
-                    Some(tls) => handshakes.push(steps.meter(secure(tls.clone().into(), accepted))),
+                    Some(tls) => handshakes.push(steps.meter(secure(tls.clone().into(), self.handshake, accepted))),
                     None => start(accepted),
                 },
                 Some(secured) = handshakes.next(), if !handshakes.is_empty() => secured.into_iter().for_each(&mut start),
@@ -212,9 +219,9 @@ impl Acceptor {
     }
 }
 
-async fn secure(tls: TlsAcceptor, Accepted { stream, usage, from }: Accepted) -> Option<Accepted> {
+async fn secure(tls: TlsAcceptor, deadline: Duration, Accepted { stream, usage, from }: Accepted) -> Option<Accepted> {
     let shaken = tokio::select! {
-        shaken = tokio::time::timeout(HANDSHAKE_DEADLINE, tls.accept(stream)) => shaken,
+        shaken = tokio::time::timeout(deadline, tls.accept(stream)) => shaken,
         () = usage.connection().evicted() => return None,
     };
     match shaken {

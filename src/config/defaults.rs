@@ -232,7 +232,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
         default: "2048",
         doc: "Memory for subscriptions, unfinished packets and requests, topic aliases and the buffers of WebSockets, \
-              of all brokers together. One broker may use as much as it leaves free for the others. Above that, its \
+              of all brokers together. A broker that is alone may use half of it. Above its share, its \
               subscriptions are refused, and connections that need more are closed. In a cgroup with a memory \
               limit, the default is at most a quarter of it.",
     },

@@ -1,5 +1,7 @@
 use std::time::Duration;
 
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use rookery_broker::core::Settings;

@@ -187,7 +187,7 @@ impl Node {
         );
         let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
         let services = NodeServices::new(Parts {
-            budgets: parts::budgets(config),
+            budgets: parts::budgets(config, &metadata),
             lease: lease.clone(),
             metadata: metadata.clone(),
             sessions: sessions.clone(),

@@ -290,7 +290,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, HANDLE, IDS, LIMITS, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
+        &[CLOCK, HANDLE, IDS, LIMITS, QUOTA, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
     ),
     driver(
         "src/listeners",

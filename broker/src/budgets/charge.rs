@@ -94,7 +94,7 @@ impl Budgets {
             return Ok(());
         }
         let mut shares = self.shares.lock();
-        if !forced && now.saturating_sub(before) > shares.room(payer) {
+        if !forced && now > before && !shares.has_room(payer, now - before) {
             self.refused.fetch_add(1, Ordering::Relaxed);
             return Err(NoMemory);
         }

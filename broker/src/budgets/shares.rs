@@ -1,35 +1,43 @@
-//! Shares the memory for clients between payers: each may hold as much as it leaves free for the others (R19).
+//! Shares the memory for clients between payers, by the rule of [`Ledger`].
 
 use std::collections::BTreeMap;
+use std::fmt;
 
-use rookery_cluster::ids::BrokerId;
+use rookery_cluster::ids::{BrokerId, NamespaceId};
+use rookery_cluster::quota::{Holder, Ledger, Limits};
 
 use super::Payer;
 
-/// A payer may hold this much as long as any memory is free, bytes: enough to receive the largest packet.
-const LEAST_BYTES: usize = 4 << 20;
 /// A broker that holds this much is shown in the metrics, bytes.
 const LARGE_BYTES: usize = 1 << 20;
 
-#[derive(Debug)]
+/// Finds the account and the namespace of a broker. It must not wait.
+pub type Holders = Box<dyn Fn(BrokerId) -> Holder + Send>;
+
 pub(super) struct Shares {
-    most: usize,
-    total: usize,
-    /// Without zeros.
-    held: BTreeMap<Payer, usize>,
+    ledger: Ledger,
+    holders: Holders,
+    /// Without zeros. The holder is kept, because a broker may be deleted while it holds something.
+    held: BTreeMap<Payer, (Holder, usize)>,
+}
+
+impl fmt::Debug for Shares {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.held.fmt(f)
+    }
 }
 
 impl Shares {
-    pub fn new(most: usize) -> Self {
-        Self { most, total: 0, held: BTreeMap::new() }
+    pub fn new(most: usize, holders: Holders) -> Self {
+        Self { ledger: Ledger::new(Limits { node: most as u64, ..Limits::NONE }), holders, held: BTreeMap::new() }
     }
 
     pub fn total(&self) -> usize {
-        self.total
+        self.ledger.held(&Holder::NODE) as usize
     }
 
     pub fn large(&self) -> Vec<(BrokerId, usize)> {
-        let large = self.held.iter().filter_map(|(payer, bytes)| match payer {
+        let large = self.held.iter().filter_map(|(payer, (_, bytes))| match payer {
             Payer::Broker(broker) if *bytes >= LARGE_BYTES => Some((*broker, *bytes)),
             _ => None,
         });
@@ -38,31 +46,35 @@ impl Shares {
 
     /// Something of `payer` has changed its size from `before` to `now` bytes.
     pub fn book(&mut self, payer: Payer, before: usize, now: usize) {
-        self.total = self.total + now - before;
-        match self.held(payer) + now - before {
+        let (holder, held) = self.of(payer);
+        if now < before {
+            self.ledger.subtract(&holder, (before - now) as u64);
+        } else {
+            self.ledger.add(&holder, (now - before) as u64);
+        }
+        match held + now - before {
             0 => self.held.remove(&payer),
-            held => self.held.insert(payer, held),
+            held => self.held.insert(payer, (holder, held)),
         };
     }
 
-    /// How many more bytes `payer` may take.
-    pub fn room(&self, payer: Payer) -> usize {
-        if payer == Payer::Cluster { usize::MAX } else { self.share(payer).saturating_sub(self.held(payer)) }
+    /// Whether `payer` may take `more` bytes.
+    pub fn has_room(&self, payer: Payer, more: usize) -> bool {
+        payer == Payer::Cluster || self.ledger.check(&self.of(payer).0, more as u64).is_ok()
     }
 
-    /// How many more bytes the subscriptions of `payer` may take. They leave a quarter of its share, so that its clients
-    /// can still send packets.
-    pub fn room_for_subscriptions(&self, payer: Payer) -> usize {
-        (self.share(payer) / 4 * 3).saturating_sub(self.held(payer))
+    /// The same for subscriptions. They leave a quarter of the share, so that clients can still send packets.
+    pub fn has_room_for_subscriptions(&self, payer: Payer, more: usize) -> bool {
+        self.has_room(payer, more + (self.of(payer).1 + more) / 3)
     }
 
-    /// Half of what the others leave.
-    fn share(&self, payer: Payer) -> usize {
-        let left = self.most.saturating_sub(self.total - self.held(payer));
-        (left / 2).max(LEAST_BYTES).min(left)
-    }
-
-    fn held(&self, payer: Payer) -> usize {
-        self.held.get(&payer).copied().unwrap_or(0)
+    fn of(&self, payer: Payer) -> (Holder, usize) {
+        let holder = || match payer {
+            Payer::Broker(broker) => (self.holders)(broker),
+            // Its administrators count as one more namespace.
+            Payer::Account(account) => Holder::namespace(account, NamespaceId(account.0)),
+            Payer::Cluster => Holder::NODE,
+        };
+        self.held.get(&payer).copied().unwrap_or_else(|| (holder(), 0))
     }
 }

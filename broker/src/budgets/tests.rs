@@ -1,5 +1,7 @@
 use std::task::{Context, Waker};
 
+use rookery_cluster::ids::NamespaceId;
+
 use super::*;
 
 const KIB: usize = 1 << 10;
@@ -57,7 +59,19 @@ fn p12_a_broker_holds_as_much_as_it_leaves_to_the_others() {
 #[test]
 fn subscriptions_leave_room_for_packets() {
     let budgets = Budgets::new(0, 80 * MIB);
-    assert_eq!(budgets.book(BrokerId(1), 0, 0), 30 * MIB);
-    assert_eq!(budgets.book(BrokerId(1), 0, 30 * MIB), 0);
+    budgets.book(BrokerId(1), 0, 29 * MIB);
+    assert_eq!([MIB, MIB + KIB].map(|more| budgets.has_room(BrokerId(1), more)), [true, false]);
     assert_eq!(budgets.of(A).hold().resize(10 * MIB), Ok(()));
+}
+
+#[test]
+fn p12_many_brokers_of_one_account_leave_memory_to_another() {
+    let holders = |broker: BrokerId| Holder::namespace(AccountId(broker.0 / 100), NamespaceId(broker.0)).broker(broker);
+    let budgets = Budgets::shared_by(Box::new(holders), 0, 100 * MIB);
+    let take = |broker, bytes| {
+        let mut hold = budgets.of(Payer::Broker(BrokerId(broker))).hold();
+        hold.resize(bytes).ok().map(|()| hold)
+    };
+    let _greedy: Vec<_> = (0..100).filter_map(|broker| take(broker, MIB)).collect();
+    assert!(take(100, 10 * MIB).is_some());
 }

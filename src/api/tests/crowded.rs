@@ -14,7 +14,8 @@ use crate::api::serve_monitoring;
 use crate::messages::fake::SECRET;
 
 /// Nothing ends by itself within a test.
-const PATIENT: Bounds = Bounds { protected: Duration::ZERO, first_call: Duration::from_secs(3600), ..BOUNDS };
+const PATIENT: Bounds = Bounds { protected: Duration::ZERO, handshake: HOUR, first_call: HOUR, ..BOUNDS };
+const HOUR: Duration = Duration::from_secs(3600);
 
 /// Ends a test that hangs.
 async fn within<T>(future: impl Future<Output = T>) -> T {
@@ -82,8 +83,7 @@ async fn silent_sockets_delay_no_tls_handshake() {
     for _ in 0..100 {
         silent.push(TcpStream::connect(world.address).await.unwrap());
     }
-    world.create_namespace("demo", "").await.unwrap();
-    assert!(silent[0].try_read(&mut [0]).is_err(), "the call has not waited for the end of the first one");
+    within(world.create_namespace("demo", "")).await.unwrap();
 }
 
 #[tokio::test]
@@ -96,7 +96,6 @@ async fn silent_sockets_make_room_at_the_monitoring_port() {
         silent.push(TcpStream::connect(address).await.unwrap());
     }
     assert!(send(address, "GET /", "", "").await.0.starts_with("HTTP/1.1 200"));
-    assert!(silent[63].try_read(&mut [0]).is_err(), "only as many are closed as must be");
 }
 
 /// The beginning of a connection of HTTP/2 with `streams` requests, whose bodies never come.

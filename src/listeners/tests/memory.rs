@@ -57,7 +57,7 @@ async fn silent_connections_make_room_for_clients_at_every_listener() {
 
 #[tokio::test]
 async fn unfinished_packets_end_at_the_share_of_their_broker() {
-    let (world, budgets) = world(usize::MAX, 600 * KIB);
+    let (world, budgets) = world(usize::MAX, 1200 * KIB);
     let mut small = world.connect(Transport::Tcp, "small").await;
     let publish = Publish { topic: "a".into(), payload: vec![0; MIB - KIB].into(), ..Publish::default() };
     let sent = bytes(&[connect("large"), Packet::Publish(Box::new(publish))]);
@@ -75,7 +75,7 @@ async fn unfinished_packets_end_at_the_share_of_their_broker() {
 
 #[tokio::test]
 async fn filters_end_at_the_share_of_their_broker_and_give_it_back() {
-    let (world, budgets) = world(usize::MAX, MIB);
+    let (world, budgets) = world(usize::MAX, 2 * MIB);
     let mut client = world.connect(Transport::Tcp, "c").await;
     let mut reasons = Vec::new();
     for n in 0..6 {

@@ -117,8 +117,10 @@ pub(super) fn endpoint(config: &Config) -> BrokerEndpoint {
 }
 
 /// The budgets for the memory of connections and subscriptions.
-pub(super) fn budgets(config: &Config) -> Arc<Budgets> {
-    Budgets::new(config.limits.unauthenticated, config.limits.clients)
+pub(super) fn budgets(config: &Config, metadata: &Metadata) -> Arc<Budgets> {
+    let metadata = metadata.clone();
+    let holders = Box::new(move |broker| metadata.view().holder(broker));
+    Budgets::shared_by(holders, config.limits.unauthenticated, config.limits.clients)
 }
 
 /// Publishes and subscribes for HTTP requests.

@@ -14,9 +14,10 @@ const WILDCARD_BYTES: usize = 32;
 
 /// The node's budget for subscriptions, which all workers share. Calls are short.
 pub trait SubscriptionBudget: Send + Sync + std::fmt::Debug {
-    /// The broker's filters on one worker have changed from `before` to `now` bytes. Returns how many more bytes the
-    /// broker's subscriptions may take.
-    fn book(&self, broker: BrokerId, before: usize, now: usize) -> usize;
+    /// The broker's filters on one worker have changed from `before` to `now` bytes.
+    fn book(&self, broker: BrokerId, before: usize, now: usize);
+    /// Whether the broker's subscriptions may take `more` bytes.
+    fn has_room(&self, broker: BrokerId, more: usize) -> bool;
 }
 
 /// The memory for a client's subscription of `filter`.
@@ -41,12 +42,10 @@ pub(super) struct FilterBytes {
 }
 
 impl FilterBytes {
-    pub fn is_booked(&self) -> bool {
-        self.now == self.booked
-    }
-
-    /// Brings the budget up to date. Returns how many more bytes the broker's subscriptions may take.
-    pub fn book(&mut self, broker: BrokerId, budget: &dyn SubscriptionBudget) -> usize {
-        budget.book(broker, std::mem::replace(&mut self.booked, self.now), self.now)
+    /// Brings the budget up to date.
+    pub fn book(&mut self, broker: BrokerId, budget: Option<&dyn SubscriptionBudget>) {
+        if let Some(budget) = budget.filter(|_| self.now != self.booked) {
+            budget.book(broker, std::mem::replace(&mut self.booked, self.now), self.now);
+        }
     }
 }

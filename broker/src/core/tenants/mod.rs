@@ -270,10 +270,9 @@ impl Tenants {
     /// # Errors
     /// The label of the counter for the limit that it has reached.
     pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), &'static str> {
-        let tenant = &mut self.table[tenant];
-        let broker = tenant.broker();
-        let room = self.budget.as_deref().map(|budget| tenant.filter_bytes.book(broker, budget));
-        if room.is_some_and(|room| room < filter_bytes::of_subscription(filter)) {
+        let (tenant, budget) = (&mut self.table[tenant], self.budget.as_deref());
+        tenant.book_filters(budget);
+        if budget.is_some_and(|budget| !budget.has_room(tenant.broker(), filter_bytes::of_subscription(filter))) {
             return Err("memory");
         }
         if tenant.takes_shape(filter) { Ok(()) } else { Err("shapes") }

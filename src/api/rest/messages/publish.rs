@@ -78,7 +78,8 @@ async fn lines(visit: &Visit<'_>, body: &[u8], room: &mut Room) -> Result<(Vec<u
             let why = format!("with the properties of the URL, the messages have more than {MAX_PACKETS_BYTES} bytes");
             return Err(wrong(TOO_LARGE, &why));
         }
-        room.hold(body.len() + bytes).await?;
+        // The packets take the place of the body.
+        room.hold(bytes).await?;
         if packet.bytes() > line.len() + CHEAP_PROPERTIES_BYTES {
             tokio::task::yield_now().await;
         }

@@ -87,9 +87,7 @@ impl Tenant {
     }
 
     pub(in crate::core::tenants) fn book_filters(&mut self, budget: Option<&dyn SubscriptionBudget>) {
-        if let Some(budget) = budget.filter(|_| !self.filter_bytes.is_booked()) {
-            self.filter_bytes.book(self.broker, budget);
-        }
+        self.filter_bytes.book(self.broker, budget);
     }
 
     pub(in crate::core::tenants) fn remembered_bytes(&self) -> usize {
