@@ -14,6 +14,7 @@ pub mod logins;
 pub mod messages;
 pub mod node;
 pub mod outbound;
+mod plain;
 pub mod push;
 pub mod telemetry;
 mod text;

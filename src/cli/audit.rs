@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, ApiOptions};
 use super::output::{self, Output};
-use super::plain::{plain, plain_json};
+use crate::plain::{plain, plain_json};
 use crate::telemetry::tell;
 
 /// With `--follow`: how long to wait for new records.

@@ -18,9 +18,9 @@ use rookery_proto::admin::{BackupReply, BackupRequest};
 use super::Failure;
 use super::connect::{Api, ApiOptions};
 use super::output;
-use super::plain::plain;
 use crate::api::rfc3339;
 use crate::auth::Lifetime;
+use crate::plain::plain;
 use crate::telemetry::tell;
 
 /// The beginning and the end of the names of scheduled backups. The time is between them.

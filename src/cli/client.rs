@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::Api;
 use super::output::{self, Output};
-use super::plain::plain;
+use crate::plain::plain;
 use crate::telemetry::tell;
 
 /// Most clients in one answer of the API.

@@ -17,7 +17,6 @@ use super::backup::BackupOptions;
 use super::broker::seconds;
 use super::connect::{Api, ApiOptions, request_id};
 use super::output::{self, Output};
-use super::plain::plain;
 use super::{Failure, backup, recover, serve};
 use crate::api::rfc3339;
 use crate::auth::Lifetime;
@@ -25,6 +24,7 @@ use crate::config::Flags;
 use crate::node::found::Founded;
 use crate::node::recover::Recovered;
 use crate::node::restore::Contents;
+use crate::plain::plain;
 use crate::telemetry::tell;
 
 /// The default port of `cluster.listen`.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, request_id};
 use super::output::{self, Output};
-use super::plain::plain;
+use crate::plain::plain;
 
 /// What people see of a hub, in this order.
 const FIELDS: &[&str] = &["name", "namespace", "broker", "endpoint", "anonymous", "client_certificates", "created_on"];

@@ -17,7 +17,7 @@ pub(super) use self::settings::duration;
 use super::Failure;
 use super::connect::{Api, ApiOptions, request_id};
 use super::output::{self, Output};
-use super::plain::plain;
+use crate::plain::plain;
 
 /// What people see of an ingest, in this order.
 const FIELDS: &[&str] = &[

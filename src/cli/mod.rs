@@ -22,7 +22,6 @@ mod mqtt;
 mod names;
 mod namespace;
 mod output;
-mod plain;
 mod push;
 mod recover;
 mod serve;

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use clap::ValueEnum;
 use serde_json::Value;
 
-use super::plain::{plain, plain_json};
+use crate::plain::{plain, plain_json};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

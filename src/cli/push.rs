@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, request_id};
 use super::output;
-use super::plain::plain;
+use crate::plain::plain;
 
 /// What people see of a subscription, in this order.
 const FIELDS: &[&str] = &[

@@ -1,8 +1,8 @@
 //! `rookery cluster recover`: the warning and the question.
 
 use super::Failure;
-use super::plain::plain;
 use crate::node::recover::Survey;
+use crate::plain::plain;
 use crate::telemetry::tell;
 
 /// Refuses to recover without --force.

@@ -14,10 +14,10 @@ use super::Failure;
 use super::explain::{explain, passes};
 use super::mqtt::{Connection, Role, run};
 use super::output::Output;
-use super::plain::{plain, plain_json};
 use super::serve::stop_signal;
 use crate::auth::Lifetime;
 use crate::client::{Client, ClientError, Event, Options};
+use crate::plain::{plain, plain_json};
 use crate::telemetry::tell;
 
 /// Pause before the first attempt to reconnect. Each further pause is twice as long.

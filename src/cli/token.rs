@@ -9,8 +9,8 @@ use super::Failure;
 use super::broker::seconds;
 use super::connect::{Api, request_id};
 use super::output::{self, Output};
-use super::plain::plain;
 use crate::auth::Lifetime;
+use crate::plain::plain;
 use crate::telemetry::tell;
 
 /// The columns that people see.

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::Failure;
 use super::connect::{Api, ApiOptions};
 use super::output::{self, Output};
-use super::plain::{plain, plain_json};
+use crate::plain::{plain, plain_json};
 use crate::telemetry::tell;
 
 /// How often the nodes are asked.

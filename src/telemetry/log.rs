@@ -5,11 +5,12 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer, Registry};
 
 use super::Page;
+use super::escape::{JsonLines, TextFields};
 use super::lines::Lines;
 use super::repeats::{self, Readable, Repeats};
 use crate::config::{LogConfig, LogFormat};
@@ -31,12 +32,8 @@ pub fn start_log(config: &LogConfig) -> io::Result<()> {
     if let Ok(always) = format!("{}=info", repeats::TARGET).parse() {
         filter = filter.add_directive(always);
     }
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| &LINES);
-    let started = match config.format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).finish().with(Readable(&REPEATS)).try_init(),
-        LogFormat::Json => builder.json().finish().with(Readable(&REPEATS)).try_init(),
-    };
-    if started.is_err() {
+    let format = format(config.format, io::stderr().is_terminal(), || &LINES);
+    if Registry::default().with(format).with(filter).with(Readable(&REPEATS)).try_init().is_err() {
         return Ok(());
     }
     if let Some(mistake) = config.mistake() {
@@ -50,6 +47,19 @@ pub fn start_log(config: &LogConfig) -> io::Result<()> {
     };
     std::thread::Builder::new().name("log".into()).spawn(move || LINES.write_to(out, missing))?;
     Ok(())
+}
+
+/// Formats each event as one line, and gives it to `out`.
+fn format<W: Write + 'static>(
+    format: LogFormat,
+    colours: bool,
+    out: impl Fn() -> W + Send + Sync + 'static,
+) -> Box<dyn Layer<Registry> + Send + Sync> {
+    let layer = tracing_subscriber::fmt::layer();
+    match format {
+        LogFormat::Text => layer.with_ansi(colours).fmt_fields(TextFields).with_writer(out).boxed(),
+        LogFormat::Json => layer.json().with_writer(move || JsonLines(out())).boxed(),
+    }
 }
 
 /// Waits until the log is written, but at most [`LAST_LINES`]. To be called before the process ends.
@@ -70,4 +80,36 @@ pub(super) fn metrics(page: &mut Page) {
         "Log lines that could not be written, by reason.",
         LINES.lost().map(|(why, n)| ([("reason", why.to_owned())], n)),
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::repeats::tests::Lines as Written;
+
+    const HOSTILE: &str = "a\nb\r\u{1b}[31m\u{9b}\u{85}\u{2028}\u{202e}z";
+
+    #[test]
+    fn outsiders_text_stays_text_in_each_format() {
+        for kind in [LogFormat::Text, LogFormat::Json] {
+            let written = Written::default();
+            let out = written.clone();
+            tracing::subscriber::with_default(
+                Registry::default().with(format(kind, false, move || out.clone())),
+                || {
+                    let _span = tracing::info_span!("connection", client = %HOSTILE).entered();
+                    tracing::error!("{HOSTILE}");
+                    tracing::debug!(shown = %HOSTILE, text = HOSTILE, "fields");
+                    tracing::trace!(target: "library", error = &io::Error::other(HOSTILE) as &dyn std::error::Error);
+                },
+            );
+            let log = String::from_utf8(written.0.lock().clone()).unwrap();
+            assert_eq!(log.lines().count(), 3, "{log:?}");
+            assert!(log.lines().all(|line| line.bytes().all(|byte| (b' '..=b'~').contains(&byte))), "{log:?}");
+            if matches!(kind, LogFormat::Json) {
+                let first: serde_json::Value = serde_json::from_str(log.lines().next().unwrap()).unwrap();
+                assert_eq!(first["fields"]["message"], HOSTILE);
+            }
+        }
+    }
 }

@@ -1,5 +1,6 @@
 //! The node's log, metrics and health pages. Depends on no other part of the node; the others pass plain numbers.
 
+mod escape;
 mod http;
 mod lines;
 mod log;

@@ -1,10 +1,12 @@
-//! What the other nodes log while one node is dead.
+//! What nodes log: while another node is dead, and about strangers.
 
 use std::fs;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rookery_jepsen::cluster::until;
 
-use crate::harness::{Running, three};
+use crate::harness::{Running, start, three};
 
 fn lines(cluster: &Running, node: u64) -> Vec<String> {
     let log = fs::read_to_string(cluster.folder().join(format!("node-{node}.log"))).expect("is read");
@@ -34,4 +36,14 @@ async fn t36_a_dead_node_is_logged_when_it_goes_and_when_it_is_back() {
     for node in [1, 2] {
         logged(&cluster, &[node], "node node-3 is reachable again").await;
     }
+}
+
+#[tokio::test]
+async fn t36_a_stranger_writes_no_line_of_the_log() {
+    let cluster = start(1).await;
+    let header = URL_SAFE_NO_PAD.encode(r#"{"alg": "x\nMADE-UP \u001b[31m"}"#);
+    assert!(cluster.connect(1, "c", &format!("{header}.e30.AAAA")).await.is_err());
+    logged(&cluster, &[1], "MADE-UP").await;
+    let line = lines(&cluster, 1).into_iter().find(|line| line.contains("MADE-UP")).expect("is logged");
+    assert!(line.contains("connect refused") && !line.contains('\u{1b}'), "{line}");
 }

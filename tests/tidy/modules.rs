@@ -286,6 +286,7 @@ pub const MODULES: &[Module] = &[
     ),
     // the broker, drivers
     pure("src/text", &[], &[]),
+    pure("src/plain", &[], &[]),
     driver("src/config", &["clap", "toml", "tracing_subscriber"], &[LIMITS, METADATA, "src/text"]),
     driver(
         "broker/src",
@@ -449,7 +450,11 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "tokio"],
         &[QUOTA, CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
     ),
-    driver("src/telemetry", &["axum", "parking_lot", "tracing_subscriber"], &[CLOCK, CONDITIONS, "src/config"]),
+    driver(
+        "src/telemetry",
+        &["axum", "parking_lot", "tracing_subscriber"],
+        &[CLOCK, CONDITIONS, "src/config", "src/plain"],
+    ),
     // The administration API.
     driver(
         "src/api",
@@ -601,6 +606,7 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "src/bench",
             INGEST,
+            "src/plain",
             "src/text",
             "src/client",
             "src/config",

@@ -11,7 +11,7 @@ use super::{BrokerCommand, Which, seconds, stored};
 use crate::cli::Failure;
 use crate::cli::connect::{Api, read_file, request_id};
 use crate::cli::output::{self, Output};
-use crate::cli::plain::plain;
+use crate::plain::plain;
 
 pub(super) fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
     match command {

@@ -1,7 +1,8 @@
 //! CSV files with client IDs and credentials, as people and spreadsheets save them.
 //!
 //! A spreadsheet takes a cell that begins with `=` for a formula, but not if an apostrophe stands before it. We write
-//! that apostrophe before such client IDs. When we read a file, we remove it.
+//! that apostrophe before such client IDs. Some spreadsheets split lines at semicolons, even between quotes, so we also
+//! write it behind a semicolon that a formula follows. When we read a file, we remove these apostrophes.
 
 use std::collections::HashMap;
 
@@ -85,7 +86,8 @@ pub(super) fn header(ascii: bool) -> Vec<u8> {
 
 /// Lines with credentials (RFC 4180).
 pub(super) fn to_csv(credentials: &[Credential]) -> Vec<u8> {
-    let mut writer = WriterBuilder::new().terminator(Terminator::CRLF).from_writer(Vec::new());
+    // The writer quotes cells that contain the character of comments.
+    let mut writer = WriterBuilder::new().terminator(Terminator::CRLF).comment(Some(b';')).from_writer(Vec::new());
     for Credential { client_id, token, jti, expires_on } in credentials {
         let (client_id, expires_on) = (as_text(client_id), expires_on.clone().unwrap_or_default());
         // Writing to a vector cannot fail.
@@ -123,13 +125,26 @@ fn needs_text(client: &str) -> bool {
     client.starts_with(FORMULA) || client.starts_with(TEXT) || client.trim() != client
 }
 
+/// Whether a part of a client ID could be a formula if a cell began with it, or is one behind apostrophes.
+fn hides_formula(part: &str) -> bool {
+    part.trim_start_matches([' ', '"', TEXT]).starts_with(FORMULA)
+}
+
 fn as_text(client: &str) -> String {
-    if needs_text(client) { format!("{TEXT}{client}") } else { client.to_owned() }
+    let marked = |(at, part): (usize, &str)| {
+        let needs = if at == 0 { needs_text(client) } else { hides_formula(part) };
+        if needs { format!("{TEXT}{part}") } else { part.to_owned() }
+    };
+    client.split(';').enumerate().map(marked).collect::<Vec<_>>().join(";")
 }
 
 /// Reverses [`as_text`]. Removes spaces around other cells.
 fn plain(cell: &str) -> String {
-    cell.strip_prefix(TEXT).filter(|rest| needs_text(rest)).unwrap_or(cell.trim()).to_owned()
+    let cell = cell.strip_prefix(TEXT).filter(|rest| needs_text(rest)).unwrap_or(cell.trim());
+    let parts = cell.split(';').enumerate();
+    let parts =
+        parts.map(|(at, part)| part.strip_prefix(TEXT).filter(|rest| at > 0 && hides_formula(rest)).unwrap_or(part));
+    parts.collect::<Vec<_>>().join(";")
 }
 
 fn check(client: &str) -> Result<(), String> {
@@ -241,11 +256,20 @@ mod tests {
         let credential = |client_id: &str| Credential { client_id: client_id.to_owned(), ..Credential::default() };
         let text = to_csv(&[credential("=1+1"), credential("a\",b"), credential("dev-1")]);
         assert_eq!(String::from_utf8(text).unwrap(), "'=1+1,,,\r\n\"a\"\",b\",,,\r\ndev-1,,,\r\n");
+        assert_eq!(to_csv(&[credential("a;b;=1+1")]), b"\"a;b;'=1+1\",,,\r\n");
     }
 
     proptest! {
         #[test]
-        fn a_client_id_comes_back(clients in prop::collection::btree_set("[ -~äＺ＝'=+@;,\"-]{1,6}", 1..5), torn in 0_usize..9) {
+        fn no_formula_begins_behind_a_semicolon(client in "[a;;;=+@＝'\" -]{1,8}") {
+            let line = to_csv(&[Credential { client_id: client, ..Credential::default() }]);
+            for cell in String::from_utf8(line).unwrap().split(';').skip(1) {
+                prop_assert!(!cell.trim_start_matches([' ', '"']).starts_with(FORMULA), "{cell}");
+            }
+        }
+
+        #[test]
+        fn a_client_id_comes_back(clients in prop::collection::btree_set("[ -~äＺ＝'=+@;,\"-]{1,6}|[a;=' ]{1,6}", 1..5), torn in 0_usize..9) {
             let credential = |client: &String| Credential { client_id: client.clone(), ..Credential::default() };
             let credentials: Vec<_> = clients.iter().map(credential).collect();
             let file = [header(false), to_csv(&credentials)].concat();

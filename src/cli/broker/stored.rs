@@ -12,7 +12,7 @@ use super::csv::read_clients;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, request_id};
 use crate::cli::output::{self, Output};
-use crate::cli::plain::plain;
+use crate::plain::plain;
 
 /// Most credentials that one call deletes.
 const PER_CALL: usize = 100;

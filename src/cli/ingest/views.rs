@@ -16,7 +16,7 @@ use super::{IngestsClient, Which, call};
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions};
 use crate::cli::output::{self, Output};
-use crate::cli::plain::plain;
+use crate::plain::plain;
 use crate::text::decode;
 
 #[derive(Debug, Subcommand)]

@@ -1,10 +1,10 @@
-//! Makes other people's texts safe to print. Characters that would move the cursor, change colours or break lines are
-//! shown as `\u{1b}` or `\n`.
+//! PURE. Makes other people's texts safe to print and to log. Characters that would move the cursor, change colours or
+//! break lines are shown as `\u{1b}` or `\n`.
 
 use std::borrow::Cow;
 
 /// `text` with control characters escaped, and with those that change the direction of writing escaped.
-pub(super) fn plain(text: &str) -> Cow<'_, str> {
+pub fn plain(text: &str) -> Cow<'_, str> {
     if !text.contains(acts) {
         return Cow::Borrowed(text);
     }
@@ -13,7 +13,7 @@ pub(super) fn plain(text: &str) -> Cow<'_, str> {
 }
 
 /// JSON for a terminal. JSON itself escapes only control characters below 0x20.
-pub(super) fn plain_json(text: &str) -> String {
+pub fn plain_json(text: &str) -> String {
     let shown = |letter: char| match letter {
         '\n' => letter.to_string(),
         _ if acts(letter) => format!("\\u{:04x}", u32::from(letter)),
