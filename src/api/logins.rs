@@ -3,8 +3,8 @@
 use rookery_cluster::metadata::{LoginFrom, LoginRules, State, TokenRules};
 
 use super::error::ApiError;
-use super::rights::without_secrets;
 use crate::auth::{algorithm_name, login_keys};
+use crate::outbound::without_secrets;
 
 /// The claim that is the client ID, unless the caller names another one.
 const CLIENT_CLAIM: &str = "sub";
@@ -99,6 +99,9 @@ impl LoginView {
             if !url.is_empty() {
                 *url = without_secrets(url);
             }
+        }
+        for name in [&mut self.issuer, &mut self.audience].into_iter().filter(|name| name.contains("://")) {
+            *name = without_secrets(name);
         }
     }
 }

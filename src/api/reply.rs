@@ -20,8 +20,8 @@ pub use self::ingests::{IngestKeyView, IngestReply};
 pub use self::pushes::PushView;
 use super::keys::KeyView;
 use super::logins::LoginView;
-use super::rights::without_secrets;
 use crate::auth::Credential;
+use crate::outbound::without_secrets;
 
 /// The answer to an action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,7 @@ impl Reply {
             Self::Push(view) => hide_url(view),
             Self::Pushes(views) => views.iter_mut().for_each(hide_url),
             Self::Hub(reply) => reply.hide(),
+            Self::Ingest(reply) => reply.hide(),
             _ => {}
         }
         self

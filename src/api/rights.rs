@@ -114,31 +114,3 @@ pub(super) fn role(text: &str) -> Result<Role, ApiError> {
     let named = Role::ALL.into_iter().find(|role| role.name().eq_ignore_ascii_case(text));
     named.ok_or_else(|| ApiError::invalid("role must be admin, user or viewer"))
 }
-
-/// A URL as somebody may see it who may see no secrets: `https://host/...`. A password may stand before the host, and
-/// the path and the query of a hook often are a secret.
-pub(super) fn without_secrets(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("https", url));
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let host = authority.rsplit('@').next().unwrap_or_default();
-    let shown = format!("{scheme}://{host}");
-    if shown.len() == url.trim_end_matches('/').len() { shown } else { format!("{shown}/...") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_hook_keeps_its_host_and_nothing_that_may_be_secret() {
-        for (url, shown) in [
-            ("https://hooks.example/services/T0/s3cret", "https://hooks.example/..."),
-            ("https://me:s3cret@hooks.example", "https://hooks.example/..."),
-            ("http://hooks.example:81?key=s3cret", "http://hooks.example:81/..."),
-            ("https://hooks.example/", "https://hooks.example"),
-            ("https://hooks.example", "https://hooks.example"),
-        ] {
-            assert_eq!(without_secrets(url), shown);
-        }
-    }
-}

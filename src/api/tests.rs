@@ -51,6 +51,7 @@ mod rest;
 mod retries;
 mod revocations;
 mod roles;
+mod viewers;
 
 /// A Raft group with one member, in memory. Its view can be made to lag behind until somebody makes a linearizable
 /// read.

@@ -22,7 +22,8 @@ pub(super) enum TokenCommand {
     Create {
         /// A name that says what it is for.
         name: String,
-        /// How long it is valid: 90s, 15m, 48h, 30d, 1w, or -1 for no expiry (the default).
+        /// How long it is valid: 90s, 15m, 48h, 30d, 1w, or -1 for no expiry. At most as long as your own API token,
+        /// which is also the default.
         #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
         expiration: Option<Lifetime>,
         /// The ID of an account. The token then covers only this account.
@@ -54,6 +55,9 @@ pub(super) fn run(api: &Api, command: TokenCommand) -> Result<(), Failure> {
                 let message = message.clone();
                 async move { TokensClient::new(via).create(message).await }
             })?;
+            if let (None, Some(end)) = (expiration, reply.token.as_ref().and_then(|token| token.expires_on.as_ref())) {
+                warn(&format!("the new API token expires on {end}, together with yours"));
+            }
             match api.output {
                 Output::Table => output::print(&reply.secret),
                 Output::Json => {

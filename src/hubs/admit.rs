@@ -100,6 +100,11 @@ impl Hubs {
         self.find_by_key(name, host, |key| signed.as_ref().map_err(Clone::clone)?.verify(key, now, host, path))
     }
 
+    /// Whether the hub still has the access key that signed the token.
+    pub(super) fn has_key_of(&self, pass: &Pass) -> bool {
+        self.state().hub(pass.hub.broker).is_some_and(|hub| hub.keys.iter().any(|key| Some(key.id) == pass.key))
+    }
+
     /// The hub of a client without a token, if it admits such clients. No key tells which tenant the client means, so
     /// there must be no doubt.
     pub(super) fn anonymous(&self, name: &str, host: &str) -> Option<Pass> {

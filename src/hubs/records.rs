@@ -15,6 +15,9 @@ pub(super) const REFUSALS: usize = 100;
 /// Longest text in one of them, bytes.
 const TEXT_BYTES: usize = 256;
 
+/// Begins the reason of a refusal by the connect handler. The status, a colon and the body of its answer follow.
+pub(super) const HANDLER_ANSWERED: &str = "the connect handler has answered with status";
+
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Counter {
@@ -43,6 +46,15 @@ pub struct Refusal {
     pub user: String,
     /// Why, for people.
     pub reason: String,
+}
+
+impl Refusal {
+    /// Leaves out the body of a handler's answer. A web server's error page often repeats the path of the URL.
+    pub fn hide_answer(&mut self) {
+        if let Some(colon) = self.reason.find(':').filter(|_| self.reason.starts_with(HANDLER_ANSWERED)) {
+            self.reason.truncate(colon);
+        }
+    }
 }
 
 /// A client, as far as it is known when it is refused.

@@ -38,6 +38,7 @@ const PUBLISHER: &str = "$webpubsub/rest";
 /// The answer for what a broker refuses.
 pub(super) fn problem(refused: &Refused) -> Problem {
     let status = match refused.reason {
+        ReasonCode::BAD_CREDENTIALS => 401,
         ReasonCode::NOT_AUTHORIZED => 403,
         ReasonCode::PACKET_TOO_LARGE => 413,
         ReasonCode::QUOTA_EXCEEDED | ReasonCode::MESSAGE_RATE_TOO_HIGH | ReasonCode::CONNECTION_RATE_EXCEEDED => 429,
@@ -106,7 +107,11 @@ impl Hubs {
     }
 
     async fn call(&self, pass: &Pass, by: &Visitor, call: Call) -> Result<Response, Problem> {
+        // The key may have been replaced while the body arrived, or while the hook was asked (P2).
+        let check_key = || self.has_key_of(pass).then_some(()).ok_or_else(hub_gone);
+        check_key()?;
         let order = async |order| {
+            check_key()?;
             let report = self.everywhere(pass.hub.broker, order).await;
             let unsure = |why| Problem::new(503, format!("{why}; the request may be carried out in part"));
             report.failure.as_ref().map(unsure).map_or(Ok(report), Err)

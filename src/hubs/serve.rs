@@ -27,7 +27,7 @@ use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body
 
 use super::admit::Pass;
 use super::handlers::{Failure, is_success};
-use super::records::{Who, cut};
+use super::records::{HANDLER_ANSWERED, Who, cut};
 use super::{Hubs, json, mqtt};
 
 /// How long the head of the next request may take to come.
@@ -255,7 +255,7 @@ impl Arrival {
                 .map_err(|why| refuse(500, "the event handler has failed", &why, Verdict::default()))?,
             Ok(answer) => {
                 let (status, body) = (answer.status, String::from_utf8_lossy(&answer.body));
-                let noted = format!("the connect handler has answered with status {status}: {}", cut(&body, 200));
+                let noted = format!("{HANDLER_ANSWERED} {status}: {}", cut(&body, 200));
                 let verdict = Verdict::read(&answer.body).unwrap_or_default();
                 let status = if (400..600).contains(&status) { status } else { 500 };
                 return Err(refuse(status, "the application has refused the connection", &noted, verdict));

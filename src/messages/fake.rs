@@ -34,6 +34,8 @@ pub struct Fake {
     pub ending: Mutex<Option<ReasonCode>>,
     /// The node serves no clients.
     pub rests: AtomicBool,
+    /// The client's credential was revoked.
+    pub revoked: AtomicBool,
 }
 
 impl Fake {
@@ -46,6 +48,7 @@ impl Fake {
             waiting: Mutex::default(),
             ending: Mutex::default(),
             rests: AtomicBool::default(),
+            revoked: AtomicBool::default(),
         })
     }
 
@@ -168,6 +171,10 @@ impl Gate for Fake {
     /// Each broker has a namespace of its own, in one account.
     fn holder(&self, broker: BrokerId) -> Holder {
         Holder::namespace(AccountId(1), NamespaceId(broker.0)).broker(broker)
+    }
+
+    fn still_admits(&self, _: &Admitted) -> bool {
+        !self.revoked.load(Ordering::Relaxed)
     }
 
     fn worker(&self, _: BrokerId, _: &ClientId) -> Option<Arc<Mailbox>> {

@@ -50,6 +50,8 @@ pub trait Gate: Send + Sync + 'static {
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted>;
     /// A broker, as quotas count it.
     fn holder(&self, broker: BrokerId) -> Holder;
+    /// Whether the credential of `by` is still valid (P2).
+    fn still_admits(&self, by: &Admitted) -> bool;
     /// The worker for all that this client does over HTTP. `None` if the node serves no clients now.
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
     /// A ticket for one connection with the rights of `by` and the client ID `client`.

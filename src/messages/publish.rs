@@ -19,6 +19,8 @@ const AT_ONCE: usize = 256;
 /// How long to wait for an acknowledgement: longer than the broker's hook and the other nodes may take.
 const ANSWER_WITHIN: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
 
+const NO_LONGER_VALID: &str = "the credential was revoked or has expired since the request began";
+
 /// What became of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Published {
@@ -62,8 +64,8 @@ impl Checked {
 impl Messages {
     /// Publishes messages with the rights of `by`, in their order. Returns when all of them are acknowledged.
     ///
-    /// If the client is too fast, or if it is unknown what became of a message because the broker's hook or a node does
-    /// not answer, the result may have fewer messages. The others are not published.
+    /// If the client is too fast or revoked, or if it is unknown what became of a message because the broker's hook or a
+    /// node does not answer, the result may have fewer messages. The others are not published.
     ///
     /// # Errors
     /// The message at this position breaks a rule that does not depend on the time. Nothing was published.
@@ -83,6 +85,11 @@ impl Messages {
                 outcomes.push(Published::Refused(Refused::busy("this node serves no clients at the moment")));
                 break;
             };
+            // The body, or the earlier parts, may have taken long (P2).
+            if !self.0.gate.still_admits(by) {
+                outcomes.push(Published::Refused(Refused::with(ReasonCode::BAD_CREDENTIALS, NO_LONGER_VALID)));
+                break;
+            }
             let (mut mail, mut answers, mut too_fast) = (Vec::with_capacity(part.len()), Vec::new(), None);
             for Checked(packet) in part {
                 if let Err(why) = self.0.pace.take(by, self.0.clock.now(), packet.len()) {

@@ -277,3 +277,22 @@ async fn on_a_topic_of_the_caller_an_answer_needs_the_data_of_the_request() {
     let (answered, _script) = tokio::join!(asked, play);
     assert!(matches!(&answered, Asked::Answered(answer) if answer.payload == "21"), "{answered:?}");
 }
+
+#[tokio::test]
+async fn p2_a_revocation_ends_a_long_batch() {
+    let fake = fake::Fake::new(rookery_broker::core::Settings::default());
+    let (messages, by) = (fake.messages(), fake.client());
+    let batch = vec![Publish { topic: "own/a".into(), ..Publish::default() }; 1000];
+    let worker = async {
+        let taken = fake.publishes().await;
+        fake.revoked.store(true, Ordering::Relaxed);
+        taken.into_iter().for_each(|(_, answer)| answer(ReasonCode::SUCCESS));
+        fake.serve().await;
+    };
+    let outcomes = tokio::select! {
+        outcomes = messages.publish(&by, batch) => outcomes.unwrap(),
+        () = worker => unreachable!(),
+    };
+    assert!(matches!(outcomes.last(), Some(Published::Refused(why)) if why.reason == ReasonCode::BAD_CREDENTIALS));
+    assert_eq!(fake.published.lock().len(), 0);
+}

@@ -106,6 +106,10 @@ impl Gate for Visitors {
         self.services.metadata.view().holder(broker)
     }
 
+    fn still_admits(&self, by: &Admitted) -> bool {
+        self.services.admits(by).is_ok()
+    }
+
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>> {
         let (services, now) = (&self.services, self.services.clock.now());
         if services.stops.load(Ordering::Relaxed) || services.serving_until() <= now {

@@ -8,6 +8,7 @@
 mod address;
 mod error;
 mod names;
+mod shown;
 
 #[cfg(test)]
 pub mod testing;
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 pub use error::OutboundError;
 pub use names::{Names, SystemNames};
 pub use reqwest::Method;
+pub use shown::without_secrets;
 
 use crate::config::OutboundConfig;
 use names::CheckedNames;

@@ -19,6 +19,7 @@ mod t17_push;
 mod t18_hubs;
 mod t18_ingest;
 mod t20_takeover;
+mod t21_late_bodies;
 mod t21_revocation;
 mod t22_sessions;
 mod t23_shared_subscriptions;

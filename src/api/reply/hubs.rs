@@ -3,8 +3,8 @@
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::HubHandler;
 
-use crate::api::rights::without_secrets;
 use crate::hubs::Refusal;
+use crate::outbound::without_secrets;
 
 /// The answer to an action on hubs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,12 +54,13 @@ impl HubToken {
 }
 
 impl HubReply {
-    /// Leaves out what may be a secret in the URLs of handlers.
+    /// Leaves out what may be a secret in the URLs of handlers, and in their answers.
     pub(super) fn hide(&mut self) {
         let views = match self {
             Self::One(view) => std::slice::from_mut(view.as_mut()),
             Self::All(views) => views,
-            Self::Token(_) | Self::Refusals(..) => &mut [],
+            Self::Refusals(views, _) => return views.iter_mut().for_each(|view| view.refusal.hide_answer()),
+            Self::Token(_) => &mut [],
         };
         let handlers = views.iter_mut().flat_map(|view| &mut view.handlers);
         handlers.for_each(|handler| handler.url = without_secrets(&handler.url));

@@ -19,7 +19,11 @@ const NEW_TOKEN: &[Field] = &[
         "The ID of the only account that it covers. If it is not given: all that yours covers.",
     ),
     body("namespace", Kind::Text, "The name or ID of the only namespace that it covers."),
-    body("expiration", Kind::Seconds, "How long it is valid, seconds; -1 or null: it does not expire."),
+    body(
+        "expiration",
+        Kind::Seconds,
+        "How long it is valid, seconds; -1 or null: it does not expire. At most as long as your API token, which is also the default.",
+    ),
 ];
 
 pub const LIST_TOKENS: Route = Route {

@@ -106,8 +106,11 @@ async fn take(service: &Service, parts: &Parts, body: Body) -> Result<(), Refusa
     if received.is_err() {
         let _ = tokio::time::timeout(BODY_DEADLINE, drain(chunks)).await;
     }
+    let request = received?;
+    // The key may have been deleted while the body arrived (P2).
+    service.log_for(key(parts)?)?;
     let hangs = "the disk has not taken the request in time; it may still be stored";
-    let committed = tokio::time::timeout(SYNC_DEADLINE, received?.commit()).await;
+    let committed = tokio::time::timeout(SYNC_DEADLINE, request.commit()).await;
     Ok(committed.map_err(|_| Refusal(StatusCode::SERVICE_UNAVAILABLE, hangs.to_owned()))??)
 }
 

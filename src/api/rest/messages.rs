@@ -204,6 +204,7 @@ impl From<Refused> for Failure {
 
 fn code(reason: ReasonCode) -> Code {
     match reason {
+        ReasonCode::BAD_CREDENTIALS => CREDENTIAL,
         ReasonCode::NOT_AUTHORIZED => TOPIC,
         ReasonCode::PACKET_TOO_LARGE => TOO_LARGE,
         ReasonCode::QUOTA_EXCEEDED | ReasonCode::MESSAGE_RATE_TOO_HIGH | ReasonCode::CONNECTION_RATE_EXCEEDED => {

@@ -67,6 +67,7 @@ impl Service {
     /// Writes to the log that the caller gets something that changes no metadata, such as credentials. The caller must not
     /// get it if this fails.
     pub(super) async fn note(&self, caller: Caller<'_>, details: String) -> Result<(), ApiError> {
+        self.check_again(caller)?;
         caller.trail.mark_told();
         let Some(deed) = caller.trail.deed.clone() else { return Ok(()) };
         let note = Administer::Note { deed: Deed { details, ..deed }.cut(), ended: Ended::Done };

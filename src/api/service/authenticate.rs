@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_broker::budgets::Payer;
 use rookery_cluster::metadata::{ApiToken, Origin, Scope, State, TokenGrant};
 
-use super::{Call, Service};
+use super::{Call, Caller, Service};
 use crate::api::action::Action;
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
@@ -34,6 +34,13 @@ impl Identity {
             None => (None, self.key.as_ref().map_or(OWNER.to_owned(), |id| format!("ingest key {id}"))),
         };
         Origin { token, name, address: call.address, door: call.door }
+    }
+}
+
+impl<'a> Caller<'a> {
+    /// The caller's API token. The owner of a data folder and the holder of an ingest's key have none.
+    pub(super) fn own_token(self) -> Option<&'a Arc<ApiToken>> {
+        named_api_token(self.state, self.credential?)
     }
 }
 
@@ -122,6 +129,20 @@ impl Service {
             }
             _ => denied(&why.to_string()),
         })
+    }
+
+    /// Refuses a caller whose API token or key has been revoked since the call began (P2). This node's copy of the
+    /// metadata is enough, because a revocation succeeds only when every node has it.
+    pub(super) fn check_again(&self, caller: Caller<'_>) -> Result<(), ApiError> {
+        let state = self.0.metadata.view();
+        match caller.credential {
+            Some(key) if is_ingest_bearer(key) => self.bearer(&state, key).map(drop),
+            _ if caller.own_token().is_some_and(|token| state.token(token.id).is_none()) => {
+                self.0.refused.count(Why::Unknown);
+                Err(ApiError::new(ApiErrorKind::Unauthenticated, "the API token was revoked during this call"))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Waits if many wrong tokens came from the caller's address. A valid token waits only if it was created a moment ago

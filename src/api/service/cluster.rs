@@ -89,6 +89,7 @@ impl Service {
     async fn create_join_token(&self, caller: Caller<'_>, seconds: u64, uses: u32) -> Result<Reply, ApiError> {
         let ca = ca_hash(caller.state)?;
         let expires = UnixMillis(self.0.clock.wall().0 + seconds * 1000);
+        let expires = caller.expires().map_or(expires, |latest| latest.min(expires));
         let token = JoinToken::generate(ca, expires, self.0.rng.as_ref());
         let hash = token.secret_hash();
         let (index, _) = self.write(caller, |_| Ok(CommandBody::AddJoinToken { hash, expires, uses })).await?;

@@ -98,8 +98,7 @@ impl Service {
             ))
         })?;
         let (grant, unused) = (identity.grant, Trail::default());
-        let caller =
-            Caller { scope, grant, state: &state, request: None, asked: None, modified_on: None, trail: &unused };
+        let caller = Caller::new(scope, grant, &state, &unused);
         let broker = caller.broker(&state, &named)?.1.id;
         let token = identity.token.ok_or_else(|| {
             ApiError::new(

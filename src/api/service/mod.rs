@@ -133,6 +133,8 @@ pub(super) struct Caller<'a> {
     scope: Scope,
     /// How much of the scope it may use.
     grant: TokenGrant,
+    /// What the caller has shown.
+    credential: Option<&'a str>,
     /// A state in which the token is valid. It includes everything that was acknowledged before the call (P1).
     state: &'a State,
     /// The ID that makes a write idempotent, if the caller chose one; see [`request::bound`].
@@ -174,8 +176,8 @@ impl Service {
         let bound = |(asked, kind)| request::bound(scope, grant.namespace, kind, asked);
         let request = call.request.zip(action.write_kind()).map(bound);
         let modified_on = call.modified_on;
-        let (asked, unused) = (call.request, Trail::default());
-        let caller = Caller { scope, grant, state: &state, request, asked, modified_on, trail: &unused };
+        let (asked, credential, unused) = (call.request, call.token, Trail::default());
+        let caller = Caller { credential, request, asked, modified_on, ..Caller::new(scope, grant, &state, &unused) };
         let trail = Trail::new(caller.deed(identity.origin(&call), &action));
         let done = match action.permit(scope, grant) {
             Ok(()) => self.carry_out(Caller { trail: &trail, ..caller }, action).await,
@@ -281,6 +283,7 @@ impl Service {
         caller: Caller<'_>,
         command: impl FnOnce(&State) -> Result<CommandBody, ApiError>,
     ) -> Result<(LogIndex, Option<Created>), ApiError> {
+        self.check_again(caller)?;
         // Both steps must use the same state. Otherwise a first try that is applied between them would be missed.
         let state = caller.state;
         let metadata = &self.0.metadata;
@@ -327,6 +330,13 @@ impl Service {
             )
         };
         self.0.metadata.wait_applied(index).await.map_err(late)
+    }
+}
+
+impl<'a> Caller<'a> {
+    /// A caller who only looks things up.
+    fn new(scope: Scope, grant: TokenGrant, state: &'a State, trail: &'a Trail) -> Self {
+        Self { scope, grant, credential: None, state, request: None, asked: None, modified_on: None, trail }
     }
 }
 

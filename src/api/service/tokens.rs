@@ -49,10 +49,7 @@ impl Service {
         scope: Scope,
         grant: TokenGrant,
     ) -> Result<Reply, ApiError> {
-        let expires = match expiration {
-            Some(Lifetime::Seconds(s)) => Some(UnixMillis(self.0.clock.wall().0 + s * 1000)),
-            Some(Lifetime::Never) | None => None,
-        };
+        let expires = expiry(expiration, self.0.clock.wall(), caller.expires())?;
         let new = new_api_token(self.0.rng.as_ref());
         let (id, hash) = (new.id, new.hash);
         let body = match grant == TokenGrant::default() {
@@ -69,6 +66,30 @@ impl Service {
     }
 }
 
+/// When a new API token expires. `latest` is when the token of its creator does.
+fn expiry(
+    asked: Option<Lifetime>,
+    now: UnixMillis,
+    latest: Option<UnixMillis>,
+) -> Result<Option<UnixMillis>, ApiError> {
+    let expires = match asked {
+        Some(Lifetime::Seconds(seconds)) => Some(UnixMillis(now.0 + seconds * 1000)),
+        Some(Lifetime::Never) => None,
+        None => latest,
+    };
+    let Some(latest) = latest.filter(|latest| expires.is_none_or(|expires| expires > *latest)) else {
+        return Ok(expires);
+    };
+    let why = format!(
+        "this API token expires on {}, and cannot create one that lasts longer: choose a shorter expiration, or use \
+         {AS_OWNER}",
+        rfc3339(latest)
+    );
+    Err(ApiError::new(ApiErrorKind::Forbidden, why))
+}
+
+/// How to create an API token of any lifetime without having one.
+const AS_OWNER: &str = "`rookery token create NAME --data-dir DIR`, with the data folder of a node on its machine";
 /// Why the last administrator's token cannot be revoked.
 const LAST: &str =
     "no other API token can administer the whole cluster: create one first (`rookery token create NAME`)";
@@ -112,12 +133,11 @@ fn warning_of_expiry(state: &State, now: UnixMillis) -> Option<String> {
     // While a cluster is being founded, it has no token yet.
     let until = state.cluster().and_then(|_| administered_until(state))?;
     if until <= now {
-        let make = "`rookery token create NAME --data-dir DIR`, with the data folder of a node on its machine";
-        return Some(format!("no API token can administer the cluster any more: make one with {make}"));
+        return Some(format!("no API token can administer the cluster any more: make one with {AS_OWNER}"));
     }
     (until.0 - now.0 <= WARNING_MS).then(|| {
         format!(
-            "the last API token that can administer the cluster expires on {}: make another with `rookery token create NAME`",
+            "the last API token that can administer the cluster expires on {}: make another with {AS_OWNER}",
             rfc3339(until)
         )
     })
@@ -132,6 +152,11 @@ pub(super) fn made_before(what: &str, then: &str) -> ApiError {
 }
 
 impl Caller<'_> {
+    /// When the caller's API token expires. No token that it creates may last longer.
+    pub(super) fn expires(self) -> Option<UnixMillis> {
+        self.own_token()?.expires
+    }
+
     fn may_manage(self, token: &ApiToken) -> bool {
         let covered = match token.scope {
             Scope::All => self.scope == Scope::All,

@@ -1,8 +1,13 @@
 //! Administrators cannot lock themselves out.
 
+use std::time::Duration;
+
 use rookery_cluster::clock::{Clock, UnixMillis};
+use rookery_cluster::metadata::KeyScope;
 
 use super::*;
+use crate::api::action::{DestinationFields, IngestAction, IngestFields, KeyFields};
+use crate::api::reply::IngestReply;
 use crate::auth::owner_token;
 
 impl World {
@@ -55,4 +60,38 @@ async fn who_reads_a_nodes_data_needs_no_token() {
     for bad in [owner_token(&sealer, yesterday, &SystemRng), owner_token(&other, now, &SystemRng), "rko_00".into()] {
         assert_eq!(list(bad).await.unwrap_err(), Code::Unauthenticated);
     }
+}
+
+#[tokio::test]
+async fn a_token_that_expires_makes_none_that_outlives_it() {
+    let world = World::new().await;
+    let make = |expiration| admin::CreateTokenRequest { name: "t".into(), expiration, ..<_>::default() };
+    let maker = world.tokens().create(world.ask(make(Some(600)))).await.unwrap().into_inner();
+    let (secret, ends) = (maker.secret, maker.token.unwrap().expires_on.unwrap());
+    let expiry = async |expiration| {
+        let made = world.tokens().create(ask_as(&secret, make(expiration))).await;
+        made.map(|made| made.into_inner().token.unwrap().expires_on).map_err(|status| status.code())
+    };
+    assert_eq!(expiry(None).await, Ok(Some(ends.clone())));
+    assert!(expiry(Some(60)).await.unwrap().unwrap() < ends);
+    for longer in [-1, 601] {
+        assert_eq!(expiry(Some(longer)).await, Err(Code::PermissionDenied));
+    }
+    let join = ClusterClient::new(world.channel.clone()).create_join_token(ask_as(&secret, <_>::default())).await;
+    assert_eq!(join.unwrap().into_inner().expires_on, ends);
+}
+
+#[tokio::test]
+async fn an_access_token_of_an_ingest_makes_no_key() {
+    let world = World::at_latest_level().await;
+    let on = |action: IngestAction| action.on(BrokerRef::parse("demo", "hello").unwrap(), "i").unwrap();
+    let destination = Some(DestinationFields { url: "/data".into(), ..<_>::default() });
+    let create = IngestAction::Create(Box::new(IngestFields { destination, ..<_>::default() }));
+    world.run_as(&world.token, on(create)).await.unwrap();
+    let make = || on(IngestAction::CreateKey(KeyFields::parse("", &["admin".into()], Vec::new()).unwrap()));
+    let Ok(Reply::Ingest(IngestReply::Keys(mut made))) = world.run_as(&world.token, make()).await else { panic!() };
+    let key = made.remove(0).text.unwrap();
+    world.run_as(&key, make()).await.unwrap();
+    let token = world.service.exchange(&key, KeyScope::Admin, Duration::from_secs(60)).unwrap();
+    assert_eq!(world.run_as(&token, make()).await.unwrap_err().kind, ApiErrorKind::Forbidden);
 }

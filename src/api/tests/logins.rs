@@ -2,6 +2,7 @@
 
 use rookery_cluster::metadata::Role;
 use rookery_proto::admin::logins_client::LoginsClient;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
 use crate::outbound::testing::{ok, server};
@@ -74,4 +75,25 @@ async fn rules_that_cannot_work_are_refused_with_the_reason() {
         assert_eq!(refused.code(), Code::InvalidArgument);
         assert!(refused.message().contains(why), "{refused}");
     }
+}
+
+/// The caller's own server decides how long this call takes.
+#[tokio::test]
+async fn p2_a_call_changes_nothing_if_its_token_is_revoked_meanwhile() {
+    let world = World::at_latest_level().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let keys_url = format!("http://{}/keys", listener.local_addr().unwrap());
+    let set = admin::SetLoginRequest { keys_url, issuer: "i".into(), ..<_>::default() };
+    let answer_late = async {
+        let (mut fetch, _) = listener.accept().await.unwrap();
+        assert!(fetch.read(&mut [0; 1024]).await.unwrap() > 0);
+        let id = world.metadata.view().tokens().next().unwrap().id;
+        world.metadata.propose(CommandBody::RevokeToken { id }).await.unwrap().1.into_result().unwrap();
+        fetch.write_all(ok(KEY).as_bytes()).await.unwrap();
+        fetch
+    };
+    let (set, _open) = tokio::join!(world.set_login(set), answer_late);
+    assert_eq!(set.unwrap_err().code(), Code::Unauthenticated);
+    let state = world.metadata.view();
+    assert!(state.login(state.find_broker("demo", "hello").unwrap().id).is_none());
 }

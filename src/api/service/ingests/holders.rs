@@ -12,7 +12,7 @@ use super::super::authenticate::Identity;
 use super::super::{Caller, Service, broker_by_id};
 use crate::api::action::{Action, BrokerRef, IngestAction};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::auth::{Denied, IngestKey};
+use crate::auth::{Denied, IngestKey, is_ingest_key};
 
 impl Service {
     /// Who calls with this key, and a state that confirms it. A key allows only actions on its own ingest.
@@ -28,13 +28,16 @@ impl Service {
         let namespace = broker_by_id(&state, key.ingest.broker)?.0;
         let scope = Scope::Account(namespace.account);
         let (grant, unused) = (TokenGrant { role: Role::User, namespace: Some(namespace.id) }, Trail::default());
-        let caller =
-            Caller { scope, grant, state: &state, request: None, asked: None, modified_on: None, trail: &unused };
+        let caller = Caller::new(scope, grant, &state, &unused);
         let is_own = |target| caller.broker(&state, target).is_ok_and(|(_, broker)| broker.id == key.ingest.broker);
         match action {
             Action::Ingest(asked, target, name) if is_own(target) && *name == key.ingest.name => {
                 if !asked.is_allowed_by(key.scopes) {
                     return Err(lacks_scope(&key));
+                }
+                if matches!(asked, IngestAction::CreateKey(_)) && !is_ingest_key(shown) {
+                    let why = "an access token expires, so it cannot create a key: use the key itself, or an API token";
+                    return Err(ApiError::new(ApiErrorKind::Forbidden, why));
                 }
             }
             _ => return Err(ApiError::new(ApiErrorKind::Forbidden, "the key of an ingest covers only that ingest")),
@@ -78,7 +81,7 @@ impl Service {
         Ok(key.exchange(scope, expires, &self.sealer(&state), self.0.rng.as_ref()))
     }
 
-    fn bearer(&self, state: &State, shown: &str) -> Result<IngestKey, ApiError> {
+    pub(in crate::api::service) fn bearer(&self, state: &State, shown: &str) -> Result<IngestKey, ApiError> {
         IngestKey::check_bearer(state, &self.0.sealer, shown, self.0.clock.wall()).map_err(invalid_key)
     }
 }
