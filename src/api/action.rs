@@ -28,7 +28,7 @@ use super::hooks::HookChange;
 use super::keys::Rotation;
 use super::limits::Limits;
 use super::time::from_rfc3339;
-use crate::auth::{Clients, Lifetime, Order, Rights, TopicAcl, start_of_hash};
+use crate::auth::{Clients, Lifetime, Order, start_of_hash};
 
 /// Longest lifetime, seconds: 100 years, as for all durations.
 const MAX_LIFETIME_S: i64 = 100 * 365 * 24 * 3600;
@@ -376,18 +376,6 @@ pub(super) fn clients(number: u32, client_ids: Vec<String>) -> Result<Clients, A
         )));
     }
     Ok(if named > 0 { Clients::Named(client_ids) } else { Clients::Generate(count) })
-}
-
-/// The topics that credentials allow: one filter for publishing and subscribing, or filters for each.
-pub(super) fn topic_acl(both: String, publish: Vec<String>, subscribe: Vec<String>) -> Result<TopicAcl, ApiError> {
-    match (both.is_empty(), publish.is_empty() && subscribe.is_empty()) {
-        (true, true) => Ok(TopicAcl::all()),
-        (false, true) => Ok(TopicAcl::Both(both)),
-        (true, false) => Ok(TopicAcl::Apart(Rights { publish, subscribe })),
-        (false, false) => Err(ApiError::invalid(
-            "topic_acl already covers publishing and subscribing: leave it out, or leave publish and subscribe out",
-        )),
-    }
 }
 
 /// The credentials to revoke, or whose revocation to withdraw.

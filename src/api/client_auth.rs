@@ -55,6 +55,12 @@ pub(super) fn auth_change(auth_type: &str, client_id_from: &str, client_ca: &str
         authority: match client_ca.trim() {
             "" => None,
             own if own.eq_ignore_ascii_case(OWN) => Some(NewAuthority::Own),
+            pem if pem.contains("-----BEGIN X509 CRL-----") => {
+                return Err(ApiError::invalid(
+                    "client_ca: it has a certificate revocation list, which nodes do not check: leave the list out, and \
+                     revoke each certificate with `rookery broker revoke BROKER serial:NUMBER`",
+                ));
+            }
             pem => {
                 let checked = check_authorities(pem);
                 let checked = checked.map_err(|error| ApiError::invalid(format!("client_ca: {error}")))?;

@@ -4,6 +4,7 @@ use rookery_cluster::metadata::HookRules;
 
 use super::client_auth::word;
 use super::error::ApiError;
+use super::filters::check_hooked;
 
 /// What happens to messages when the hook fails, by the names that callers use: whether they are delivered.
 pub const ON_FAILURE: &[(&str, bool)] = &[("drop", false), ("deliver", true)];
@@ -37,6 +38,7 @@ impl HookChange {
 
 /// Parses changes. An empty list or text changes nothing.
 pub(super) fn hook_change(topics: Vec<String>, failure: &str) -> Result<HookChange, ApiError> {
+    topics.iter().try_for_each(|filter| check_hooked(filter))?;
     let topics = match topics.iter().any(|topic| topic == ALL) {
         true => Some(Vec::new()),
         false => Some(topics).filter(|topics| !topics.is_empty()),

@@ -1,8 +1,11 @@
 //! Parses limits as callers write them: by name, as a number or a word.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
 
-use rookery_cluster::metadata::{BrokerLimits, LimitEntry, Preset};
+use rookery_broker::core::Settings;
+use rookery_cluster::limits::{MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, SESSION_FILTER_BYTES, SESSIONS};
+use rookery_cluster::metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
 
 use super::error::ApiError;
 
@@ -37,16 +40,37 @@ pub(super) fn limits(texts: &HashMap<String, String>) -> Result<Limits, ApiError
     if let Some(twice) = limits.windows(2).find(|two| two[0].0 == two[1].0) {
         return Err(ApiError::invalid(format!("the limit {} occurs twice", twice[0].0)));
     }
-    BrokerLimits::default().with(&limits)?;
     Ok(limits)
+}
+
+/// The values that nodes can enforce of a limit that is a number. The metadata checks less, because it must apply the
+/// commands of earlier releases as they did.
+fn range(key: &str) -> RangeInclusive<u64> {
+    match key {
+        "packet_bytes" => MIN_PACKET_BYTES.into()..=MAX_PACKET_BYTES as u64,
+        "client_id_bytes" => 1..=MAX_CLIENT_ID_BYTES.into(),
+        "topic_bytes" | "receive_maximum" | "inflight_maximum" => 1..=u16::MAX.into(),
+        "username_bytes" | "topic_slashes" | "topic_alias_maximum" | "keep_alive_min_s" | "keep_alive_max_s" => {
+            0..=u16::MAX.into()
+        }
+        "queue_messages" => 1..=u32::MAX.into(),
+        "queue_bytes" => 1..=Settings::default().broker_bytes as u64,
+        "retained_messages" => 0..=RETAINED_MESSAGES as u64,
+        "retained_bytes" => 0..=RETAINED_BYTES as u64,
+        "sessions" => 0..=SESSIONS.into(),
+        "session_filter_bytes" => 0..=SESSION_FILTER_BYTES,
+        "max_qos" => 0..=2,
+        _ => 0..=u32::MAX.into(),
+    }
 }
 
 fn value(limit: &LimitEntry, text: &str) -> Result<u64, ApiError> {
     if limit.words.is_empty() {
-        let plain = without_separators(text);
-        return plain
-            .parse()
-            .map_err(|_| ApiError::invalid(format!("{} must be a whole number, not {text:?}", limit.key)));
+        let range = range(limit.key);
+        return without_separators(text).parse().ok().filter(|value| range.contains(value)).ok_or_else(|| {
+            let (least, most) = range.into_inner();
+            ApiError::invalid(format!("{} must be a whole number from {least} to {most}, not {text:?}", limit.key))
+        });
     }
     let known = limit.words.iter().position(|word| word.eq_ignore_ascii_case(&text.replace('-', "_")));
     let unknown = || ApiError::invalid(format!("{} must be {}, not {text:?}", limit.key, limit.words.join(" or ")));
@@ -65,11 +89,11 @@ pub fn preset_limits(name: &str) -> Option<BTreeMap<&'static str, String>> {
     Preset::named(name).map(|preset| texts(&BrokerLimits::of(preset)))
 }
 
-/// All limits of a broker as texts.
+/// All limits of a broker as texts. For a stored value above the maximum, the maximum is in force and is shown.
 pub(super) fn texts(limits: &BrokerLimits) -> BTreeMap<&'static str, String> {
     let text = |limit: LimitEntry| {
         let word = usize::try_from(limit.value).ok().and_then(|at| limit.words.get(at));
-        word.map_or_else(|| limit.value.to_string(), |word| (*word).to_owned())
+        word.map_or_else(|| limit.value.min(*range(limit.key).end()).to_string(), |word| (*word).to_owned())
     };
     limits.entries().into_iter().map(|limit| (limit.key, text(limit))).collect()
 }

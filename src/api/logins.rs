@@ -3,6 +3,7 @@
 use rookery_cluster::metadata::{LoginFrom, LoginRules, State, TokenRules};
 
 use super::error::ApiError;
+use super::filters::check_rights;
 use crate::auth::{algorithm_name, login_keys};
 use crate::outbound::without_secrets;
 
@@ -52,6 +53,7 @@ pub(super) fn login_rules(fields: LoginFields) -> Result<LoginRules, ApiError> {
             topics_claim: if topics_claim.is_empty() { TOPICS_CLAIM.to_owned() } else { topics_claim },
         })
     };
+    check_rights(&publish, &subscribe)?;
     let all = || vec!["#".to_owned()];
     let (publish, subscribe) =
         if publish.is_empty() && subscribe.is_empty() { (all(), all()) } else { (publish, subscribe) };

@@ -12,6 +12,7 @@ mod bearer;
 mod client_auth;
 mod connections;
 mod error;
+mod filters;
 mod grpc;
 mod guesses;
 mod hooks;

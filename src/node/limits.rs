@@ -26,7 +26,10 @@ fn settings(limits: &BrokerLimits) -> Settings {
         max_client_id: usize::from(limits.client_id_bytes),
         queue_messages: limits.queue_messages as usize,
         queue_bytes: usize::try_from(limits.queue_bytes).unwrap_or(usize::MAX),
-        max_subscriptions: limits.subscriptions_per_client as usize,
+        max_subscriptions: match limits.subscriptions_per_client {
+            0 => usize::MAX,
+            most => most as usize,
+        },
         // The metadata allows only 0, 1 and 2.
         max_qos: QoS::from_u8(limits.max_qos).unwrap_or(QoS::ExactlyOnce),
         retain_available: limits.retain,

@@ -14,7 +14,7 @@ use crate::topics::ShareStrategy;
 /// Longest client ID that a broker may allow, bytes. Client IDs are keys of the shards' state.
 pub const MAX_CLIENT_ID_BYTES: u16 = 1024;
 /// Smallest `packet_bytes` that a broker may have: a CONNECT with a token must fit.
-const MIN_PACKET_BYTES: u32 = 8 << 10;
+pub const MIN_PACKET_BYTES: u32 = 8 << 10;
 /// Namespaces per account, and brokers per namespace, that Cloudflare published for its beta.
 const BETA_NAMESPACES_AND_BROKERS: u32 = 3;
 
@@ -60,8 +60,8 @@ impl Preset {
 }
 
 record::record! {
-    /// What a broker allows. For counts and rates, 0 means that the broker has no limit. docs/reference/limits.md says
-    /// what a client sees of each.
+    /// What a broker allows. docs/reference/limits.md says what 0 means for each limit, and what a client sees of
+    /// it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     first {
         /// Largest packet that a client may send, bytes, including headers (MQTT 5: Maximum Packet Size). At most

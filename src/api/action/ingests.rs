@@ -7,6 +7,7 @@ use rookery_cluster::topics::Acl;
 use rookery_ingest::view::View;
 
 use super::{Action, ApiError, BrokerRef};
+use crate::api::filters::check_rights;
 
 /// Longest name of a key, bytes.
 const MAX_KEY_NAME_BYTES: usize = 64;
@@ -144,6 +145,10 @@ impl KeyFields {
         let named: Option<Vec<KeyScope>> = scopes.iter().map(|scope| KeyScope::named(scope)).collect();
         let named = named.ok_or_else(|| ApiError::invalid("scopes: each must be ingest, admin or metrics"))?;
         let scopes = KeyScopes::of(if named.is_empty() { &[KeyScope::Ingest] } else { &named });
+        if !scopes.has(KeyScope::Ingest) && topics.iter().any(|filter| filter != "#") {
+            return Err(ApiError::invalid("topics: only a key with the scope ingest can publish; leave them out"));
+        }
+        check_rights(&topics, &[])?;
         let topics = if topics.is_empty() { vec!["#".to_owned()] } else { topics };
         Acl::new(&topics, &[], "device").map_err(|bad| ApiError::invalid(format!("topics: {bad}")))?;
         Ok(Self { name: name.to_owned(), scopes, topics })

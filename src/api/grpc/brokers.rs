@@ -11,9 +11,10 @@ use rookery_proto::admin::{
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{GrpcApi, keys, misplaced, stored};
-use crate::api::action::{Action, BrokerRef, NamesAction, Target, clients, issue, jtis, lifetime, new_name, topic_acl};
+use crate::api::action::{Action, BrokerRef, NamesAction, Target, clients, issue, jtis, lifetime, new_name};
 use crate::api::client_auth::auth_change;
 use crate::api::error::ApiError;
+use crate::api::filters::topic_acl;
 use crate::api::hooks::hook_change;
 use crate::api::limits::{limits, preset};
 use crate::api::reply::{BrokerView, Reply};

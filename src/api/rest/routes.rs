@@ -17,9 +17,10 @@ use super::fields::{Field, Kind, Place};
 use super::given::Given;
 use super::results::Answer;
 use super::{BASE, MAX_PER_PAGE};
-use crate::api::action::{Action, clients, issue, jtis, lifetime, new_name, topic_acl};
+use crate::api::action::{Action, clients, issue, jtis, lifetime, new_name};
 use crate::api::client_auth::{AuthChange, auth_change};
 use crate::api::error::ApiError;
+use crate::api::filters::topic_acl;
 use crate::api::limits::{limits, preset};
 use crate::auth::Order;
 

@@ -9,6 +9,7 @@ use rookery_cluster::metadata::{CommandBody, Name, PushChange, PushPatch, State}
 use super::{Caller, Service, clients};
 use crate::api::action::{BrokerRef, PushAction};
 use crate::api::error::{ApiError, ApiErrorKind};
+use crate::api::filters::check_selection;
 use crate::api::reply::{PushView, Reply};
 
 /// How long the creation of a subscription waits until a node runs it. Long enough for a failover, in case the
@@ -35,6 +36,7 @@ impl Service {
             }
             PushAction::Create { name, filter, target } => {
                 self.check_push_url(&target.url)?;
+                check_selection(&filter)?;
                 let id = PushId(self.0.rng.u128());
                 let change = PushChange::Create { id, broker, name: name.clone(), filter, target };
                 let (index, _) = self.write(caller, command(change)).await?;

@@ -199,6 +199,16 @@ fn connections_per_node() {
 }
 
 #[test]
+fn subscriptions_per_client() {
+    for (limit, granted) in [(2, 2), (0, 1001)] {
+        let mut w = World::with(&[("subscriptions_per_client", limit)]);
+        let conn = w.v5("c");
+        let answers = (0..1001).map(|n| w.subscribe(conn, &n.to_string(), QoS::AtMostOnce));
+        assert_eq!(answers.filter(|code| *code == Some(ReasonCode::GRANTED_QOS_0)).count(), granted);
+    }
+}
+
+#[test]
 fn publishes_per_second() {
     let mut w = World::with(&[("publishes_per_s", 2)]);
     let (conn, to) = (w.v5("c"), w.v5("s"));

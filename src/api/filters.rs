@@ -1,0 +1,71 @@
+//! Refuses topic filters that are valid, but cannot do what their author means. Only new filters are checked: stored
+//! ones and those in issued tokens keep their literal meaning.
+
+use super::error::ApiError;
+use crate::auth::{Rights, TopicAcl};
+
+/// Variables of other brokers, and misspellings of `${clientid}`. Here they would match only themselves.
+const PLACEHOLDERS: [&str; 6] = ["%u", "%c", "{clientid}", "{username}", "$clientid", "$username"];
+
+/// The first placeholder in the filter. With a letter or digit behind it, it is none: `%c3` is percent-encoding.
+fn placeholder(filter: &str) -> Option<&'static str> {
+    let is_variable = |before: &str, found: &str| before.ends_with('$') && found.starts_with('{');
+    PLACEHOLDERS.into_iter().find(|placeholder| {
+        filter.match_indices(placeholder).any(|(at, found)| {
+            !is_variable(&filter[..at], found) && !filter[at + found.len()..].starts_with(char::is_alphanumeric)
+        })
+    })
+}
+
+fn refuse(filter: &str, why: &str) -> Result<(), ApiError> {
+    Err(ApiError::invalid(format!("filter {filter:?} would have no effect: {why}")))
+}
+
+/// Checks a filter for messages that clients publish.
+fn check_published(filter: &str) -> Result<(), ApiError> {
+    match filter.split('/').next() {
+        Some("$SYS") => refuse(filter, "only the broker publishes below $SYS"),
+        _ => Ok(()),
+    }
+}
+
+/// Checks the filters of a credential.
+pub(super) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(), ApiError> {
+    for filter in publish.iter().chain(subscribe) {
+        if let Some(found) = placeholder(filter) {
+            return refuse(filter, &format!("{found} is not replaced; the only variable is ${{clientid}}"));
+        }
+    }
+    publish.iter().try_for_each(|filter| check_published(filter))
+}
+
+/// The topics that credentials allow: one filter for publishing and subscribing, or filters for each.
+pub(super) fn topic_acl(both: String, publish: Vec<String>, subscribe: Vec<String>) -> Result<TopicAcl, ApiError> {
+    check_rights(&publish, &subscribe)?;
+    // For both rights, a filter below `$SYS` still allows subscribing.
+    check_rights(&[], std::slice::from_ref(&both))?;
+    match (both.is_empty(), publish.is_empty() && subscribe.is_empty()) {
+        (true, true) => Ok(TopicAcl::all()),
+        (false, true) => Ok(TopicAcl::Both(both)),
+        (true, false) => Ok(TopicAcl::Apart(Rights { publish, subscribe })),
+        (false, false) => Err(ApiError::invalid(
+            "topic_acl already covers publishing and subscribing: leave it out, or leave publish and subscribe out",
+        )),
+    }
+}
+
+/// Checks the filter of a push subscription or a hook, which belong to no client.
+pub(super) fn check_selection(filter: &str) -> Result<(), ApiError> {
+    match placeholder(filter).or_else(|| filter.contains("${").then_some("${...}")) {
+        Some(found) => refuse(filter, &format!("it can have no variables such as {found}; + stands for any level")),
+        None => Ok(()),
+    }
+}
+
+/// Checks a filter of an on-publish hook.
+pub(super) fn check_hooked(filter: &str) -> Result<(), ApiError> {
+    if filter.starts_with("$share/") {
+        return refuse(filter, "a hook is no shared subscription; name the filter alone");
+    }
+    check_selection(filter).and_then(|()| check_published(filter))
+}
