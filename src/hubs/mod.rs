@@ -4,7 +4,8 @@
 //! for it as for any client. The task adds what MQTT does not have: users, roles, events, and orders of the REST API.
 //!
 //! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
-//! - `members` knows this node's connections. `orders` acts on them, for this node and for others.
+//! - `members` knows this node's connections. `orders` acts on them, for this node and for others, and `select` applies
+//!   its filters.
 //! - `link` joins a `socket` with a `pipe` to a worker. `mqtt` and `json` translate between the two.
 //! - `handlers` sends events to tenants' servers.
 
@@ -19,6 +20,7 @@ mod orders;
 mod pipe;
 mod records;
 mod rest;
+mod select;
 mod serve;
 mod socket;
 
@@ -86,6 +88,7 @@ pub struct Hubs {
     members: members::Members,
     handlers: handlers::Handlers,
     records: records::Records,
+    selector: select::Selector,
     /// See [`orders::ORDER_BYTES`].
     sending: Semaphore,
     /// See [`orders::ANNOUNCEMENTS`].
@@ -99,7 +102,8 @@ impl Hubs {
     pub fn new(parts: Parts) -> Arc<Self> {
         let (members, handlers, records, stops) = Default::default();
         let (sending, announcing) = (Semaphore::new(orders::ORDER_BYTES), Semaphore::new(orders::ANNOUNCEMENTS).into());
-        Arc::new(Self { parts, members, handlers, records, sending, announcing, stops })
+        let selector = select::Selector::new(parts.clock.clone());
+        Arc::new(Self { parts, members, handlers, records, selector, sending, announcing, stops })
     }
 
     /// Ends what is left of the connections after the workers have stopped, and tells the event handlers.

@@ -79,6 +79,13 @@ pub(super) struct Report {
 }
 
 impl Order {
+    fn selection(&self) -> Option<&Selection> {
+        match self {
+            Self::Send(which, _) | Self::Close(which, _) | Self::Join(which, _) | Self::Leave(which, _) => Some(which),
+            Self::List { .. } | Self::Permit { .. } | Self::Yield(..) | Self::Refusals => None,
+        }
+    }
+
     /// Whether the first node that finds something is enough.
     fn needs_one(&self) -> bool {
         match self {
@@ -199,18 +206,18 @@ impl Hubs {
     }
 
     async fn carry_out(&self, broker: BrokerId, order: &Order) -> Report {
-        let selected = |which: &Selection| {
-            let mut members = self.members.find(broker, &which.scope, "", usize::MAX);
-            members.retain(|member| which.takes(&member.id, &member.profile.lock()));
-            members
-        };
-        match order {
-            Order::Send(to, packet) => send(broker, &selected(to), to, packet).await,
-            Order::Close(which, why) => command(selected(which), |reply| Command::Close(why.clone(), reply)).await,
-            Order::Join(which, groups) => command(selected(which), |reply| Command::Join(groups.clone(), reply)).await,
-            Order::Leave(which, groups) => {
-                command(selected(which), |reply| Command::Leave(groups.clone(), reply)).await
+        let selected = match order.selection() {
+            Some(which) => {
+                self.selector.select(broker, which, || self.members.find(broker, &which.scope, "", usize::MAX)).await
             }
+            None => Some(Vec::new()),
+        };
+        let Some(selected) = selected else { return Report::failed("a node is stopping") };
+        match order {
+            Order::Send(to, packet) => send(broker, &selected, to, packet).await,
+            Order::Close(_, why) => command(selected, |reply| Command::Close(why.clone(), reply)).await,
+            Order::Join(_, groups) => command(selected, |reply| Command::Join(groups.clone(), reply)).await,
+            Order::Leave(_, groups) => command(selected, |reply| Command::Leave(groups.clone(), reply)).await,
             Order::List { scope, after, most } => {
                 let members = self.members.find(broker, scope, after, *most);
                 let connections =

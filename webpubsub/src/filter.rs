@@ -94,6 +94,11 @@ impl From<Filter> for String {
 }
 
 impl Filter {
+    /// The length of its text.
+    pub fn bytes(&self) -> usize {
+        self.text.len()
+    }
+
     /// Whether the connection meets the condition.
     pub fn holds(&self, subject: &Subject<'_>) -> bool {
         self.condition.value(subject) == Value::Flag(true)
