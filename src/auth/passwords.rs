@@ -200,26 +200,21 @@ pub fn is_stored_revoked(state: &State, id: &str, found: &StoredCredential) -> b
 /// The stored credentials of `broker` that `named` means, and the texts that mean none. Each text is a password, its ID in
 /// any letter case, or a client ID, which means all of that client.
 pub fn stored_named(state: &State, broker: BrokerId, named: &[String]) -> (BTreeSet<TextHash>, Vec<String>) {
-    let (mut found, mut clients) = (BTreeSet::new(), BTreeMap::new());
+    let (mut found, mut missing) = (BTreeSet::new(), Vec::new());
     for text in named {
         let hash = sha256(text.trim().as_bytes());
         let by_text = state.stored(&hash).filter(|it| it.grant.broker == broker).map(|_| hash);
         let by_id = || with_id(state, broker, &text.trim().to_ascii_uppercase()).map(|(hash, _)| *hash);
-        match by_text.or_else(by_id) {
-            Some(hash) => _ = found.insert(hash),
-            None => _ = clients.insert(text.trim(), false),
+        let hashes: Vec<TextHash> = match by_text.or_else(by_id) {
+            Some(hash) => vec![hash],
+            None => state.stored_of_client(broker, text.trim(), None).map(|(hash, _)| *hash).collect(),
+        };
+        if hashes.is_empty() {
+            missing.push(text.clone());
         }
+        found.extend(hashes);
     }
-    if !clients.is_empty() && state.stored_count(broker) > 0 {
-        for (hash, it) in state.stored_of(broker, None) {
-            if let Some(seen) = clients.get_mut(it.client.as_ref()) {
-                *seen = true;
-                found.insert(*hash);
-            }
-        }
-    }
-    let missing = named.iter().filter(|text| clients.get(text.trim()) == Some(&false));
-    (found, missing.cloned().collect())
+    (found, missing)
 }
 
 /// The command that deletes stored credentials of `broker`.

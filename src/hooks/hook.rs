@@ -16,11 +16,8 @@ use super::stats::{Fate, HookStats, Outcome};
 use crate::auth::SigningKey;
 use crate::outbound::{OutboundError, Request};
 
-/// Largest answer, as a multiple of the request: JSON has up to 14 bytes for each byte of a `Uint8Array`.
-const ANSWER_TIMES: usize = 16;
-/// Every answer may have so many bytes.
-const ANSWER_LEAST: usize = 1 << 20;
-/// Largest answer, bytes.
+/// Largest answer, bytes: JSON has up to 14 bytes for each byte of a `Uint8Array`. A hook may also replace small
+/// payloads by large ones, so the size of the request does not matter.
 const ANSWER_MOST: usize = 16 * BATCH_BYTES;
 /// Requests at a time. Further ones wait. The queue of each broker bounds its requests.
 pub const REQUESTS: Limits = Limits { node: 256, account: 128, ..Limits::NONE };
@@ -125,8 +122,8 @@ impl Hook {
         let holder = parts.state.borrow().holder(self.broker);
         let _permit = tokio::time::timeout(DEADLINE, requests.take(holder, 1)).await.map_err(busy)?;
         let body = batch::body(&self.host, messages);
-        let most = (ANSWER_TIMES * body.len()).clamp(ANSWER_LEAST, ANSWER_MOST);
-        let request = Request { timeout: rest(), ..signed::request(key, parts.clock.wall(), &self.url, body, most) };
+        let request =
+            Request { timeout: rest(), ..signed::request(key, parts.clock.wall(), &self.url, body, ANSWER_MOST) };
         let mut answer = parts.web.send(request.clone()).await;
         if self.repeats && matches!(answer, Err(OutboundError::Failed { .. })) {
             // Servers close idle connections, sometimes just when a request is on its way.

@@ -181,6 +181,15 @@ pub(super) fn message(broker: BrokerId, client: &str, token: u64) -> HookMessage
 }
 
 #[tokio::test]
+async fn the_answer_to_a_small_request_may_have_16_mib() {
+    let mut world = World::new();
+    world.set_hook(A, Some("echo"));
+    world.ask(A, &[1]);
+    world.told().await;
+    assert_eq!(world.web.0.lock()[0].most, 16 << 20);
+}
+
+#[tokio::test]
 async fn each_kind_of_answer_decides_and_the_broker_says_what_a_failure_means() {
     let mut world = World::new();
     for deliver_on_failure in [false, true] {

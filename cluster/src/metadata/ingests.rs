@@ -15,7 +15,7 @@ pub use self::records::{
     Bucket, BucketAccess, Destination, Ingest, IngestPatch, IngestSettings, IngestView, KeyScope, KeyScopes, Outputs,
     SEAL_AGE_MS, SEAL_BYTES, ViewVersion,
 };
-use super::access::stored::{self, Grant, NewStored, StoredCredential, StoredKind, TextHash};
+use super::access::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers;
 use super::maps;
@@ -136,13 +136,6 @@ impl State {
     pub fn find_ingest(&self, broker: BrokerId, name: &Name) -> Result<&Arc<Ingest>, Refused> {
         let found = self.ingests_of(broker).find(|ingest| ingest.name == *name);
         found.ok_or_else(|| Refused::not_found(format!("the broker has no ingest {name}")))
-    }
-
-    /// The keys of an ingest. They are among the stored credentials of its broker.
-    pub fn keys_of_ingest(&self, ingest: &Ingest) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
-        let id = ingest.id;
-        let is_own = move |kind| matches!(kind, StoredKind::IngestKey { ingest, .. } if ingest == id);
-        self.stored_of(ingest.broker, None).filter(move |(_, stored)| is_own(stored.grant.kind))
     }
 }
 

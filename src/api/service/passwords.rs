@@ -2,7 +2,7 @@
 
 use rookery_cluster::heavy::heavy;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::{CommandBody, State, StoredKind};
+use rookery_cluster::metadata::{CommandBody, State, StoredKind, TextHash};
 
 use super::{Caller, Service};
 use crate::api::action::{BrokerRef, StoredPage};
@@ -57,7 +57,7 @@ impl Service {
     ) -> Result<Reply, ApiError> {
         let state = caller.state;
         let broker = caller.broker(state, broker)?.1.id;
-        Ok(Reply::Stored(heavy(|| list(state, broker, page))))
+        Ok(Reply::Stored(list(state, broker, page)))
     }
 
     /// Deletes stored credentials. After the reply, no node admits them.
@@ -67,20 +67,23 @@ impl Service {
         broker: &BrokerRef,
         named: &[String],
     ) -> Result<Reply, ApiError> {
-        let mut missing = Vec::new();
-        let command = |state: &State| {
-            let broker = caller.broker(state, broker)?.1.id;
-            let (found, unknown) = heavy(|| stored_named(state, broker, named));
-            missing = unknown;
-            if found.len() > DELETED_AT_ONCE {
-                let many = found.len();
-                let message = format!("these are {many} credentials; at most {DELETED_AT_ONCE} are deleted at a time");
-                return Err(ApiError::invalid(message));
-            }
-            let in_use = !found.is_empty();
-            Ok(CommandBody::Stored(deletion(state, broker, found.into_iter().collect(), in_use)))
+        let (mut found, mut missing) = (Vec::new(), Vec::new());
+        if caller.request.is_none_or(|request| caller.state.outcome_of(request).is_none()) {
+            let id = caller.broker(caller.state, broker)?.1.id;
+            let (hashes, unknown) = heavy(|| stored_named(caller.state, id, named));
+            (found, missing) = (hashes.into_iter().collect(), unknown);
+        }
+        let command = |state: &State, hashes: &[TextHash]| {
+            let id = caller.broker(state, broker)?.1.id;
+            Ok(CommandBody::Stored(deletion(state, id, hashes.to_vec(), !hashes.is_empty())))
         };
-        self.restrict(caller, command).await?;
+        let mut parts = found.chunks(DELETED_AT_ONCE);
+        // Only the last part has the request's ID, so that a retry deletes what an interrupted try has left.
+        let last = parts.next_back().unwrap_or_default();
+        for part in parts {
+            self.write(Caller { request: None, ..caller }, |state| command(state, part)).await?;
+        }
+        self.restrict(caller, |state| command(state, last)).await?;
         Ok(Reply::StoredDeleted(missing))
     }
 }
@@ -91,8 +94,6 @@ fn list(state: &State, broker: BrokerId, page: &StoredPage) -> StoredList {
         hash[..8].copy_from_slice(&start.to_be_bytes());
         hash
     });
-    let of_client = |client: &str| page.client.as_deref().is_none_or(|asked| asked == client);
-    let all = state.stored_of(broker, after.as_ref()).filter(|(_, it)| of_client(&it.client));
     let view = |(hash, it)| {
         let jti = stored_id(hash, it);
         let revoked = is_stored_revoked(state, &jti, it);
@@ -103,7 +104,10 @@ fn list(state: &State, broker: BrokerId, page: &StoredPage) -> StoredList {
         StoredView { client_id: it.client.to_string(), jti, kind, expires: it.grant.expires, revoked }
     };
     let total = state.stored_count(broker);
-    let credentials: Vec<StoredView> = all.take(page.most.min(total)).map(view).collect();
+    let credentials: Vec<StoredView> = match &page.client {
+        Some(client) => state.stored_of_client(broker, client, after).take(page.most).map(view).collect(),
+        None => state.stored_of(broker, after.as_ref()).take(page.most).map(view).collect(),
+    };
     let next = credentials.last().filter(|_| credentials.len() == page.most).map(|last| last.jti.clone());
     StoredList { credentials, next: next.unwrap_or_default(), total }
 }

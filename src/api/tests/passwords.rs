@@ -89,3 +89,21 @@ async fn passwords_are_listed_part_by_part_and_deleted() {
     let revocations = world.brokers().show_revocations(world.ask(show)).await.unwrap().into_inner().revocations;
     assert_eq!(revocations, [], "the revocation has become useless");
 }
+
+#[tokio::test]
+async fn one_call_deletes_more_passwords_than_one_command_holds() {
+    let world = World::at_latest_level().await;
+    let credentials: Vec<String> = (0..100).map(|n| format!("device-{n}")).collect();
+    let ids: Vec<&str> = credentials.iter().map(String::as_str).collect();
+    for _ in 0..6 {
+        world.issue_passwords(&ids, 0, "").await.unwrap();
+    }
+    world.issue_passwords(&["other"], 0, "").await.unwrap();
+    let (namespace, broker, request_id) = ("demo".into(), "hello".into(), format!("{:032x}", 1));
+    let delete = admin::DeleteCredentialsRequest { namespace, broker, credentials, request_id };
+    world.brokers().delete_credentials(world.ask(delete.clone())).await.unwrap();
+    assert_eq!(world.stored("", "", 0).await.total, 1);
+    world.issue_passwords(&["device-0"], 0, "").await.unwrap();
+    world.brokers().delete_credentials(world.ask(delete)).await.unwrap();
+    assert_eq!(world.stored("device-0", "", 0).await.credentials.len(), 1, "a retry deletes nothing more");
+}

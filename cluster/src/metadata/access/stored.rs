@@ -5,6 +5,7 @@
 //! rights.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::apply::{Answer, Cx};
 use super::super::brokers;
-use super::super::ingests::KeyScopes;
+use super::super::ingests::{Ingest, KeyScopes};
 use super::super::journal::Change;
 use super::super::limits::MAX_CLIENT_ID_BYTES;
 use super::super::outcome::{Outcome, Refused};
@@ -21,7 +22,7 @@ use super::super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, IngestId};
 
-/// Most stored credentials of one broker. Each takes about 200 bytes of memory on every node.
+/// Most stored credentials of one broker. Each takes about 270 bytes of memory on every node.
 pub const MAX_STORED_OF_BROKER: usize = 250_000;
 /// Most stored credentials of a cluster: they are part of each snapshot of the metadata.
 pub const MAX_STORED: usize = 500_000;
@@ -114,8 +115,41 @@ pub(in crate::metadata) struct Stored {
     all: OrdMap<TextHash, StoredCredential>,
     /// The hashes of each broker's credentials. Not stored, but rebuilt when a snapshot is read.
     by_broker: OrdMap<BrokerId, OrdSet<TextHash>>,
+    /// The hashes by the fingerprints of their [`Owner`]s. Rebuilt in the same way.
+    by_owner: OrdSet<(u64, TextHash)>,
     /// The last new grant. Devices often get theirs one by one, with the same rights: then they share this memory.
     last: Option<Arc<Grant>>,
+}
+
+/// Whose credentials are looked up together.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Owner<'a> {
+    Client(BrokerId, &'a str),
+    Ingest(IngestId),
+}
+
+impl Owner<'_> {
+    /// Takes less memory than the client ID. Look-ups compare the owner too, so no result depends on this value.
+    fn fingerprint(self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+impl StoredCredential {
+    fn owners(&self) -> impl Iterator<Item = Owner<'_>> {
+        let ingest = match self.grant.kind {
+            StoredKind::Password => None,
+            StoredKind::IngestKey { ingest, .. } => Some(Owner::Ingest(ingest)),
+        };
+        [Owner::Client(self.grant.broker, &self.client)].into_iter().chain(ingest)
+    }
+
+    /// Its entries in [`Stored::by_owner`].
+    fn entries(&self, hash: TextHash) -> impl Iterator<Item = (u64, TextHash)> {
+        self.owners().map(move |owner| (owner.fingerprint(), hash))
+    }
 }
 
 /// The form in snapshots, which has each grant once.
@@ -139,7 +173,8 @@ impl From<Groups> for Stored {
         for (hash, it) in &all {
             by_broker.entry(it.grant.broker).or_default().insert(*hash);
         }
-        Self { all: all.into_iter().collect(), by_broker, last: None }
+        let by_owner = all.iter().flat_map(|(hash, it)| it.entries(*hash)).collect();
+        Self { all: all.into_iter().collect(), by_broker, by_owner, last: None }
     }
 }
 
@@ -162,8 +197,28 @@ impl Stored {
 
     fn insert(&mut self, grant: &Arc<Grant>, new: &NewStored) {
         let NewStored { hash, client, issued } = new.clone();
-        self.all.insert(hash, StoredCredential { client, issued, grant: grant.clone() });
+        let credential = StoredCredential { client, issued, grant: grant.clone() };
+        self.by_owner.extend(credential.entries(hash));
+        self.all.insert(hash, credential);
         self.by_broker.entry(grant.broker).or_default().insert(hash);
+    }
+
+    /// Removes a credential from all but `by_broker`.
+    fn discard(&mut self, hash: &TextHash) {
+        let Some(credential) = self.all.remove(hash) else { return };
+        credential.entries(*hash).for_each(|entry| _ = self.by_owner.remove(&entry));
+    }
+
+    fn of<'a>(
+        &'a self,
+        owner: Owner<'_>,
+        after: Option<TextHash>,
+    ) -> impl Iterator<Item = (&'a TextHash, &'a StoredCredential)> {
+        let print = owner.fingerprint();
+        let from = after.map_or(Bound::Included((print, [0; 32])), |hash| Bound::Excluded((print, hash)));
+        let entries = self.by_owner.range((from, Bound::Included((print, [0xff; 32]))));
+        let found = entries.filter_map(|(_, hash)| Some((hash, self.all.get(hash)?)));
+        found.filter(move |(_, it)| it.owners().any(|its| its == owner))
     }
 
     /// `grant`, in the memory of the last one if that is the same.
@@ -176,18 +231,19 @@ impl Stored {
 
     fn remove(&mut self, broker: BrokerId, hash: &TextHash) {
         let Some(hashes) = self.by_broker.get_mut(&broker) else { return };
-        if hashes.remove(hash).is_some() {
-            self.all.remove(hash);
-        }
+        let was_stored = hashes.remove(hash).is_some();
         if hashes.is_empty() {
             self.by_broker.remove(&broker);
+        }
+        if was_stored {
+            self.discard(hash);
         }
     }
 
     /// Deletes all credentials of a deleted broker. The work does not grow with those of other brokers.
     pub(in crate::metadata) fn forget(&mut self, broker: BrokerId) {
         for hash in self.by_broker.remove(&broker).unwrap_or_default() {
-            self.all.remove(&hash);
+            self.discard(&hash);
         }
     }
 
@@ -234,6 +290,21 @@ impl State {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let following = hashes.into_iter().flat_map(move |it| it.range::<_, TextHash>((from, Bound::Unbounded)));
         following.filter_map(move |hash| Some((hash, all.get(hash)?)))
+    }
+
+    /// The same for one client. The work does not grow with the credentials of other clients.
+    pub fn stored_of_client<'a>(
+        &'a self,
+        broker: BrokerId,
+        client: &str,
+        after: Option<TextHash>,
+    ) -> impl Iterator<Item = (&'a TextHash, &'a StoredCredential)> {
+        self.access.stored.of(Owner::Client(broker, client), after)
+    }
+
+    /// The keys of an ingest, in the order of the hashes. They are among the stored credentials of its broker.
+    pub fn keys_of_ingest(&self, ingest: &Ingest) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
+        self.access.stored.of(Owner::Ingest(ingest.id), None)
     }
 
     /// The stored credentials whose hash begins with these 64 bits: hardly ever more than one.
@@ -312,5 +383,39 @@ pub(in crate::metadata) fn restore(state: &mut State, cx: Cx, grant: &Grant, cre
     // `issue` refuses credentials whose broker is missing, and those above a limit.
     if issue(state, grant, credentials).is_ok() {
         state.note(cx.index, Change::Broker { id: grant.broker, restricts: false });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_of_owners_follows_each_change_and_a_snapshot() {
+        let (mut stored, ingest) = (Stored::default(), IngestId(7));
+        let key = StoredKind::IngestKey { ingest, scopes: KeyScopes::of(&[]) };
+        let password = StoredKind::Password;
+        for (n, broker, client, kind) in [
+            (0, 1, "a", password),
+            (1, 1, "b", password),
+            (2, 2, "a", password),
+            (3, 1, "k", key),
+            (255, 1, "a", password),
+        ] {
+            let grant = Grant { broker: BrokerId(broker), kind, expires: None, publish: vec![], subscribe: vec![] };
+            stored.insert(&Arc::new(grant), &NewStored { hash: [n; 32], client: client.into(), issued: UnixMillis(0) });
+        }
+        assert_eq!(Stored::from(Groups::from(stored.clone())).by_owner, stored.by_owner);
+        let of = |stored: &Stored, owner, after| stored.of(owner, after).map(|(hash, _)| hash[0]).collect::<Vec<_>>();
+        let a = Owner::Client(BrokerId(1), "a");
+        assert_eq!(of(&stored, a, None), [0, 255]);
+        assert_eq!(of(&stored, a, Some([0; 32])), [255]);
+        assert_eq!(of(&stored, a, Some([255; 32])), [0; 0]);
+        assert_eq!(of(&stored, Owner::Ingest(ingest), None), [3]);
+        stored.remove(BrokerId(2), &[255; 32]);
+        stored.remove(BrokerId(1), &[0; 32]);
+        assert_eq!(of(&stored, a, None), [255]);
+        stored.forget(BrokerId(1));
+        assert_eq!(stored.by_owner.len(), 1);
     }
 }
