@@ -19,6 +19,7 @@ mod hooks;
 mod keys;
 mod limits;
 mod logins;
+mod page;
 mod rate;
 mod refused;
 mod reply;
@@ -40,6 +41,7 @@ pub use grpc::{RETRY, routes};
 pub use hooks::HookChange;
 pub use keys::{KeyView, Rotation};
 pub use limits::preset_limits;
+pub use page::{Listed, Page};
 pub use reply::{
     AccountView, AuditPage, AuditView, BackupPart, BrokerView, GroupView, LeaseView, MemberView, NamespaceView, Reply,
     RevocationView, StatusView, StoredList, StoredView, TokenView,

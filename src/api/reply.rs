@@ -20,6 +20,7 @@ pub use self::ingests::{IngestKeyView, IngestReply};
 pub use self::pushes::PushView;
 use super::keys::KeyView;
 use super::logins::LoginView;
+use super::page::Listed;
 use crate::auth::Credential;
 use crate::outbound::without_secrets;
 
@@ -29,13 +30,13 @@ use crate::outbound::without_secrets;
 pub enum Reply {
     Done,
     Account(AccountView),
-    Accounts(Vec<AccountView>),
+    Accounts(Listed<AccountView>),
     Namespace(NamespaceView),
-    Namespaces(Vec<NamespaceView>),
+    Namespaces(Listed<NamespaceView>),
     Broker(BrokerView),
-    Brokers(Vec<BrokerView>),
+    Brokers(Listed<BrokerView>),
     Issued(Vec<Credential>),
-    Revocations(Vec<RevocationView>),
+    Revocations(Listed<RevocationView>),
     /// Of the named credentials: those that were taken for client IDs, and those that were taken for credentials of an
     /// earlier release.
     Revoked {
@@ -49,7 +50,7 @@ pub enum Reply {
     NewToken(TokenView, String),
     /// The API tokens. If the last one that can administer the cluster expires soon, also a warning that says what to
     /// do.
-    Tokens(Vec<TokenView>, Option<String>),
+    Tokens(Listed<TokenView>, Option<String>),
     /// The same warning, if there is one.
     TokenRevoked(Option<String>),
     Status(StatusView),
@@ -82,7 +83,7 @@ pub enum Reply {
     /// Where the clients of a broker can log in besides the cluster.
     Login(LoginView),
     Push(Box<PushView>),
-    Pushes(Vec<PushView>),
+    Pushes(Listed<PushView>),
     Ingest(IngestReply),
     Hub(HubReply),
 }
@@ -111,16 +112,31 @@ pub struct StoredView {
 }
 
 impl Reply {
+    /// If it is a page of a list: how many rows the whole list has.
+    pub(super) fn total(&self) -> Option<usize> {
+        match self {
+            Self::Accounts(Listed { total, .. })
+            | Self::Namespaces(Listed { total, .. })
+            | Self::Brokers(Listed { total, .. })
+            | Self::Revocations(Listed { total, .. })
+            | Self::Tokens(Listed { total, .. }, _)
+            | Self::Pushes(Listed { total, .. })
+            | Self::Ingest(IngestReply::All(Listed { total, .. }) | IngestReply::Keys(Listed { total, .. }))
+            | Self::Hub(HubReply::All(Listed { total, .. })) => Some(*total),
+            _ => None,
+        }
+    }
+
     /// The reply for somebody who may see no secrets. Nobody with such a role gets replies that are secrets themselves.
     pub(super) fn for_viewers(mut self) -> Self {
         let hide = |broker: &mut BrokerView| broker.on_publish = broker.on_publish.as_deref().map(without_secrets);
         let hide_url = |view: &mut PushView| view.push.target.url = without_secrets(&view.push.target.url);
         match &mut self {
             Self::Broker(broker) => hide(broker),
-            Self::Brokers(brokers) => brokers.iter_mut().for_each(hide),
+            Self::Brokers(brokers) => brokers.rows.iter_mut().for_each(hide),
             Self::Login(login) => login.hide(),
             Self::Push(view) => hide_url(view),
-            Self::Pushes(views) => views.iter_mut().for_each(hide_url),
+            Self::Pushes(views) => views.rows.iter_mut().for_each(hide_url),
             Self::Hub(reply) => reply.hide(),
             Self::Ingest(reply) => reply.hide(),
             _ => {}

@@ -46,6 +46,7 @@ mod keys;
 mod limits;
 mod logins;
 mod messages;
+mod pages;
 mod passwords;
 mod port;
 mod pushes;
@@ -462,7 +463,7 @@ async fn credentials_are_issued_in_order_and_revoked_everywhere() {
     *world.others.deaf.lock() = false;
     world.brokers().revoke(world.ask(revoke)).await.unwrap();
     assert!(!admitted());
-    let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into() };
+    let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
     let shown = world.brokers().show_revocations(world.ask(show)).await.unwrap().into_inner();
     assert_eq!(shown.revocations[0].jti, credential.jti);
     let keys = admin::PublicKeysRequest { namespace: "demo".into(), broker: "hello".into() };

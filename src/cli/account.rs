@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, request_id};
 use super::output;
+use super::pages::{Paging, read_pages};
 
 /// The fields that people see, in this order.
 const FIELDS: &[&str] = &["id", "name", "max_namespaces", "created_on", "modified_on"];
@@ -15,7 +16,7 @@ const FIELDS: &[&str] = &["id", "name", "max_namespaces", "created_on", "modifie
 #[derive(Debug, Subcommand)]
 pub(super) enum AccountCommand {
     /// List the accounts, which own namespaces. A new cluster has one, `default`.
-    List,
+    List(Paging),
     /// Change how many namespaces an account may have.
     Update {
         /// The ID of the account; the cluster's first account if left out.
@@ -32,10 +33,9 @@ pub(super) enum AccountCommand {
 
 pub(super) fn run(api: &Api, command: AccountCommand) -> Result<(), Failure> {
     match command {
-        AccountCommand::List => {
-            let reply =
-                api.call(|via| async move { AccountsClient::new(via).list(ListAccountsRequest::default()).await })?;
-            let objects: Vec<Value> = reply.accounts.iter().map(object).collect();
+        AccountCommand::List(paging) => {
+            let all = read_pages!(api, paging, AccountsClient.list(ListAccountsRequest::default()).accounts)?;
+            let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, &["name", "id", "max_namespaces", "created_on"], &objects);
         }
         AccountCommand::Update { account, preset, max_namespaces } => {

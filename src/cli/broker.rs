@@ -26,6 +26,7 @@ use super::connect::{Api, read_file, request_id};
 use super::names;
 use super::namespace::Condition;
 use super::output;
+use super::pages::{Paging, read_pages};
 use crate::auth::Lifetime;
 
 /// A broker and its namespace.
@@ -140,6 +141,8 @@ pub(super) enum BrokerCommand {
         /// Name or ID of the namespace.
         #[arg(long, visible_alias = "ns")]
         namespace: String,
+        #[command(flatten)]
+        paging: Paging,
     },
     /// Describe a broker.
     Describe {
@@ -211,6 +214,8 @@ pub(super) enum BrokerCommand {
     ShowRevocations {
         #[command(flatten)]
         which: Which,
+        #[command(flatten)]
+        paging: Paging,
     },
     #[command(flatten)]
     Keys(keys::KeyCommand),
@@ -235,6 +240,8 @@ pub(super) enum BrokerCommand {
         /// Only those of this client.
         #[arg(long, value_name = "ID")]
         client_id: Option<String>,
+        #[command(flatten)]
+        paging: Paging,
     },
     /// Delete passwords for good: no node admits them any more, and connections that use them are closed.
     DeleteCredentials {
@@ -321,13 +328,10 @@ pub(super) fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             })?;
             show(api.output, &changed);
         }
-        BrokerCommand::List { namespace } => {
-            let message = ListBrokersRequest { namespace };
-            let reply = api.call(|via| {
-                let message = message.clone();
-                async move { BrokersClient::new(via).list(message).await }
-            })?;
-            let objects: Vec<Value> = reply.brokers.iter().map(object).collect();
+        BrokerCommand::List { namespace, paging } => {
+            let message = ListBrokersRequest { namespace, ..<_>::default() };
+            let all = read_pages!(api, paging, BrokersClient.list(message).brokers)?;
+            let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, &["name", "id", "endpoint", "expiration", "description", "created_on"], &objects);
         }
         BrokerCommand::Describe { which: Which { name, namespace } } => {

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::Api;
 use super::output::{self, Output};
+use super::pages::MAX_REPLY_BYTES;
 use crate::plain::plain;
 use crate::telemetry::tell;
 
@@ -104,7 +105,7 @@ pub(super) fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
                 message.limit = missing.min(PART);
                 let part = api.call(|via| {
                     let message = message.clone();
-                    async move { ClientsClient::new(via).list(message).await }
+                    async move { ClientsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES).list(message).await }
                 })?;
                 clients.extend(part.clients);
                 absent.extend(part.absent);
@@ -121,7 +122,7 @@ pub(super) fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
             let message = DescribeClientRequest { namespace, broker, client_id };
             let client = api.call(|via| {
                 let message = message.clone();
-                async move { ClientsClient::new(via).describe(message).await }
+                async move { ClientsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES).describe(message).await }
             })?;
             describe(api.output, &client);
         }

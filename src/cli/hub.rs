@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, request_id};
 use super::output::{self, Output};
+use super::pages::{Paging, read_pages};
 use crate::plain::plain;
 
 /// What people see of a hub, in this order.
@@ -45,6 +46,8 @@ pub(super) enum HubCommand {
         /// Only those of this namespace.
         #[arg(long, visible_alias = "ns")]
         namespace: Option<String>,
+        #[command(flatten)]
+        paging: Paging,
     },
     /// Describe a hub and its event handlers.
     Describe(Which),
@@ -164,8 +167,9 @@ pub(super) fn run(api: &Api, command: HubCommand) -> Result<(), Failure> {
             let (anonymous, keys_from) = (Some(anonymous), keys_from.unwrap_or_default());
             show(api.output, &call!(api, create, HubRequest { anonymous, keys_from, ..which.request() }));
         }
-        HubCommand::List { namespace } => {
-            let all = call!(api, list, Which { hub: String::new(), namespace }.request()).hubs;
+        HubCommand::List { namespace, paging } => {
+            let message = Which { hub: String::new(), namespace }.request();
+            let all = read_pages!(api, paging, HubsClient.list(message).hubs)?;
             output::list(api.output, COLUMNS, &all.iter().map(object).collect::<Vec<_>>());
         }
         HubCommand::Describe(which) => show(api.output, &call!(api, describe, which.request())),

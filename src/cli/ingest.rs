@@ -17,6 +17,7 @@ pub(super) use self::settings::duration;
 use super::Failure;
 use super::connect::{Api, ApiOptions, request_id};
 use super::output::{self, Output};
+use super::pages::{Paging, read_pages};
 use crate::plain::plain;
 
 /// What people see of an ingest, in this order.
@@ -92,7 +93,12 @@ pub(super) enum IngestCommand {
         view: Vec<PathBuf>,
     },
     /// List the ingests of a broker.
-    List(Of),
+    List {
+        #[command(flatten)]
+        of: Of,
+        #[command(flatten)]
+        paging: Paging,
+    },
     /// Show the settings of an ingest.
     Describe(Which),
     /// Show the lag, the backlog, dead letters and errors, of all nodes.
@@ -129,7 +135,14 @@ use call;
 impl Which {
     fn request(&self, subject: &str) -> IngestRequest {
         let Self { name, of: Of { broker, namespace } } = self.clone();
-        IngestRequest { namespace, broker, name, subject: subject.to_owned(), request_id: request_id() }
+        IngestRequest {
+            namespace,
+            broker,
+            name,
+            subject: subject.to_owned(),
+            request_id: request_id(),
+            ..<_>::default()
+        }
     }
 
     fn describe(&self, api: &Api) -> Result<Ingest, Failure> {
@@ -141,8 +154,9 @@ pub(super) fn run(options: &ApiOptions, command: IngestCommand) -> Result<(), Fa
     let (api, output) = (|| Api::find(options), options.output);
     match command {
         IngestCommand::Create { which, settings, view } => return create(&api()?, &which, &settings, &view),
-        IngestCommand::List(of) => {
-            let all = call!(api()?, list, Which { name: String::new(), of }.request(""))?.ingests;
+        IngestCommand::List { of, paging } => {
+            let (api, message) = (api()?, Which { name: String::new(), of }.request(""));
+            let all = read_pages!(api, paging, IngestsClient.list(message).ingests)?;
             output::list(output, COLUMNS, &all.iter().map(object).collect::<Vec<_>>());
         }
         IngestCommand::Describe(which) => show(output, &which.describe(&api()?)?),

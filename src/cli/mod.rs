@@ -22,6 +22,7 @@ mod mqtt;
 mod names;
 mod namespace;
 mod output;
+mod pages;
 mod push;
 mod recover;
 mod serve;
@@ -127,7 +128,7 @@ pub fn main() -> ExitCode {
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            telemetry::tell(&format!("rookery: {}", plain::plain(&failure.to_string())));
+            telemetry::tell(&format!("rookery: {}", crate::plain::plain(&failure.to_string())));
             failure.exit_code()
         }
     }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::Failure;
 use super::connect::{Api, request_id};
+use super::pages::{Paging, read_pages};
 use super::{names, output};
 
 /// The fields that people see, in this order.
@@ -36,7 +37,7 @@ pub(super) enum NamespaceCommand {
         preset: String,
     },
     /// List the namespaces.
-    List,
+    List(Paging),
     /// Describe a namespace.
     Describe {
         /// Name or ID of the namespace.
@@ -76,13 +77,9 @@ pub(super) fn run(api: &Api, command: NamespaceCommand) -> Result<(), Failure> {
             })?;
             output::object(api.output, FIELDS, &object(&made));
         }
-        NamespaceCommand::List => {
-            let message = ListNamespacesRequest::default();
-            let reply = api.call(|via| {
-                let message = message.clone();
-                async move { NamespacesClient::new(via).list(message).await }
-            })?;
-            let objects: Vec<Value> = reply.namespaces.iter().map(object).collect();
+        NamespaceCommand::List(paging) => {
+            let all = read_pages!(api, paging, NamespacesClient.list(ListNamespacesRequest::default()).namespaces)?;
+            let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, &["name", "id", "description", "created_on"], &objects);
         }
         NamespaceCommand::Describe { name } => {

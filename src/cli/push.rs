@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::Failure;
 use super::connect::{Api, request_id};
 use super::output;
+use super::pages::{Paging, read_pages};
 use crate::plain::plain;
 
 /// What people see of a subscription, in this order.
@@ -83,7 +84,12 @@ pub(super) enum PushCommand {
         dead: DeadLetters,
     },
     /// List the push subscriptions of a broker.
-    List(Of),
+    List {
+        #[command(flatten)]
+        of: Of,
+        #[command(flatten)]
+        paging: Paging,
+    },
     /// Describe a push subscription: its state, its backlog and its last error.
     Describe(Which),
     /// Change where the messages go. Those that wait go there too.
@@ -148,8 +154,9 @@ pub(super) fn run(api: &Api, command: PushCommand) -> Result<(), Failure> {
         PushCommand::Describe(which) => call!(api, describe, named(which)),
         PushCommand::Pause(which) => call!(api, pause, named(which)),
         PushCommand::Resume(which) => call!(api, resume, named(which)),
-        PushCommand::List(Of { broker, namespace }) => {
-            let all = call!(api, list, ListPushSubscriptionsRequest { namespace, broker }).subscriptions;
+        PushCommand::List { of: Of { broker, namespace }, paging } => {
+            let message = ListPushSubscriptionsRequest { namespace, broker, ..<_>::default() };
+            let all = read_pages!(api, paging, Pushes.list(message).subscriptions)?;
             output::list(api.output, COLUMNS, &all.iter().map(object).collect::<Vec<_>>());
             return Ok(());
         }

@@ -2,13 +2,14 @@
 
 use clap::Subcommand;
 use rookery_proto::admin::tokens_client::TokensClient;
-use rookery_proto::admin::{ApiToken, CreateTokenRequest, ListTokensRequest, RevokeTokenRequest};
+use rookery_proto::admin::{ApiToken, CreateTokenRequest, ListTokensReply, ListTokensRequest, RevokeTokenRequest};
 use serde_json::{Value, json};
 
 use super::Failure;
 use super::broker::seconds;
 use super::connect::{Api, request_id};
 use super::output::{self, Output};
+use super::pages::{Paging, read_pages};
 use crate::auth::Lifetime;
 use crate::plain::plain;
 use crate::telemetry::tell;
@@ -38,7 +39,7 @@ pub(super) enum TokenCommand {
         namespace: String,
     },
     /// List the API tokens.
-    List,
+    List(Paging),
     /// Revoke an API token.
     Revoke {
         /// ID of the token, or its name if no other token has the same.
@@ -67,12 +68,13 @@ pub(super) fn run(api: &Api, command: TokenCommand) -> Result<(), Failure> {
                 }
             }
         }
-        TokenCommand::List => {
-            let reply =
-                api.call(|via| async move { TokensClient::new(via).list(ListTokensRequest::default()).await })?;
-            let objects: Vec<Value> = reply.tokens.iter().map(object).collect();
+        TokenCommand::List(paging) => {
+            let mut warning = String::new();
+            let mut note = |reply: &ListTokensReply| warning.clone_from(&reply.warning);
+            let all = read_pages!(api, paging, TokensClient.list(ListTokensRequest::default()).tokens, note)?;
+            let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, COLUMNS, &objects);
-            warn(&reply.warning);
+            warn(&warning);
         }
         TokenCommand::Revoke { token } => {
             let message = RevokeTokenRequest { token: token.clone(), request_id: request_id() };

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::Failure;
 use super::connect::{Api, ApiOptions};
 use super::output::{self, Output};
+use super::pages::MAX_REPLY_BYTES;
 use crate::plain::{plain, plain_json};
 use crate::telemetry::tell;
 
@@ -58,7 +59,7 @@ pub(super) fn run(command: TraceCommand) -> Result<(), Failure> {
     loop {
         let reply = api.call(|via| {
             let request = request.clone();
-            async move { ClientsClient::new(via).trace(request).await }
+            async move { ClientsClient::new(via).max_decoding_message_size(MAX_REPLY_BYTES).trace(request).await }
         })?;
         show(api.output, &reply, &mut absent);
         if only_once && reply.steps.is_empty() && absent.is_empty() {

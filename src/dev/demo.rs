@@ -62,7 +62,7 @@ impl Demo {
     /// # Errors
     /// The error of the node.
     pub async fn account(&self) -> Result<String, String> {
-        let reply = call(&self.token, ListAccountsRequest {}, |request| {
+        let reply = call(&self.token, ListAccountsRequest::default(), |request| {
             let mut client = AccountsClient::new(self.channel.clone());
             async move { client.list(request).await }
         });

@@ -45,3 +45,4 @@ mod t50_listeners;
 mod t60_rest;
 mod t61_wrangler;
 mod t62_schema;
+mod t63_long_lists;

@@ -65,11 +65,20 @@ pub struct ListNamespacesRequest {
     /// ID of an account. Empty: all accounts that the API token covers.
     #[prost(string, tag = "1")]
     pub account: ::prost::alloc::string::String,
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "3")]
+    pub most: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListNamespacesReply {
     #[prost(message, repeated, tag = "1")]
     pub namespaces: ::prost::alloc::vec::Vec<Namespace>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeNamespaceRequest {
@@ -106,12 +115,22 @@ pub struct Account {
     #[prost(string, tag = "5")]
     pub modified_on: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListAccountsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAccountsRequest {
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "2")]
+    pub most: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListAccountsReply {
     #[prost(message, repeated, tag = "1")]
     pub accounts: ::prost::alloc::vec::Vec<Account>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateAccountRequest {
@@ -299,11 +318,20 @@ pub struct ListBrokersRequest {
     /// Name or ID.
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "2")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "3")]
+    pub most: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListBrokersReply {
     #[prost(message, repeated, tag = "1")]
     pub brokers: ::prost::alloc::vec::Vec<Broker>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeBrokerRequest {
@@ -448,12 +476,21 @@ pub struct ShowRevocationsRequest {
     /// Name or ID.
     #[prost(string, tag = "2")]
     pub broker: ::prost::alloc::string::String,
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "4")]
+    pub most: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ShowRevocationsReply {
     /// Sorted by `jti`.
     #[prost(message, repeated, tag = "1")]
     pub revocations: ::prost::alloc::vec::Vec<Revocation>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Revocation {
@@ -654,7 +691,8 @@ pub struct CreateTokenRequest {
     /// A name that says what it is for, 1 to 128 bytes.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Lifetime in seconds, above 0; -1 or absent: it does not expire.
+    /// Lifetime in seconds, above 0; -1: it does not expire. At most as long as the caller's API token, which is also the
+    /// default.
     #[prost(int64, optional, tag = "2")]
     pub expiration: ::core::option::Option<i64>,
     /// ID of the only account that it will cover; empty: everything that the caller's API token covers.
@@ -677,8 +715,15 @@ pub struct CreateTokenReply {
     #[prost(string, tag = "2")]
     pub secret: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListTokensRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTokensRequest {
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "1")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "2")]
+    pub most: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTokensReply {
     #[prost(message, repeated, tag = "1")]
@@ -686,6 +731,9 @@ pub struct ListTokensReply {
     /// Set if the last API token that can administer the whole cluster expires soon: when that is, and what to do.
     #[prost(string, tag = "2")]
     pub warning: ::prost::alloc::string::String,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "3")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenRequest {
@@ -868,7 +916,7 @@ pub struct RemoveNodeRequest {
 pub struct RemoveNodeReply {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateJoinTokenRequest {
-    /// Lifetime in seconds, 1 to 604,800 (a week); absent: 3,600.
+    /// Lifetime in seconds, 1 to 604,800 (a week); absent: 3,600. It ends with the caller's API token at the latest.
     #[prost(int64, optional, tag = "1")]
     pub expiration: ::core::option::Option<i64>,
     /// How many nodes it can admit, 1 to 1,000; 0 or absent: 1.
@@ -1317,11 +1365,20 @@ pub struct ListPushSubscriptionsRequest {
     /// Name or ID.
     #[prost(string, tag = "2")]
     pub broker: ::prost::alloc::string::String,
+    /// The `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "3")]
+    pub after: ::prost::alloc::string::String,
+    /// Most rows in the reply; 0: all.
+    #[prost(uint32, tag = "4")]
+    pub most: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListPushSubscriptionsResponse {
     #[prost(message, repeated, tag = "1")]
     pub subscriptions: ::prost::alloc::vec::Vec<PushSubscription>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 /// Names one push subscription.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1424,6 +1481,12 @@ pub struct HubRequest {
     /// For Update.
     #[prost(bool, optional, tag = "6")]
     pub client_certificates: ::core::option::Option<bool>,
+    /// For List: the `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "7")]
+    pub after: ::prost::alloc::string::String,
+    /// For List: most rows in the reply; 0: all.
+    #[prost(uint32, tag = "8")]
+    pub most: u32,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -1431,6 +1494,9 @@ pub struct HubRequest {
 pub struct ListHubsResponse {
     #[prost(message, repeated, tag = "1")]
     pub hubs: ::prost::alloc::vec::Vec<Hub>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteHubResponse {}

@@ -15,6 +15,12 @@ pub struct IngestRequest {
     /// See the call.
     #[prost(string, tag = "4")]
     pub subject: ::prost::alloc::string::String,
+    /// For List and ListKeys: the `next` of the previous page; empty: from the beginning.
+    #[prost(string, tag = "5")]
+    pub after: ::prost::alloc::string::String,
+    /// For List and ListKeys: most rows in the reply; 0: all.
+    #[prost(uint32, tag = "6")]
+    pub most: u32,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -91,6 +97,9 @@ pub struct Ingest {
 pub struct ListIngestsResponse {
     #[prost(message, repeated, tag = "1")]
     pub ingests: ::prost::alloc::vec::Vec<Ingest>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct View {
@@ -138,6 +147,9 @@ pub struct Key {
 pub struct ListKeysResponse {
     #[prost(message, repeated, tag = "1")]
     pub keys: ::prost::alloc::vec::Vec<Key>,
+    /// Where the next page begins; empty after the last one.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeProgress {

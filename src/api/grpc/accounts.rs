@@ -8,15 +8,17 @@ use super::{GrpcApi, misplaced};
 use crate::api::action::{Action, account};
 use crate::api::error::ApiError;
 use crate::api::limits::preset;
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{AccountView, Reply};
 use crate::api::time::rfc3339;
 
 #[async_trait]
 impl Accounts for GrpcApi {
     async fn list(&self, request: Request<ListAccountsRequest>) -> Result<Response<ListAccountsReply>, Status> {
-        match self.run(request.metadata(), "", Ok(Action::ListAccounts)).await? {
-            Reply::Accounts(list) => {
-                Ok(Response::new(ListAccountsReply { accounts: list.into_iter().map(message).collect() }))
+        let (metadata, _, r) = request.into_parts();
+        match self.run_list(&metadata, Page::after(&r.after, r.most), Ok(Action::ListAccounts)).await? {
+            Reply::Accounts(Listed { rows, next, .. }) => {
+                Ok(Response::new(ListAccountsReply { accounts: rows.into_iter().map(message).collect(), next }))
             }
             _ => Err(misplaced()),
         }

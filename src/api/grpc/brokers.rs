@@ -17,6 +17,7 @@ use crate::api::error::ApiError;
 use crate::api::filters::topic_acl;
 use crate::api::hooks::hook_change;
 use crate::api::limits::{limits, preset};
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{BrokerView, Reply};
 use crate::api::time::rfc3339;
 use crate::auth::Order;
@@ -63,9 +64,9 @@ impl Brokers for GrpcApi {
     async fn list(&self, request: Request<ListBrokersRequest>) -> Result<Response<ListBrokersReply>, Status> {
         let (metadata, _, r) = request.into_parts();
         let action = Target::parse("namespace", &r.namespace).map(|namespace| Action::ListBrokers { namespace });
-        match self.run(&metadata, "", action).await? {
-            Reply::Brokers(list) => {
-                Ok(Response::new(ListBrokersReply { brokers: list.into_iter().map(message).collect() }))
+        match self.run_list(&metadata, Page::after(&r.after, r.most), action).await? {
+            Reply::Brokers(Listed { rows, next, .. }) => {
+                Ok(Response::new(ListBrokersReply { brokers: rows.into_iter().map(message).collect(), next }))
             }
             _ => Err(misplaced()),
         }
@@ -127,13 +128,14 @@ impl Brokers for GrpcApi {
     ) -> Result<Response<ShowRevocationsReply>, Status> {
         let (metadata, _, r) = request.into_parts();
         let action = BrokerRef::parse(&r.namespace, &r.broker).map(|broker| Action::ShowRevocations { broker });
-        let Reply::Revocations(list) = self.run(&metadata, "", action).await? else { return Err(misplaced()) };
-        let revocations = list.into_iter().map(|r| Revocation {
+        let reply = self.run_list(&metadata, Page::after(&r.after, r.most), action).await?;
+        let Reply::Revocations(Listed { rows, next, .. }) = reply else { return Err(misplaced()) };
+        let revocations = rows.into_iter().map(|r| Revocation {
             jti: r.jti,
             revoked_on: rfc3339(r.revoked_on),
             client_id: r.client_id.unwrap_or_default(),
         });
-        Ok(Response::new(ShowRevocationsReply { revocations: revocations.collect() }))
+        Ok(Response::new(ShowRevocationsReply { revocations: revocations.collect(), next }))
     }
 
     async fn public_keys(&self, request: Request<PublicKeysRequest>) -> Result<Response<PublicKeysReply>, Status> {

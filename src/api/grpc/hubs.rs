@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{GrpcApi, misplaced};
 use crate::api::action::{HandlerFields, HubAction};
 use crate::api::error::ApiError;
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{HubReply, HubView, RefusalView, Reply};
 use crate::api::time::rfc3339;
 
@@ -24,9 +25,11 @@ impl Hubs for GrpcApi {
     }
 
     async fn list(&self, request: Request<HubRequest>) -> Result<Response<ListHubsResponse>, Status> {
-        let reply = self.on_hub(request, |_| Ok(HubAction::List)).await?;
-        let Reply::Hub(HubReply::All(all)) = reply else { return Err(misplaced()) };
-        Ok(Response::new(ListHubsResponse { hubs: all.into_iter().map(message).collect() }))
+        let (metadata, _, r) = request.into_parts();
+        let reply =
+            self.run_list(&metadata, Page::after(&r.after, r.most), HubAction::List.on(&r.namespace, &r.hub)).await?;
+        let Reply::Hub(HubReply::All(Listed { rows, next, .. })) = reply else { return Err(misplaced()) };
+        Ok(Response::new(ListHubsResponse { hubs: rows.into_iter().map(message).collect(), next }))
     }
 
     async fn describe(&self, request: Request<HubRequest>) -> One {

@@ -14,6 +14,7 @@ use crate::api::action::{
     Action, BrokerRef, DestinationFields, Hidden, IngestAction, IngestFields, KeyFields, output_names, outputs,
 };
 use crate::api::error::ApiError;
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{IngestKeyView, IngestReply, Reply};
 use crate::api::time::rfc3339;
 
@@ -28,10 +29,11 @@ impl Ingests for GrpcApi {
     async fn list(&self, request: Request<IngestRequest>) -> Answer<ListIngestsResponse> {
         let (metadata, _, r) = request.into_parts();
         let action = BrokerRef::parse(&r.namespace, &r.broker).map(Action::ListIngests);
-        let Reply::Ingest(IngestReply::All(all)) = self.run(&metadata, "", action).await? else {
+        let reply = self.run_list(&metadata, Page::after(&r.after, r.most), action).await?;
+        let Reply::Ingest(IngestReply::All(Listed { rows, next, .. })) = reply else {
             return Err(misplaced());
         };
-        Ok(Response::new(ListIngestsResponse { ingests: all.iter().map(|record| message(record)).collect() }))
+        Ok(Response::new(ListIngestsResponse { ingests: rows.iter().map(|record| message(record)).collect(), next }))
     }
 
     async fn describe(&self, request: Request<IngestRequest>) -> Answer<Ingest> {
@@ -58,12 +60,16 @@ impl Ingests for GrpcApi {
         let (metadata, _, r) = request.into_parts();
         let action = KeyFields::parse(&r.name, &r.scopes, r.topics).map(IngestAction::CreateKey);
         let reply = self.on_ingest(&metadata, r.ingest.unwrap_or_default(), action).await?;
-        keys(reply)?.pop().map(Response::new).ok_or_else(misplaced)
+        let Reply::Ingest(IngestReply::NewKey(new)) = reply else { return Err(misplaced()) };
+        Ok(Response::new(key(new)))
     }
 
     async fn list_keys(&self, request: Request<IngestRequest>) -> Answer<ListKeysResponse> {
-        let keys = keys(self.about(request, |_| Ok(IngestAction::ListKeys)).await?)?;
-        Ok(Response::new(ListKeysResponse { keys }))
+        let (metadata, _, r) = request.into_parts();
+        let action = BrokerRef::parse(&r.namespace, &r.broker).and_then(|of| IngestAction::ListKeys.on(of, &r.name));
+        let reply = self.run_list(&metadata, Page::after(&r.after, r.most), action).await?;
+        let Reply::Ingest(IngestReply::Keys(Listed { rows, next, .. })) = reply else { return Err(misplaced()) };
+        Ok(Response::new(ListKeysResponse { keys: rows.into_iter().map(key).collect(), next }))
     }
 
     async fn delete_key(&self, request: Request<IngestRequest>) -> Answer<Done> {
@@ -116,11 +122,6 @@ fn one(reply: Reply) -> Answer<Ingest> {
     let Reply::Ingest(IngestReply::One { record, first_key, nodes }) = reply else { return Err(misplaced()) };
     let nodes = nodes.into_iter().map(|(node, progress)| NodeProgress { node, progress }).collect();
     Ok(Response::new(Ingest { first_key: first_key.map(key), nodes, ..message(&record) }))
-}
-
-fn keys(reply: Reply) -> Result<Vec<Key>, Status> {
-    let Reply::Ingest(IngestReply::Keys(keys)) = reply else { return Err(misplaced()) };
-    Ok(keys.into_iter().map(key).collect())
 }
 
 fn key(IngestKeyView { id, name, scopes, topics, created_on, revoked, text }: IngestKeyView) -> Key {

@@ -33,6 +33,7 @@ use tonic::{Code, Status};
 use super::action::{Action, modified_on, request_id};
 use super::bearer::{ADDRESS, address, bearer};
 use super::error::{ApiError, ApiErrorKind};
+use super::page::Page;
 use super::reply::Reply;
 use super::service::{Call, Service};
 
@@ -101,15 +102,28 @@ impl GrpcApi {
         unchanged_since: &str,
         action: Result<Action, ApiError>,
     ) -> Result<Reply, Status> {
-        let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
-        let (token, address) = (text("authorization").and_then(bearer), text(ADDRESS).and_then(address));
         let run = async {
             let (request, modified_on) = (request_id(request)?, modified_on(unchanged_since)?);
-            let call = Call { token, request, modified_on, address, ..Call::default() };
-            self.0.run(call, action?).await
+            self.0.run(Call { request, modified_on, ..call(metadata) }, action?).await
         };
         run.await.map_err(status)
     }
+
+    /// As [`GrpcApi::run`], for a page of a list.
+    async fn run_list(
+        &self,
+        metadata: &MetadataMap,
+        page: Page<'_>,
+        action: Result<Action, ApiError>,
+    ) -> Result<Reply, Status> {
+        self.0.run(Call { page, ..call(metadata) }, action.map_err(status)?).await.map_err(status)
+    }
+}
+
+/// Who calls, and from where.
+fn call(metadata: &MetadataMap) -> Call<'_> {
+    let text = |name| metadata.get(name).and_then(|value| value.to_str().ok());
+    Call { token: text("authorization").and_then(bearer), address: text(ADDRESS).and_then(address), ..Call::default() }
 }
 
 pub(super) fn status(error: ApiError) -> Status {

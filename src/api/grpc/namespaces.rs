@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{GrpcApi, misplaced};
 use crate::api::action::{Action, NamesAction, Target, account, new_name};
 use crate::api::limits::preset;
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{NamespaceView, Reply};
 use crate::api::time::rfc3339;
 
@@ -27,9 +28,9 @@ impl Namespaces for GrpcApi {
     async fn list(&self, request: Request<ListNamespacesRequest>) -> Result<Response<ListNamespacesReply>, Status> {
         let (metadata, _, r) = request.into_parts();
         let action = account(&r.account).map(|account| Action::ListNamespaces { account });
-        match self.run(&metadata, "", action).await? {
-            Reply::Namespaces(list) => {
-                Ok(Response::new(ListNamespacesReply { namespaces: list.into_iter().map(message).collect() }))
+        match self.run_list(&metadata, Page::after(&r.after, r.most), action).await? {
+            Reply::Namespaces(Listed { rows, next, .. }) => {
+                Ok(Response::new(ListNamespacesReply { namespaces: rows.into_iter().map(message).collect(), next }))
             }
             _ => Err(misplaced()),
         }

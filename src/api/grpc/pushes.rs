@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::{GrpcApi, misplaced};
 use crate::api::action::{Action, BrokerRef, PushAction, TargetFields};
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{PushView, Reply};
 use crate::api::time::rfc3339;
 
@@ -32,8 +33,12 @@ impl PushSubscriptions for GrpcApi {
     ) -> Result<Response<ListPushSubscriptionsResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
         let action = BrokerRef::parse(&r.namespace, &r.broker).map(|broker| Action::Push(PushAction::List, broker));
-        let Reply::Pushes(all) = self.run(&metadata, "", action).await? else { return Err(misplaced()) };
-        Ok(Response::new(ListPushSubscriptionsResponse { subscriptions: all.into_iter().map(message).collect() }))
+        let reply = self.run_list(&metadata, Page::after(&r.after, r.most), action).await?;
+        let Reply::Pushes(Listed { rows, next, .. }) = reply else { return Err(misplaced()) };
+        Ok(Response::new(ListPushSubscriptionsResponse {
+            subscriptions: rows.into_iter().map(message).collect(),
+            next,
+        }))
     }
 
     async fn describe(&self, request: Request<PushSubscriptionRequest>) -> One {

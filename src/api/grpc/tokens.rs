@@ -10,6 +10,7 @@ use tonic::{Request, Response, Status, async_trait};
 use super::{GrpcApi, misplaced};
 use crate::api::action::{Action, Target, account, lifetime, optional};
 use crate::api::error::ApiError;
+use crate::api::page::{Listed, Page};
 use crate::api::reply::{Reply, TokenView};
 use crate::api::rights::role;
 use crate::api::time::rfc3339;
@@ -26,10 +27,11 @@ impl Tokens for GrpcApi {
     }
 
     async fn list(&self, request: Request<ListTokensRequest>) -> Result<Response<ListTokensReply>, Status> {
-        match self.run(request.metadata(), "", Ok(Action::ListTokens)).await? {
-            Reply::Tokens(list, warning) => {
-                let (tokens, warning) = (list.into_iter().map(message).collect(), warning.unwrap_or_default());
-                Ok(Response::new(ListTokensReply { tokens, warning }))
+        let (metadata, _, r) = request.into_parts();
+        match self.run_list(&metadata, Page::after(&r.after, r.most), Ok(Action::ListTokens)).await? {
+            Reply::Tokens(Listed { rows, next, .. }, warning) => {
+                let (tokens, warning) = (rows.into_iter().map(message).collect(), warning.unwrap_or_default());
+                Ok(Response::new(ListTokensReply { tokens, warning, next }))
             }
             _ => Err(misplaced()),
         }

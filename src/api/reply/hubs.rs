@@ -3,6 +3,7 @@
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::HubHandler;
 
+use crate::api::page::Listed;
 use crate::hubs::Refusal;
 use crate::outbound::without_secrets;
 
@@ -10,7 +11,7 @@ use crate::outbound::without_secrets;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HubReply {
     One(Box<HubView>),
-    All(Vec<HubView>),
+    All(Listed<HubView>),
     Token(HubToken),
     /// With the names of the nodes that did not answer.
     Refusals(Vec<RefusalView>, Vec<String>),
@@ -58,7 +59,7 @@ impl HubReply {
     pub(super) fn hide(&mut self) {
         let views = match self {
             Self::One(view) => std::slice::from_mut(view.as_mut()),
-            Self::All(views) => views,
+            Self::All(views) => &mut views.rows,
             Self::Refusals(views, _) => return views.iter_mut().for_each(|view| view.refusal.hide_answer()),
             Self::Token(_) => &mut [],
         };

@@ -6,6 +6,7 @@ use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::{Destination, Ingest};
 use rookery_ingest::status::Progress;
 
+use crate::api::page::Listed;
 use crate::outbound::without_secrets;
 
 /// Stands for an error that may repeat the path of a URL.
@@ -23,9 +24,11 @@ pub enum IngestReply {
         nodes: Vec<(String, Option<Progress>)>,
     },
     /// The ingests of a broker, sorted by name.
-    All(Vec<Arc<Ingest>>),
-    /// The keys of an ingest, or a new one.
-    Keys(Vec<IngestKeyView>),
+    All(Listed<Arc<Ingest>>),
+    /// The keys of an ingest.
+    Keys(Listed<IngestKeyView>),
+    /// A new key.
+    NewKey(IngestKeyView),
 }
 
 /// A key of an ingest.
@@ -52,8 +55,8 @@ impl IngestReply {
                     known.filter(|it| !it.error.is_empty()).for_each(|it| HIDDEN_ERROR.clone_into(&mut it.error));
                 }
             }
-            Self::All(records) => records.iter_mut().for_each(hide_paths),
-            Self::Keys(_) => {}
+            Self::All(records) => records.rows.iter_mut().for_each(hide_paths),
+            Self::Keys(_) | Self::NewKey(_) => {}
         }
     }
 }

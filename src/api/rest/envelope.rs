@@ -12,6 +12,7 @@ use super::codes::{Failure, NO_TOKEN, TOO_MANY, UNAVAILABLE};
 use super::given::Given;
 use super::json::Json;
 use super::results::Answer;
+use crate::api::page::Page;
 
 /// After how many seconds to repeat a request that the cluster could not carry out: an election is over by then.
 const RETRY_AFTER_S: u16 = 1;
@@ -50,18 +51,27 @@ pub struct Success {
     tag: Option<HeaderValue>,
 }
 
+/// The number and the length of the page that the request asks for, if its result is a list.
+fn numbered(given: &Given) -> (u64, u64) {
+    (given.number("page").unwrap_or(1), given.number("per_page").unwrap_or(MAX_PER_PAGE))
+}
+
+/// The same page for the service.
+pub fn page(given: &Given) -> Page<'static> {
+    let (page, per_page) = numbered(given);
+    let skip = usize::try_from((page - 1).saturating_mul(per_page)).unwrap_or(usize::MAX);
+    Page { after: "", skip, most: per_page as usize }
+}
+
 impl Success {
-    /// The part of `result` that the request asked for, if it is a list; otherwise all of it.
-    pub fn new(answer: Answer, result: Json, given: &Given) -> Self {
+    /// If `result` is a page of a list, `total` is the length of that list.
+    pub fn new(answer: Answer, result: Json, total: Option<usize>, given: &Given) -> Self {
         let modified_on = result.member("modified_on").and_then(Json::as_text).filter(|_| answer.has_versions());
         let tag = modified_on.and_then(|time| HeaderValue::from_str(&format!("\"{time}\"")).ok());
-        let Json::List(items) = result else { return Self { result, info: None, tag } };
-        let (page, per_page) = (given.number("page").unwrap_or(1), given.number("per_page").unwrap_or(MAX_PER_PAGE));
-        let total_count = items.len() as u64;
-        let first = usize::try_from((page - 1).saturating_mul(per_page)).unwrap_or(usize::MAX);
-        let items: Vec<_> = items.into_iter().skip(first).take(per_page as usize).collect();
-        let (count, total_pages) = (items.len() as u64, total_count.div_ceil(per_page));
-        Self { result: Json::List(items), info: Some(Info { page, per_page, count, total_count, total_pages }), tag }
+        let (Json::List(items), Some(total)) = (&result, total) else { return Self { result, info: None, tag } };
+        let ((page, per_page), count, total_count) = (numbered(given), items.len() as u64, total as u64);
+        let total_pages = total_count.div_ceil(per_page);
+        Self { result, info: Some(Info { page, per_page, count, total_count, total_pages }), tag }
     }
 }
 

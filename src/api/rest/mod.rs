@@ -132,6 +132,7 @@ async fn answer(service: &Service, parts: &Parts, body: Body) -> Result<Response
         modified_on: if_match(route, &parts.headers)?,
         address: text(&parts.headers, ADDRESS).and_then(address),
         door: Door::Rest,
+        page: envelope::page(&given),
     };
     let action = (route.action)(&given)?;
     // A HEAD request must change nothing, but a GET request may issue passwords.
@@ -140,11 +141,12 @@ async fn answer(service: &Service, parts: &Parts, body: Body) -> Result<Response
         return Err(Failure { allow, ..Failure::new(codes::NO_METHOD, "the method must be GET, not HEAD") });
     }
     let reply = service.run(call, action).await?;
+    let total = reply.total();
     let result = route
         .answer
         .show(reply)
         .ok_or_else(|| ApiError::new(ApiErrorKind::Internal, "bug: the service's reply does not fit the request"))?;
-    Ok(envelope::success(Success::new(route.answer, result, &given)))
+    Ok(envelope::success(Success::new(route.answer, result, total, &given)))
 }
 
 /// The time in `if-match`, which is an `etag` of this API.

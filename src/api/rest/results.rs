@@ -266,16 +266,16 @@ impl Answer {
     /// The result; `None` if the reply has another kind.
     pub fn show(self, reply: Reply) -> Option<Json> {
         Some(match (self, reply) {
-            (Self::Accounts, Reply::Accounts(all)) => list(ACCOUNT, &all),
-            (Self::Memberships, Reply::Accounts(all)) => Json::List(all.iter().map(membership).collect()),
+            (Self::Accounts, Reply::Accounts(all)) => list(ACCOUNT, &all.rows),
+            (Self::Memberships, Reply::Accounts(all)) => Json::List(all.rows.iter().map(membership).collect()),
             (Self::Namespace, Reply::Namespace(one)) => object(NAMESPACE, &one),
-            (Self::Namespaces, Reply::Namespaces(all)) => list(NAMESPACE, &all),
+            (Self::Namespaces, Reply::Namespaces(all)) => list(NAMESPACE, &all.rows),
             (Self::Broker, Reply::Broker(one)) => object(BROKER, &one),
-            (Self::Brokers, Reply::Brokers(all)) => list(BROKER, &all),
+            (Self::Brokers, Reply::Brokers(all)) => list(BROKER, &all.rows),
             (Self::Credentials, Reply::Issued(all)) => {
                 Json::Object(all.into_iter().map(|one| (one.client_id, Json::Value(one.token.into()))).collect())
             }
-            (Self::Revocations, Reply::Revocations(all)) => list(REVOCATION, &all),
+            (Self::Revocations, Reply::Revocations(all)) => list(REVOCATION, &all.rows),
             (Self::Revoked, Reply::Revoked { clients, older }) => {
                 Json::Value(json!({"client_ids": clients, "older_ids": older}))
             }
@@ -294,7 +294,7 @@ impl Answer {
                 ("total".to_owned(), Json::Value(total.into())),
             ]),
             (Self::StoredDeleted, Reply::StoredDeleted(missing)) => Json::Value(json!({ "not_found": missing })),
-            (Self::Tokens, Reply::Tokens(all, _)) => list(TOKEN, &all),
+            (Self::Tokens, Reply::Tokens(all, _)) => list(TOKEN, &all.rows),
             (Self::NewToken, Reply::NewToken(one, secret)) => object(TOKEN, &one).with("token", secret.into()),
             (Self::TokenRevoked, Reply::TokenRevoked(warning)) => Json::Value(json!({ "warning": warning })),
             (Self::Audit, Reply::Audit(page)) => Json::Object(vec![("records".to_owned(), list(AUDIT, &page.records))])
@@ -302,7 +302,7 @@ impl Answer {
                 .with("dropped", page.dropped.into()),
             (Self::Login, Reply::Login(view)) => object(logins::LOGIN, &view),
             (Self::Push, Reply::Push(one)) => object(pushes::PUSH, &one),
-            (Self::Pushes, Reply::Pushes(all)) => list(pushes::PUSH, &all),
+            (Self::Pushes, Reply::Pushes(all)) => list(pushes::PUSH, &all.rows),
             (Self::Hub(_), reply) => hubs::show(reply)?,
             _ => return None,
         })

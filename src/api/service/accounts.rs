@@ -5,6 +5,7 @@ use rookery_cluster::metadata::{Account, CommandBody, State};
 use super::{Caller, Service, misrouted};
 use crate::api::action::Action;
 use crate::api::error::ApiError;
+use crate::api::page::Position;
 use crate::api::reply::{AccountView, Reply};
 
 impl Service {
@@ -12,10 +13,9 @@ impl Service {
         match action {
             Action::ListAccounts => {
                 let state = caller.state;
-                let mut list: Vec<_> =
-                    state.accounts().filter(|account| caller.scope.covers(account.id)).map(|it| view(it)).collect();
-                list.sort_by_key(|account| (account.created_on, account.id));
-                Ok(Reply::Accounts(list))
+                let covered = state.accounts().filter(|account| caller.scope.covers(account.id));
+                let all = covered.map(|it| (Position { time: it.created_on.0, id: it.id.0, ..<_>::default() }, &**it));
+                Ok(Reply::Accounts(caller.page.of(all)?.map(view)))
             }
             Action::UpdateAccount { account, max_namespaces } => {
                 let id = |state: &State| caller.account(state, account);

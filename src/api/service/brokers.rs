@@ -15,6 +15,7 @@ use crate::api::error::ApiError;
 use crate::api::hooks::{HookChange, ON_FAILURE};
 use crate::api::keys::keys_of;
 use crate::api::limits::{Limits, texts};
+use crate::api::page::Position;
 use crate::api::reply::{BrokerView, Reply};
 use crate::auth::{Lifetime, generate_key};
 
@@ -65,7 +66,8 @@ impl Service {
             Action::ListBrokers { namespace } => {
                 let namespace = caller.namespace(state, &namespace)?;
                 let view = |broker: &std::sync::Arc<Broker>| view(&self.0.endpoint, state, namespace, broker);
-                Ok(Reply::Brokers(state.brokers_of(namespace.id).map(view).collect()))
+                let all = state.brokers_of(namespace.id).map(|it| (Position::named(it.name.as_str()), it));
+                Ok(Reply::Brokers(caller.page.of(all)?.map(view)))
             }
             Action::DescribeBroker { broker } => {
                 let (namespace, broker) = caller.broker(state, &broker)?;
@@ -73,7 +75,8 @@ impl Service {
             }
             Action::ShowRevocations { broker } => {
                 let (_, broker) = caller.broker(state, &broker)?;
-                Ok(Reply::Revocations(state.revocations(broker.id).map(revocation).collect()))
+                let all = state.revocations(broker.id).map(|it| (Position::named(it.0), it));
+                Ok(Reply::Revocations(caller.page.of(all)?.map(revocation)))
             }
             other => Err(misrouted(&other)),
         }

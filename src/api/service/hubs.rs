@@ -13,6 +13,7 @@ use super::keys::unreadable;
 use super::{Caller, Service, broker_by_id, broker_gone, clients};
 use crate::api::action::{HubAction, HubRef};
 use crate::api::error::ApiError;
+use crate::api::page::Position;
 use crate::api::reply::{HubReply, HubToken, HubView, RefusalView, Reply};
 use crate::auth::{access_key, generate_key, new_access_key, outdated_access_keys};
 use crate::hubs::{ask_for_refusals, endpoint, refusals_in};
@@ -137,10 +138,11 @@ impl Service {
         let state = caller.state;
         let wanted = target.namespace.as_ref().map(|named| caller.namespace(state, named)).transpose()?;
         let is_shown = |it: &Namespace| caller.covers(it) && wanted.is_none_or(|wanted| wanted.id == it.id);
-        let hubs = state.hubs().filter(|hub| broker_by_id(state, hub.broker).is_ok_and(|(home, _)| is_shown(home)));
-        let mut views = hubs.map(|hub| self.hub_view(state, hub, false)).collect::<Result<Vec<_>, _>>()?;
-        views.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
-        Ok(Reply::Hub(HubReply::All(views)))
+        let all = state.hubs().filter_map(|hub| {
+            let (home, _) = broker_by_id(state, hub.broker).ok().filter(|(home, _)| is_shown(home))?;
+            Some((Position { namespace: home.name.as_str(), ..Position::named(&hub.name) }, hub))
+        });
+        Ok(Reply::Hub(HubReply::All(caller.page.of(all)?.try_map(|hub| self.hub_view(state, hub, false))?)))
     }
 
     async fn refusals(&self, state: &State, broker: BrokerId) -> Reply {

@@ -20,6 +20,7 @@ use rookery_ingest::status::Progress;
 use super::{Caller, Service, clients};
 use crate::api::action::{BrokerRef, IngestAction, IngestFields, KeyFields};
 use crate::api::error::{ApiError, ApiErrorKind};
+use crate::api::page::Position;
 use crate::api::reply::{IngestKeyView, IngestReply, Reply};
 use crate::auth::{
     deletion, hash_of_key, is_stored_revoked, key_of, name_of_key, new_ingest_key, reseal_bucket, stored_id,
@@ -39,9 +40,9 @@ pub trait IngestPort: Send + Sync {
 
 impl Service {
     pub(super) fn list_ingests(caller: Caller<'_>, target: &BrokerRef) -> Result<Reply, ApiError> {
-        let mut all: Vec<_> = caller.state.ingests_of(caller.broker(caller.state, target)?.1.id).cloned().collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(Reply::Ingest(IngestReply::All(all)))
+        let all = caller.state.ingests_of(caller.broker(caller.state, target)?.1.id);
+        let page = caller.page.of(all.map(|it| (Position::named(it.name.as_str()), it)))?;
+        Ok(Reply::Ingest(IngestReply::All(page.map(Arc::clone))))
     }
 
     pub(super) async fn ingest(
@@ -57,7 +58,7 @@ impl Service {
         let change = match action {
             IngestAction::Create(fields) => return self.create_ingest(caller, broker, name, *fields).await,
             IngestAction::Describe => return Ok(self.describe_ingest(state, found()?).await),
-            IngestAction::ListKeys => return found().map(|ingest| heavy(|| list_keys(state, ingest))),
+            IngestAction::ListKeys => return heavy(|| list_keys(caller, found()?)),
             IngestAction::CreateKey(fields) => return self.create_ingest_key(caller, found()?, fields).await,
             IngestAction::Delete => {
                 return self
@@ -121,7 +122,7 @@ impl Service {
     ) -> Result<Reply, ApiError> {
         let (text, key) = self.new_key(caller, ingest.broker, fields).await?;
         let state = self.change_ingest(caller, IngestChange::AddKey { id: ingest.id, key }).await?;
-        Ok(Reply::Ingest(IngestReply::Keys(vec![new_key_view(&state, ingest, text)?])))
+        Ok(Reply::Ingest(IngestReply::NewKey(new_key_view(&state, ingest, text)?)))
     }
 
     /// Every try of a request gets the same key.
@@ -187,10 +188,14 @@ fn new_key_view(state: &State, of: &Ingest, text: String) -> Result<IngestKeyVie
     Ok(IngestKeyView { text: Some(text), ..key_view(state, &hash, stored) })
 }
 
-fn list_keys(state: &State, ingest: &Ingest) -> Reply {
-    let mut keys: Vec<_> = state.keys_of_ingest(ingest).map(|(hash, stored)| key_view(state, hash, stored)).collect();
-    keys.sort_by(|a, b| a.id.cmp(&b.id));
-    Reply::Ingest(IngestReply::Keys(keys))
+/// In the order of their IDs, which begin with the time and the hash.
+fn list_keys(caller: Caller<'_>, ingest: &Ingest) -> Result<Reply, ApiError> {
+    let all = caller.state.keys_of_ingest(ingest).map(|(hash, stored)| {
+        let id = hash.first_chunk().copied().map_or(0, u128::from_be_bytes);
+        (Position { time: stored.issued.0, id, ..Position::default() }, (hash, stored))
+    });
+    let page = caller.page.of(all)?.map(|(hash, stored)| key_view(caller.state, hash, stored));
+    Ok(Reply::Ingest(IngestReply::Keys(page)))
 }
 
 /// The command that deletes the key with this ID or text.

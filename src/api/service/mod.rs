@@ -47,6 +47,7 @@ use rookery_cluster::rng::SharedRng;
 use super::action::{Action, BrokerRef, Target};
 use super::error::{ApiError, ApiErrorKind};
 use super::guesses::Guesses;
+use super::page::Page;
 use super::refused::{Refused, Why};
 use super::reply::Reply;
 use super::uses::Uses;
@@ -125,6 +126,8 @@ pub struct Call<'a> {
     pub address: Option<IpAddr>,
     /// How the call came.
     pub door: Door,
+    /// The part of the list, if the action is a list.
+    pub page: Page<'a>,
 }
 
 /// The sender of a request, authenticated by an API token.
@@ -143,6 +146,8 @@ pub(super) struct Caller<'a> {
     asked: Option<RequestId>,
     /// See [`Call::modified_on`].
     modified_on: Option<UnixMillis>,
+    /// See [`Call::page`].
+    page: Page<'a>,
     /// What the audit log gets to know.
     trail: &'a Trail,
 }
@@ -177,7 +182,14 @@ impl Service {
         let request = call.request.zip(action.write_kind()).map(bound);
         let modified_on = call.modified_on;
         let (asked, credential, unused) = (call.request, call.token, Trail::default());
-        let caller = Caller { credential, request, asked, modified_on, ..Caller::new(scope, grant, &state, &unused) };
+        let caller = Caller {
+            credential,
+            page: call.page,
+            request,
+            asked,
+            modified_on,
+            ..Caller::new(scope, grant, &state, &unused)
+        };
         let trail = Trail::new(caller.deed(identity.origin(&call), &action));
         let done = match action.permit(scope, grant) {
             Ok(()) => self.carry_out(Caller { trail: &trail, ..caller }, action).await,
@@ -336,7 +348,17 @@ impl Service {
 impl<'a> Caller<'a> {
     /// A caller who only looks things up.
     fn new(scope: Scope, grant: TokenGrant, state: &'a State, trail: &'a Trail) -> Self {
-        Self { scope, grant, credential: None, state, request: None, asked: None, modified_on: None, trail }
+        Self {
+            scope,
+            grant,
+            credential: None,
+            state,
+            request: None,
+            asked: None,
+            modified_on: None,
+            page: Page::default(),
+            trail,
+        }
     }
 }
 

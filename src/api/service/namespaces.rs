@@ -6,6 +6,7 @@ use rookery_cluster::metadata::{CommandBody, Created, Namespace, State};
 use super::{Caller, Service, misrouted};
 use crate::api::action::Action;
 use crate::api::error::ApiError;
+use crate::api::page::Position;
 use crate::api::reply::{NamespaceView, Reply};
 
 impl Service {
@@ -29,9 +30,8 @@ impl Service {
                 let state = caller.state;
                 let mine =
                     |n: &&std::sync::Arc<Namespace>| caller.covers(n) && account.is_none_or(|asked| asked == n.account);
-                let mut list: Vec<_> = state.namespaces().filter(mine).map(|n| view(state, n)).collect();
-                list.sort_by(|a, b| a.name.cmp(&b.name));
-                Ok(Reply::Namespaces(list))
+                let all = state.namespaces().filter(mine).map(|it| (Position::named(it.name.as_str()), it));
+                Ok(Reply::Namespaces(caller.page.of(all)?.map(|it| view(state, it))))
             }
             Action::DescribeNamespace { namespace } => {
                 Ok(Reply::Namespace(view(caller.state, caller.namespace(caller.state, &namespace)?)))

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use rookery_cluster::handle::ClientsAsked;
 use rookery_cluster::ids::{BrokerId, PushId};
-use rookery_cluster::metadata::{CommandBody, Name, PushChange, PushPatch, State};
+use rookery_cluster::metadata::{CommandBody, Name, Push, PushChange, PushPatch, State};
 
 use super::{Caller, Service, clients};
 use crate::api::action::{BrokerRef, PushAction};
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::filters::check_selection;
+use crate::api::page::Position;
 use crate::api::reply::{PushView, Reply};
 
 /// How long the creation of a subscription waits until a node runs it. Long enough for a failover, in case the
@@ -29,7 +30,11 @@ impl Service {
         let command = |change| |_: &State| Ok(CommandBody::Push(change));
         let paused = |paused| PushPatch { paused: Some(paused), ..PushPatch::default() };
         let (name, patch) = match action {
-            PushAction::List => return Ok(Reply::Pushes(self.push_views(caller.state, broker).await)),
+            PushAction::List => {
+                let all = caller.state.pushes_of(broker).map(|it| (Position::named(it.name.as_str()), &**it));
+                let page = caller.page.of(all)?;
+                return Ok(Reply::Pushes(page.map(self.push_viewer(caller.state, broker).await)));
+            }
             PushAction::Describe(name) => return self.push_view(caller.state, broker, &name).await.map(Reply::Push),
             PushAction::Delete(name) => {
                 return self.restrict(caller, command(PushChange::Delete { broker, name })).await;
@@ -82,26 +87,21 @@ impl Service {
     }
 
     async fn push_view(&self, state: &State, broker: BrokerId, name: &Name) -> Result<Box<PushView>, ApiError> {
-        let id = state.find_push(broker, name)?.id;
-        let view = self.push_views(state, broker).await.into_iter().find(|view| view.push.id == id);
-        view.map(Box::new).ok_or_else(super::broker_gone)
+        let push = state.find_push(broker, name)?;
+        Ok(Box::new(self.push_viewer(state, broker).await(push)))
     }
 
-    /// The broker's subscriptions, sorted by name.
-    async fn push_views(&self, state: &State, broker: BrokerId) -> Vec<PushView> {
+    /// Asks the nodes how the broker's subscriptions go. Returns what makes the view of one of them.
+    async fn push_viewer(&self, state: &State, broker: BrokerId) -> impl Fn(&Push) -> PushView {
         // Without any, the cluster may have nodes that do not know the question.
-        if state.pushes_of(broker).next().is_none() {
-            return Vec::new();
-        }
-        let (found, silent) = self.ask(state, ClientsAsked::Pushes(broker)).await;
-        let views = state.pushes_of(broker).map(|push| {
+        let has_any = state.pushes_of(broker).next().is_some();
+        let (found, silent) =
+            if has_any { self.ask(state, ClientsAsked::Pushes(broker)).await } else { <_>::default() };
+        move |push: &Push| {
             let seen =
                 found.pushes.iter().filter(|seen| seen.id == push.id).max_by_key(|seen| seen.progress.subscribed);
             let seen = seen.map(|seen| (clients::name(state, seen.node), seen.progress.clone()));
-            PushView::new(push.as_ref().clone(), seen, silent.is_empty())
-        });
-        let mut views: Vec<PushView> = views.collect();
-        views.sort_by(|a, b| a.push.name.cmp(&b.push.name));
-        views
+            PushView::new(push.clone(), seen, silent.is_empty())
+        }
     }
 }

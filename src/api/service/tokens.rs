@@ -7,6 +7,7 @@ use rookery_cluster::metadata::{Administer, ApiToken, CommandBody, Created, Role
 use super::{Caller, Service, misrouted};
 use crate::api::action::{Action, Target};
 use crate::api::error::{ApiError, ApiErrorKind};
+use crate::api::page::Position;
 use crate::api::reply::{Reply, TokenView};
 use crate::api::time::rfc3339;
 use crate::auth::{Lifetime, looks_like_api_token, named_api_token, new_api_token};
@@ -20,10 +21,9 @@ impl Service {
             }
             Action::ListTokens => {
                 let state = caller.state;
-                let mut list: Vec<_> =
-                    state.tokens().filter(|t| caller.may_manage(t)).map(|t| view(state, t)).collect();
-                list.sort_by(|a, b| (&a.name, a.id).cmp(&(&b.name, b.id)));
-                Ok(Reply::Tokens(list, self.access_warning(caller)))
+                let managed = state.tokens().filter(|token| caller.may_manage(token));
+                let all = managed.map(|it| (Position { id: it.id.0, ..Position::named(&it.name) }, it));
+                Ok(Reply::Tokens(caller.page.of(all)?.map(|it| view(state, it)), self.access_warning(caller)))
             }
             Action::RevokeToken { token } => {
                 let now = self.0.clock.wall();

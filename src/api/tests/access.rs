@@ -89,8 +89,8 @@ async fn an_access_token_of_an_ingest_makes_no_key() {
     let create = IngestAction::Create(Box::new(IngestFields { destination, ..<_>::default() }));
     world.run_as(&world.token, on(create)).await.unwrap();
     let make = || on(IngestAction::CreateKey(KeyFields::parse("", &["admin".into()], Vec::new()).unwrap()));
-    let Ok(Reply::Ingest(IngestReply::Keys(mut made))) = world.run_as(&world.token, make()).await else { panic!() };
-    let key = made.remove(0).text.unwrap();
+    let Ok(Reply::Ingest(IngestReply::NewKey(made))) = world.run_as(&world.token, make()).await else { panic!() };
+    let key = made.text.unwrap();
     world.run_as(&key, make()).await.unwrap();
     let token = world.service.exchange(&key, KeyScope::Admin, Duration::from_secs(60)).unwrap();
     assert_eq!(world.run_as(&token, make()).await.unwrap_err().kind, ApiErrorKind::Forbidden);

@@ -85,7 +85,7 @@ async fn passwords_are_listed_part_by_part_and_deleted() {
     assert_eq!(reply.not_found, ["x"]);
     let left: Vec<_> = issued.iter().filter_map(|it| world.client_of(&it.token)).collect();
     assert_eq!(left, ["d", "e"]);
-    let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into() };
+    let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
     let revocations = world.brokers().show_revocations(world.ask(show)).await.unwrap().into_inner().revocations;
     assert_eq!(revocations, [], "the revocation has become useless");
 }

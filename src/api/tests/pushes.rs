@@ -108,7 +108,8 @@ async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
         world.pushes().create(world.ask(new(name))).await.unwrap();
     }
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
-    let list = admin::ListPushSubscriptionsRequest { namespace: "demo".into(), broker: "hello".into() };
+    let list =
+        admin::ListPushSubscriptionsRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
     let all = world.pushes().list(ask_as(&viewer, list)).await.unwrap().into_inner().subscriptions;
     let seen: Vec<_> = all.iter().map(|it| (&*it.name, &*it.state, &*it.url)).collect();
     let url = "https://push.example/...";

@@ -35,7 +35,7 @@ impl World {
     }
 
     async fn revocations(&self) -> Vec<admin::Revocation> {
-        let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into() };
+        let show = admin::ShowRevocationsRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
         self.brokers().show_revocations(self.ask(show)).await.unwrap().into_inner().revocations
     }
 

@@ -239,7 +239,7 @@ async fn a_viewer_sees_a_hook_without_what_may_be_secret() {
     world.brokers().update(world.ask(update)).await.unwrap();
     let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
     for (token, shown) in [(&viewer, "https://hook.example/..."), (&world.token, "https://hook.example/s3cret")] {
-        let list = admin::ListBrokersRequest { namespace: "demo".into() };
+        let list = admin::ListBrokersRequest { namespace: "demo".into(), ..<_>::default() };
         let brokers = world.brokers().list(ask_as(token, list)).await.unwrap().into_inner().brokers;
         assert_eq!(brokers[0].on_publish_url, shown);
     }

@@ -11,6 +11,7 @@ use super::{BrokerCommand, Which, seconds, stored};
 use crate::cli::Failure;
 use crate::cli::connect::{Api, read_file, request_id};
 use crate::cli::output::{self, Output};
+use crate::cli::pages::read_pages;
 use crate::plain::plain;
 
 pub(super) fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
@@ -70,20 +71,17 @@ pub(super) fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
                 Output::Table => output::print(&lines(&jtis, line)),
             }
         }
-        BrokerCommand::ShowRevocations { which: Which { name, namespace } } => {
-            let message = ShowRevocationsRequest { namespace, broker: name };
-            let reply = api.call(|via| {
-                let message = message.clone();
-                async move { BrokersClient::new(via).show_revocations(message).await }
-            })?;
+        BrokerCommand::ShowRevocations { which: Which { name, namespace }, paging } => {
+            let message = ShowRevocationsRequest { namespace, broker: name, ..<_>::default() };
+            let all = read_pages!(api, paging, BrokersClient.show_revocations(message).revocations)?;
             let object = |r: &Revocation| {
                 let client = (!r.client_id.is_empty()).then_some(&r.client_id);
                 json!({"jti": r.jti, "client_id": client, "revoked_on": r.revoked_on})
             };
-            let objects: Vec<Value> = reply.revocations.iter().map(object).collect();
+            let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, &["jti", "client_id", "revoked_on"], &objects);
         }
-        BrokerCommand::ShowCredentials { which, client_id } => stored::show(api, which, client_id)?,
+        BrokerCommand::ShowCredentials { which, client_id, paging } => stored::show(api, which, client_id, &paging)?,
         BrokerCommand::DeleteCredentials { which, credentials } => stored::delete(api, which, credentials)?,
         _ => {}
     }

@@ -12,6 +12,7 @@ use super::csv::read_clients;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, request_id};
 use crate::cli::output::{self, Output};
+use crate::cli::pages::{Paging, read_pages};
 use crate::plain::plain;
 
 /// Most credentials that one call deletes.
@@ -29,22 +30,11 @@ pub(in crate::cli) struct Doomed {
     csv_in: Option<PathBuf>,
 }
 
-pub(super) fn show(api: &Api, which: Which, client_id: Option<String>) -> Result<(), Failure> {
+pub(super) fn show(api: &Api, which: Which, client_id: Option<String>, paging: &Paging) -> Result<(), Failure> {
     let (namespace, broker) = (which.namespace, which.name);
     let client_id = client_id.unwrap_or_default();
-    let mut message = ListCredentialsRequest { namespace, broker, client_id, ..ListCredentialsRequest::default() };
-    let mut all: Vec<StoredCredential> = Vec::new();
-    loop {
-        let reply = api.call(|via| {
-            let message = message.clone();
-            async move { BrokersClient::new(via).list_credentials(message).await }
-        })?;
-        all.extend(reply.credentials);
-        if reply.next.is_empty() {
-            break;
-        }
-        message.after = reply.next;
-    }
+    let message = ListCredentialsRequest { namespace, broker, client_id, ..ListCredentialsRequest::default() };
+    let mut all = read_pages!(api, paging, BrokersClient.list_credentials(message).credentials)?;
     all.sort_by(|a, b| (&a.client_id, &a.jti).cmp(&(&b.client_id, &b.jti)));
     let object = |c: &StoredCredential| json!({"client_id": c.client_id, "jti": c.jti, "type": c.r#type, "expires_on": c.expires_on, "revoked": c.revoked});
     let objects: Vec<Value> = all.iter().map(object).collect();

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::{IngestsClient, Which, call};
 use crate::cli::connect::Api;
+use crate::cli::pages::{Paging, read_pages};
 use crate::cli::{Failure, output};
 
 #[derive(Debug, Subcommand)]
@@ -26,7 +27,12 @@ pub(in crate::cli) enum KeyCommand {
         topic: Vec<String>,
     },
     /// List the keys, without their texts.
-    List(Which),
+    List {
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        paging: Paging,
+    },
     /// Delete a key. Its connections and access tokens end at once.
     Delete {
         #[command(flatten)]
@@ -45,8 +51,9 @@ pub(super) fn run(api: &Api, command: KeyCommand) -> Result<(), Failure> {
             shown["api_key"] = json!(key.api_key);
             output::object(api.output, &["id", "label", "scopes", "topics", "api_key"], &shown);
         }
-        KeyCommand::List(which) => {
-            let keys: Vec<Value> = call!(api, list_keys, which.request(""))?.keys.iter().map(object).collect();
+        KeyCommand::List { which, paging } => {
+            let keys = read_pages!(api, paging, IngestsClient.list_keys(which.request("")).keys)?;
+            let keys: Vec<Value> = keys.iter().map(object).collect();
             output::list(api.output, &["id", "label", "scopes", "topics", "created_on", "revoked"], &keys);
         }
         KeyCommand::Delete { which, key } => {

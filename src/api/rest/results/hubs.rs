@@ -62,7 +62,7 @@ pub(super) fn show(reply: Reply) -> Option<Json> {
     Some(match reply {
         Reply::Done => Json::Value(Value::Null),
         Reply::Hub(HubReply::One(view)) => hub(&view),
-        Reply::Hub(HubReply::All(views)) => Json::List(views.iter().map(hub).collect()),
+        Reply::Hub(HubReply::All(views)) => Json::List(views.rows.iter().map(hub).collect()),
         Reply::Hub(HubReply::Token(token)) => object(TOKEN, &token),
         Reply::Hub(HubReply::Refusals(all, absent)) => {
             Json::Object(vec![("refusals".to_owned(), list(REFUSAL, &all))]).with("absent", absent.into())
