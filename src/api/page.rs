@@ -65,19 +65,38 @@ impl<'a> Page<'a> {
 
     /// This page of the rows `all`, which may come in any order.
     pub(super) fn of<'r, R>(self, all: impl Iterator<Item = (Position<'r>, R)>) -> Result<Listed<R>, ApiError> {
-        let wrong = || ApiError::invalid("after must be the `next` of an answer");
-        let after = if self.after.is_empty() { None } else { Some(Position::parse(self.after).ok_or_else(wrong)?) };
-        let mut total = 0;
+        let (after, mut total) = (self.start()?, 0);
         let mut rows: Vec<_> = all.inspect(|_| total += 1).filter(|(at, _)| Some(*at) > after).collect();
-        let end = if self.most == 0 { usize::MAX } else { self.skip.saturating_add(self.most) };
-        let has_more = end < rows.len();
-        if has_more {
-            rows.select_nth_unstable_by_key(end, |(at, _)| *at);
-            rows.truncate(end);
+        // One more row shows whether there is another page.
+        let last = self.skip.saturating_add(self.length());
+        if last < rows.len() {
+            rows.select_nth_unstable_by_key(last, |(at, _)| *at);
+            rows.truncate(last + 1);
         }
         rows.sort_unstable_by_key(|(at, _)| *at);
-        let next = rows.last().filter(|_| has_more).map(|(at, _)| at.to_string()).unwrap_or_default();
-        Ok(Listed { rows: rows.into_iter().skip(self.skip).map(|(_, row)| row).collect(), next, total })
+        Ok(self.of_sorted(rows.into_iter(), total))
+    }
+
+    /// This page of a list of `total` rows. `following` are those behind [`Page::start`], in their order.
+    pub(super) fn of_sorted<'r, R>(
+        self,
+        following: impl Iterator<Item = (Position<'r>, R)>,
+        total: usize,
+    ) -> Listed<R> {
+        let mut following = following.skip(self.skip).fuse();
+        let (positions, rows): (Vec<_>, Vec<_>) = following.by_ref().take(self.length()).unzip();
+        let next = following.next().and(positions.last()).map(ToString::to_string).unwrap_or_default();
+        Listed { rows, next, total }
+    }
+
+    /// The position of the last row before this page, unless it is the first page.
+    pub(super) fn start(self) -> Result<Option<Position<'a>>, ApiError> {
+        let wrong = || ApiError::invalid("after must be the `next` of an answer");
+        if self.after.is_empty() { Ok(None) } else { Position::parse(self.after).map(Some).ok_or_else(wrong) }
+    }
+
+    fn length(self) -> usize {
+        if self.most == 0 { usize::MAX } else { self.most }
     }
 }
 

@@ -27,6 +27,21 @@ impl State {
         self.revocations.get(&broker).into_iter().flat_map(|revoked| revoked.iter()).map(|(jti, at)| (jti, *at))
     }
 
+    /// Those of them that follow `jti`, sorted.
+    pub fn revocations_after<'a>(
+        &'a self,
+        broker: BrokerId,
+        jti: &'a str,
+    ) -> impl Iterator<Item = (&'a Arc<str>, UnixMillis)> {
+        let (from, revoked) = ((Bound::Excluded(jti), Bound::Unbounded), self.revocations.get(&broker).into_iter());
+        revoked.flat_map(move |revoked| revoked.range::<_, str>(from)).map(|(jti, at)| (jti, *at))
+    }
+
+    /// How many `jti`s of a broker are revoked.
+    pub fn revocation_count(&self, broker: BrokerId) -> usize {
+        self.revocations.get(&broker).map_or(0, OrdMap::len)
+    }
+
     /// The revoked `jti`s that begin with `start`, sorted.
     pub fn revocations_with<'a>(&'a self, broker: BrokerId, start: &'a str) -> impl Iterator<Item = &'a str> {
         let from = (Bound::Included(start), Bound::Unbounded);

@@ -75,8 +75,11 @@ impl Service {
             }
             Action::ShowRevocations { broker } => {
                 let (_, broker) = caller.broker(state, &broker)?;
-                let all = state.revocations(broker.id).map(|it| (Position::named(it.0), it));
-                Ok(Reply::Revocations(caller.page.of(all)?.map(revocation)))
+                let following = state.revocations_after(broker.id, caller.page.start()?.unwrap_or_default().name);
+                let following = following.map(|it| (Position::named(it.0), it));
+                Ok(Reply::Revocations(
+                    caller.page.of_sorted(following, state.revocation_count(broker.id)).map(revocation),
+                ))
             }
             other => Err(misrouted(&other)),
         }
