@@ -22,7 +22,7 @@ use super::super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, IngestId};
 
-/// Most stored credentials of one broker. Each takes about 270 bytes of memory on every node.
+/// Most stored credentials of one broker. Each takes about 200 bytes of memory on every node.
 pub const MAX_STORED_OF_BROKER: usize = 250_000;
 /// Most stored credentials of a cluster: they are part of each snapshot of the metadata.
 pub const MAX_STORED: usize = 500_000;
