@@ -38,8 +38,10 @@ impl Level {
     pub const EIGHTH: Level = Level(8);
     /// Brokers have client events, and may be hubs or have an ingest.
     pub const NINTH: Level = Level(9);
+    /// Namespaces and accounts share the cluster's API tokens, passwords, push subscriptions, ingests and audit log.
+    pub const TENTH: Level = Level(10);
     /// The highest level that this binary knows.
-    pub const LATEST: Level = Level::NINTH;
+    pub const LATEST: Level = Level::TENTH;
 }
 
 impl fmt::Display for Level {

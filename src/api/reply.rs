@@ -255,7 +255,7 @@ pub struct AuditPage {
     pub records: Vec<AuditView>,
     /// Where the next ones begin: after this number.
     pub next: u64,
-    /// How many records before these, of all accounts, the cluster has dropped.
+    /// How many records up to `next`, of all accounts, the cluster has dropped.
     pub dropped: u64,
 }
 

@@ -11,7 +11,7 @@ use rookery_cluster::claims::LocalShards;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, NodeId};
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::metadata::{Change, Lease, Level, State};
+use rookery_cluster::metadata::{Broker, Change, Lease, Level, State};
 use rookery_cluster::names;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
@@ -130,7 +130,7 @@ pub async fn workers(
     forward.set_members(members.clone());
     let mut live = live_peers(own, &view);
     forward.set_live(live.clone());
-    view.brokers().for_each(|broker| retained.bound(broker.id, limits::retained(&broker.settings.limits)));
+    view.brokers().for_each(|broker| bound_retained(&retained, &view, broker));
     services.told(view.applied());
     loop {
         if views.changed().await.is_err() {
@@ -204,9 +204,14 @@ fn recheck(services: &NodeServices, broker: Option<BrokerId>) {
     }
 }
 
+fn bound_retained(retained: &Store, view: &State, broker: &Broker) {
+    retained.bound(broker.id, limits::retained(&broker.settings.limits));
+    retained.assign(broker.id, view.namespace_holder(broker.id));
+}
+
 fn reconfigure(services: &NodeServices, retained: &Store, view: &State, id: BrokerId) {
     let Some(broker) = view.broker(id) else { return };
-    retained.bound(id, limits::retained(&broker.settings.limits));
+    bound_retained(retained, view, broker);
     let settings = Arc::new(settings_of(view, broker));
     for mailbox in services.mailboxes() {
         mailbox.post(Mail::Reconfigured { broker: id, settings: settings.clone() });

@@ -155,7 +155,7 @@ pub const MODULES: &[Module] = &[
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
     pure(SESSIONS, &["imbl", "postcard"], &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SMALL_MAP]),
     pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS]),
-    pure(RETAINED, &[], &[CLOCK, IDS, LIMITS]),
+    pure(RETAINED, &[], &[CLOCK, IDS, LIMITS, QUOTA]),
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
     pure("cluster/src/forward/inbox", &[], &["cluster/src/forward/outbox", LIMITS]),
     pure("cluster/src/leases/holder", &[], &[CLOCK, IDS, LIMITS]),
@@ -164,7 +164,11 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/placement/plan", &[], &[IDS, LIMITS, METADATA]),
     // cluster: the drivers
     driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, RNG]),
-    driver("cluster/src/retained/store", &["crc32c", "parking_lot"], &[CLOCK, DISK, IDS, LIMITS, LOG, RETAINED, RNG]),
+    driver(
+        "cluster/src/retained/store",
+        &["crc32c", "parking_lot"],
+        &[CLOCK, DISK, IDS, LIMITS, LOG, QUOTA, RETAINED, RNG],
+    ),
     driver(BACKUP, &["crc32c", "postcard"], &[CLOCK, HANDLE, IDS, LIMITS, METADATA, SESSIONS]),
     driver(SAVED, &["crc32c", "parking_lot", "postcard"], &[CLOCK, DISK, HANDLE, IDS]),
     driver(

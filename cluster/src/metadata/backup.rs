@@ -9,7 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::access::audit::AuditRecord;
+use super::access::audit::{self, AuditRecord};
 use super::access::names::{self, FormerNamesOf};
 use super::access::roles::{self, TokenGrant, is_covered};
 use super::access::stored::{self, Grant, NewStored, StoredKind, TextHash};
@@ -25,7 +25,7 @@ use super::outcome::Outcome;
 use super::outside::{self, OutsideOf};
 use super::pushes::{self, Push};
 use super::state::State;
-use super::tokens::{ApiToken, MAX_API_TOKENS};
+use super::tokens::{self, ApiToken};
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, BrokerId, IngestId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
@@ -266,7 +266,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Stored { grant, credentials } => stored::restore(state, cx, grant, credentials),
             Entry::Token(token) => take_token(state, cx, token, TokenGrant::default()),
             Entry::GrantedToken { token, grant } => take_token(state, cx, token, *grant),
-            Entry::Audited { number, record } => state.access.administration.audit.restore(*number, record),
+            Entry::Audited { number, record } => audit::restore(state, *number, record),
             Entry::Outside(entry) => outside::restore(state, entry),
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
@@ -327,7 +327,10 @@ fn take_revoked(state: &mut State, cx: Cx, broker: BrokerId, jtis: &[(Arc<str>, 
 }
 
 fn take_token(state: &mut State, cx: Cx, token: &ApiToken, grant: TokenGrant) {
-    if is_covered(state, token, grant) && !state.tokens.contains_key(&token.id) && state.tokens.len() < MAX_API_TOKENS {
+    if is_covered(state, token, grant)
+        && !state.tokens.contains_key(&token.id)
+        && state.tokens.len() < tokens::most(state)
+    {
         state.tokens.insert(token.id, Arc::new(token.clone()));
         roles::set(state, token.id, grant);
         state.note(cx.index, Change::Token(token.id));

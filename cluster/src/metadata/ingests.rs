@@ -21,13 +21,15 @@ use super::brokers;
 use super::maps;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
+use super::shares::{SharedLimit, at_level};
 use super::state::State;
 use crate::ids::{BrokerId, IngestId};
 
 /// Most ingests of one account.
-pub const MAX_INGESTS_OF_ACCOUNT: usize = 32;
+pub const MAX_INGESTS_OF_ACCOUNT: usize = 64;
 /// Most ingests of the cluster. Each one that is in use has a thread on every node.
 pub const MAX_INGESTS: usize = 256;
+const SHARED: SharedLimit = SharedLimit { what: "ingests", account: MAX_INGESTS_OF_ACCOUNT, cluster: MAX_INGESTS };
 /// Most views of one ingest.
 pub const MAX_VIEWS: usize = 16;
 /// Longest definition of a view, bytes.
@@ -146,6 +148,8 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
             let ingest =
                 Ingest { id, broker, name, settings: *settings, views, removed_views, created_on, modified_on };
             check_room(state, &ingest)?;
+            let held = state.ingests().map(|other| (state.namespace_holder(other.broker), 1));
+            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.ingests.all.len(), held)?;
             ingest.settings.check()?;
             add_key(state, &ingest, key)?;
             state.ingests.all.insert(id, Arc::new(ingest));
@@ -227,9 +231,10 @@ fn check_room(state: &State, ingest: &Ingest) -> Result<(), Refused> {
     }
     let account = |id| Some(state.namespace(state.broker(id)?.namespace)?.account);
     let of_account = state.ingests().filter(|other| account(other.broker) == account(ingest.broker)).count();
-    for (owner, count, most) in
-        [("an account", of_account, MAX_INGESTS_OF_ACCOUNT), ("the cluster", state.ingests.all.len(), MAX_INGESTS)]
-    {
+    for (owner, count, most) in [
+        ("an account", of_account, at_level(state, MAX_INGESTS_OF_ACCOUNT)),
+        ("the cluster", state.ingests.all.len(), MAX_INGESTS),
+    ] {
         if count >= most {
             return Err(Refused::limit(format!("{owner} has at most {most} ingests: delete one first")));
         }

@@ -31,6 +31,7 @@ mod pushes;
 mod replicated;
 mod requests;
 mod revocations;
+mod shares;
 mod snapshot;
 mod state;
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::limits::BrokerLimits;
 use super::maps;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
+use super::shares::{SharedLimit, at_level};
 use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, PushId};
@@ -22,9 +23,11 @@ use crate::topics::{matches, validate_filter, validate_topic};
 /// Most push subscriptions of one broker.
 pub const MAX_PUSHES_OF_BROKER: usize = 32;
 /// Most push subscriptions of one account.
-pub const MAX_PUSHES_OF_ACCOUNT: usize = 256;
+pub const MAX_PUSHES_OF_ACCOUNT: usize = 512;
 /// Most push subscriptions of the cluster. Each has one request at a time, so this also bounds a node's requests.
 pub const MAX_PUSHES: usize = 2048;
+const SHARED: SharedLimit =
+    SharedLimit { what: "push subscriptions", account: MAX_PUSHES_OF_ACCOUNT, cluster: MAX_PUSHES };
 /// How often a request may fail before its messages are dead letters. One failure says little: a server may close an
 /// idle connection just when a request is on its way.
 pub const PUSH_ATTEMPTS: RangeInclusive<u32> = 2..=1000;
@@ -135,6 +138,8 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
         PushChange::Create { id, broker, name, filter, target } => {
             let push = Push { id, broker, name, filter, target, paused: false, created_on: cx.at, modified_on: cx.at };
             let limits = &check_room(state, &push)?.settings.limits;
+            let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
+            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.all.len(), held)?;
             check_filter(&push.filter, limits)?;
             check_target(state, &push, limits)?;
             store(state, push);
@@ -197,7 +202,11 @@ fn check_room<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Broker>, Refu
     let own = account(push.broker);
     for (owner, count, most) in [
         ("a broker", state.pushes_of(push.broker).count(), MAX_PUSHES_OF_BROKER),
-        ("an account", state.pushes().filter(|other| account(other.broker) == own).count(), MAX_PUSHES_OF_ACCOUNT),
+        (
+            "an account",
+            state.pushes().filter(|other| account(other.broker) == own).count(),
+            at_level(state, MAX_PUSHES_OF_ACCOUNT),
+        ),
         ("the cluster", state.pushes.all.len(), MAX_PUSHES),
     ] {
         if count >= most {

@@ -15,8 +15,10 @@ const STATE_AND_ACCESS: u8 = 3;
 const WITH_OUTSIDE: u8 = 4;
 /// First byte at [`Level::EIGHTH`]: `Pushes` follows these.
 const WITH_PUSHES: u8 = 5;
-/// First byte since [`Level::NINTH`]: `Ingests` and `Hubs` follow these.
+/// First byte at [`Level::NINTH`]: `Ingests` and `Hubs` follow these.
 const WITH_INGESTS: u8 = 6;
+/// First byte since [`Level::TENTH`]: the authors of the audit log follow these.
+const WITH_AUTHORS: u8 = 7;
 
 impl State {
     /// Encodes the whole state, so that every node of the cluster can read it. The same commands give the same bytes.
@@ -29,10 +31,16 @@ impl State {
             postcard::to_extend(&(self, &self.access, &self.outside), vec![WITH_OUTSIDE])
         } else if self.level < Level::NINTH {
             postcard::to_extend(&(self, &self.access, &self.outside, &self.pushes), vec![WITH_PUSHES])
-        } else {
+        } else if self.level < Level::TENTH {
             postcard::to_extend(
                 &(self, &self.access, &self.outside, &self.pushes, &self.ingests, &self.hubs),
                 vec![WITH_INGESTS],
+            )
+        } else {
+            let authors = &self.access.administration.audit.authors;
+            postcard::to_extend(
+                &(self, &self.access, &self.outside, &self.pushes, &self.ingests, &self.hubs, authors),
+                vec![WITH_AUTHORS],
             )
         };
         encoded.expect("writing to a vector cannot fail").into()
@@ -42,6 +50,13 @@ impl State {
     pub fn from_snapshot(bytes: &[u8]) -> Result<State, UnknownCommand> {
         const WHAT: &str = "metadata snapshot";
         let mut state: State = match version_of(bytes) {
+            Some(WITH_AUTHORS) => {
+                let (state, access, outside, pushes, ingests, hubs, authors) =
+                    decode_versioned(bytes, WITH_AUTHORS, WHAT)?;
+                let mut state = State { access, outside, pushes, ingests, hubs, ..state };
+                state.access.administration.audit.authors = authors;
+                state
+            }
             Some(WITH_INGESTS) => {
                 let (state, access, outside, pushes, ingests, hubs) = decode_versioned(bytes, WITH_INGESTS, WHAT)?;
                 State { access, outside, pushes, ingests, hubs, ..state }

@@ -260,6 +260,7 @@ impl State {
         }
         self.index = index;
         self.hubs.rebuild();
+        self.access.administration.audit.authors.rebuild();
         self.refresh_live();
         self.applied = self.last_command;
         self.journal = Journal::starting_at(self.last_command);

@@ -12,12 +12,17 @@ use super::apply::{Answer, Cx};
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::outcome::{Created, Outcome, Refused};
+use super::shares::SharedLimit;
 use super::state::State;
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, TokenId};
+use crate::ids::{AccountId, NamespaceId, TokenId};
+use crate::level::Level;
+use crate::quota::Holder;
 
-/// Most API tokens of a cluster.
+/// Most API tokens that cover the whole cluster. Below [`Level::TENTH`], all others count too.
 pub const MAX_API_TOKENS: usize = 10_000;
+/// The API tokens that cover an account or a namespace. They count apart, so an operator can always create one.
+pub(super) const OF_TENANTS: SharedLimit = SharedLimit { what: "API tokens", account: usize::MAX, cluster: 20_000 };
 
 /// What an API token gives access to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -66,14 +71,15 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::CreateToken { id, hash, name, scope, expires } => {
             let (name, created_on) = (name.clone(), cx.at);
             let (id, hash, scope, expires) = (*id, *hash, *scope, *expires);
-            create(state, cx, ApiToken { id, hash, name, scope, created_on, expires })
+            create(state, cx, ApiToken { id, hash, name, scope, created_on, expires }, None)
         }
         Body::RevokeToken { id } => revoke(state, cx, *id),
         _ => Err(Refused::invalid("not a command about API tokens")),
     }
 }
 
-pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
+/// `namespace`: the only one that the token covers.
+pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, namespace: Option<NamespaceId>) -> Answer {
     check_label("a token's name", &token.name)?;
     if let Scope::Account(account) = token.scope {
         accounts::existing(state, account)?;
@@ -81,13 +87,34 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
     if state.tokens.contains_key(&token.id) {
         return Err(Refused::exists(format!("API token {} already exists", token.id)));
     }
-    if state.tokens.len() >= MAX_API_TOKENS {
-        return Err(Refused::limit(format!("the cluster has {MAX_API_TOKENS} API tokens, the most it can hold")));
-    }
+    check_room(state, token.scope, namespace)?;
     let id = token.id;
     state.tokens.insert(id, Arc::new(token));
     state.note(cx.index, Change::Token(id));
     Ok(Outcome::Created(Created::Token(id)))
+}
+
+fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Result<(), Refused> {
+    let holder = |scope, namespace: Option<NamespaceId>| match scope {
+        Scope::All => None,
+        // The tokens for a whole account count as one more namespace of it.
+        Scope::Account(id) => Some(Holder::namespace(id, namespace.unwrap_or(NamespaceId(id.0)))),
+    };
+    let (total, is_shared) = (state.tokens.len(), state.level >= Level::TENTH);
+    if let Some(own) = holder(scope, namespace).filter(|_| is_shared) {
+        let held = state.tokens().filter_map(|it| Some((holder(it.scope, state.grant(it.id).namespace)?, 1)));
+        return OF_TENANTS.check_share(state, (own, 1), total, held);
+    }
+    let counted = || state.tokens().filter(|it| !is_shared || it.scope == Scope::All).count();
+    if total >= MAX_API_TOKENS && counted() >= MAX_API_TOKENS {
+        return Err(Refused::limit(format!("the cluster has {MAX_API_TOKENS} API tokens, the most it can hold")));
+    }
+    Ok(())
+}
+
+/// Most API tokens of all scopes together.
+pub(super) fn most(state: &State) -> usize {
+    MAX_API_TOKENS + if state.level < Level::TENTH { 0 } else { OF_TENANTS.cluster }
 }
 
 fn revoke(state: &mut State, cx: Cx, id: TokenId) -> Answer {

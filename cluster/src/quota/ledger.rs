@@ -54,7 +54,8 @@ impl Limits {
     }
 }
 
-/// Who holds something: its ID at each tier at which it is counted.
+/// Who holds something: its ID at each tier at which it is counted. The tenants of one resource should be counted at the
+/// same tiers: otherwise their averages do not compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Holder([Option<Id>; TIERS.len()]);
 

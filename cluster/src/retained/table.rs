@@ -10,13 +10,16 @@ use super::{Record, Stamp, Time};
 use crate::clock::{Moment, UnixMillis};
 use crate::ids::BrokerId;
 use crate::limits;
+use crate::quota::Holder;
 
 /// Messages that expire while the table is locked at one time.
 pub(super) const EXPIRE_AT_ONCE: usize = 5000;
 
 mod read;
+mod shares;
 
 pub use read::{Cursor, Found, Page, Pages};
+use shares::Shares;
 
 /// The sort key of a topic.
 type Key = Arc<str>;
@@ -32,6 +35,7 @@ pub struct Table {
     /// The latest hybrid time of all records.
     latest: Time,
     totals: Totals,
+    shares: Shares,
 }
 
 #[derive(Debug)]
@@ -108,7 +112,7 @@ impl Bounds {
     }
 }
 
-/// The broker or the node has reached its limit. Nothing was changed.
+/// The broker has reached its limit, or its namespace has its share of the node's. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the limit of retained messages is reached")]
 pub struct RetainedFull;
@@ -161,6 +165,7 @@ impl Table {
         } else {
             self.totals.records += 1;
         }
+        self.shares.set(broker, topics.bytes);
         if gone {
             self.tombstones.push_back(Tombstone { broker, key, stamp, arrived: now });
         } else if let Some(at) = expires {
@@ -181,15 +186,13 @@ impl Table {
         let fits = held.bytes - had.unwrap_or(0) + name.len() + bytes <= bounds.bytes
             && (had.is_some() || held.messages < bounds.messages)
             && (old.is_some() || held.records < bounds.records);
-        if !fits {
-            return Err(RetainedFull);
-        }
-        self.room_on_node(had.unwrap_or(0), name.len() + bytes)
+        let more = (name.len() + bytes).saturating_sub(had.unwrap_or(0));
+        if fits && self.shares.has_room(broker, more) { Ok(()) } else { Err(RetainedFull) }
     }
 
-    fn room_on_node(&self, less: usize, more: usize) -> Result<(), RetainedFull> {
-        let fits = self.totals.bytes - less + more <= limits::RETAINED_NODE_BYTES;
-        if fits { Ok(()) } else { Err(RetainedFull) }
+    /// The broker's messages count for this namespace's share of the node.
+    pub fn assign(&mut self, broker: BrokerId, namespace: Holder) {
+        self.shares.assign(broker, namespace);
     }
 
     /// Whether to store a tombstone for the topic. If the broker has too many tombstones, unknown topics get none.
@@ -218,6 +221,7 @@ impl Table {
             let Some(topics) = self.brokers.get_mut(&broker) else { continue };
             let Some(mut slot) = topics.slots.remove(&key) else { continue };
             topics.count(&mut self.totals, &topic(&key), &slot.record, false);
+            self.shares.set(broker, topics.bytes);
             slot.record.message = None;
             self.tombstones.push_back(Tombstone { broker, key: key.clone(), stamp: slot.record.stamp, arrived: now });
             topics.slots.insert(key, slot);
@@ -258,8 +262,9 @@ impl Table {
     /// Deletes all records that did not arrive with their publishes.
     pub fn forget_copied(&mut self, now: Moment) {
         let before = std::mem::take(self);
-        self.latest = before.latest;
+        (self.latest, self.shares) = (before.latest, before.shares);
         for (broker, topics) in before.brokers {
+            self.shares.set(broker, 0);
             for (key, slot) in topics.slots.into_iter().filter(|(_, slot)| slot.source == Source::Published) {
                 self.merge(now, broker, &topic(&key), slot.record, Source::Published);
             }
@@ -268,6 +273,7 @@ impl Table {
 
     /// Deletes all records of a broker. False if it had none.
     pub fn remove(&mut self, broker: BrokerId) -> bool {
+        self.shares.remove(broker);
         let Some(topics) = self.brokers.remove(&broker) else { return false };
         self.totals.messages -= topics.messages;
         self.totals.records -= topics.slots.len();

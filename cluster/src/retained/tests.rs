@@ -15,11 +15,11 @@ fn at(millis: u64) -> Moment {
     Moment(Duration::from_millis(millis))
 }
 
-fn stamp(time: u64, node: u64) -> Stamp {
+pub(super) fn stamp(time: u64, node: u64) -> Stamp {
     Stamp { time: Time(Time::at(WALL).0 + time), node: NodeId(node) }
 }
 
-fn put(stamp: Stamp, text: &str) -> Record {
+pub(super) fn put(stamp: Stamp, text: &str) -> Record {
     Record { stamp, expires: None, message: Some(text.to_owned().into()) }
 }
 

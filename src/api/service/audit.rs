@@ -1,10 +1,12 @@
 //! The audit log: has changes written to it together with the change, and reads it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
+use rookery_cluster::ids::NamespaceId;
 use rookery_cluster::metadata::{Administer, AuditRecord, CommandBody, Created, Deed, Ended, Scope};
 
 use super::{Caller, Service};
@@ -12,9 +14,11 @@ use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::rate::Rate;
 use crate::api::reply::{AuditPage, AuditView, Reply};
 
-/// How many refused calls a node writes to the audit log. There is a limit because each of them costs the cluster a write,
-/// and drops an older record. The next record says how many are missing.
+/// How many refused calls of one tenant a node writes to the audit log. Each of them costs the cluster a write, and
+/// drops an older record. The next record says how many are missing.
 const REFUSALS: Rate = Rate { every: Duration::from_secs(60), burst: 60, wait: Duration::ZERO };
+/// Above this number, the tenants are forgotten that may have all these refusals again.
+const REMEMBERED_TENANTS: usize = 1024;
 
 /// What the audit log gets to know of one call.
 #[derive(Default)]
@@ -45,14 +49,21 @@ impl Trail {
     }
 }
 
-/// The refused calls that were written to the log, and those that were not.
+/// What the API token of a caller covers.
+pub(super) type Tenant = (Scope, Option<NamespaceId>);
+
+/// For each tenant: its rate of refused calls, and how many were not written to the log.
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<(Moment, u64)>);
+pub(super) struct Refusals(Mutex<BTreeMap<Tenant, (Moment, u64)>>);
 
 impl Refusals {
     /// Whether one more may be written, and how many are missing before it.
-    fn turn(&self, now: Moment) -> Option<u64> {
-        let (full, missing) = &mut *self.0.lock();
+    fn turn(&self, tenant: Tenant, now: Moment) -> Option<u64> {
+        let mut all = self.0.lock();
+        if all.len() >= REMEMBERED_TENANTS && !all.contains_key(&tenant) {
+            all.retain(|_, (full, _)| *full > now);
+        }
+        let (full, missing) = all.entry(tenant).or_default();
         match REFUSALS.turn(full, now) {
             Some(_) => Some(std::mem::take(missing)),
             None => {
@@ -76,7 +87,7 @@ impl Service {
     }
 
     /// Writes to the log that a call was refused before its change was proposed.
-    pub(super) async fn note_refusal(&self, trail: &Trail, error: &ApiError) {
+    pub(super) async fn note_refusal(&self, tenant: Tenant, trail: &Trail, error: &ApiError) {
         let refused = match error.kind {
             ApiErrorKind::Invalid
             | ApiErrorKind::Forbidden
@@ -88,7 +99,7 @@ impl Service {
             _ => false,
         };
         let Some(mut deed) = trail.deed.clone().filter(|_| refused) else { return };
-        let Some(missing) = self.0.refusals.turn(self.0.clock.now()) else { return };
+        let Some(missing) = self.0.refusals.turn(tenant, self.0.clock.now()) else { return };
         if missing > 0 {
             deed.details = format!("{missing} refused calls before this one are not in the log; {}", deed.details);
         }
@@ -108,15 +119,16 @@ impl Caller<'_> {
             );
             return Err(ApiError::new(ApiErrorKind::Precondition, message));
         }
-        let (mut records, mut next) = (Vec::new(), after);
+        let (mut records, mut next, mut dropped) = (Vec::new(), after, 0);
         for (number, record) in self.state.audit_after(after) {
             if records.len() == limit {
                 break;
             }
+            dropped += number - next - 1;
             next = number;
             records.extend(self.may_read(record).then(|| view(number, record)));
         }
-        Ok(Reply::Audit(AuditPage { records, next, dropped: self.state.audit_dropped_after(after) }))
+        Ok(Reply::Audit(AuditPage { records, next, dropped }))
     }
 
     fn may_read(self, record: &AuditRecord) -> bool {

@@ -199,7 +199,7 @@ impl Service {
             }
         };
         if let Err(error) = &done {
-            self.note_refusal(&trail, error).await;
+            self.note_refusal((identity.scope, grant.namespace), &trail, error).await;
         }
         let reply = done?;
         Ok(if grant.role == Role::Viewer { reply.for_viewers() } else { reply })

@@ -160,3 +160,16 @@ async fn nobody_takes_a_backup_without_its_first_part() {
     let refused = ClusterClient::new(world.channel.clone()).backup(world.ask(asked)).await.unwrap_err();
     assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
 }
+
+#[tokio::test]
+async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
+    use rookery_cluster::metadata::{AuditRecord, Ended, Entry};
+    let world = World::at_latest_level().await;
+    let record = AuditRecord { at: <_>::default(), deed: <_>::default(), ended: Ended::Done };
+    let entries = [5, 6, 9].map(|number| Entry::Audited { number, record: record.clone() }).to_vec();
+    world.metadata.propose(CommandBody::Restore { entries }).await.unwrap().1.into_result().unwrap();
+    for (after, limit, next, dropped) in [(0, 0, 9, 6), (0, 2, 6, 4), (6, 0, 9, 2), (9, 0, 9, 0)] {
+        let read = world.audit(&world.token, after, limit).await.unwrap();
+        assert_eq!((read.next, read.dropped), (next, dropped), "after {after}");
+    }
+}

@@ -61,7 +61,7 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, grant: TokenGra
         }
     }
     let id = token.id;
-    let created = tokens::create(state, cx, token)?;
+    let created = tokens::create(state, cx, token, grant.namespace)?;
     set(state, id, grant);
     Ok(created)
 }

@@ -18,6 +18,7 @@ use super::super::ingests::{Ingest, KeyScopes};
 use super::super::journal::Change;
 use super::super::limits::MAX_CLIENT_ID_BYTES;
 use super::super::outcome::{Outcome, Refused};
+use super::super::shares::{SharedLimit, at_level};
 use super::super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, IngestId};
@@ -25,7 +26,8 @@ use crate::ids::{BrokerId, ClientId, IngestId};
 /// Most stored credentials of one broker. Each takes about 200 bytes of memory on every node.
 pub const MAX_STORED_OF_BROKER: usize = 250_000;
 /// Most stored credentials of a cluster: they are part of each snapshot of the metadata.
-pub const MAX_STORED: usize = 500_000;
+pub const MAX_STORED: usize = 1_000_000;
+const SHARED: SharedLimit = SharedLimit { what: "passwords", account: usize::MAX, cluster: MAX_STORED };
 /// Most bytes of a grant's filters.
 const MAX_GRANT_BYTES: usize = 4096;
 /// Credentials in one entry of a backup. With the longest client IDs and filters, it still fits into a command.
@@ -332,6 +334,17 @@ pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &StoredChange)
 
 pub(in crate::metadata) fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
     brokers::existing(state, grant.broker)?;
+    let Stored { all, by_broker, .. } = &state.access.stored;
+    let more = credentials.iter().filter(|new| !all.contains_key(&new.hash)).count();
+    let held = by_broker.iter().map(|(broker, hashes)| (state.namespace_holder(*broker), hashes.len()));
+    if more > 0 {
+        SHARED.check_share(state, (state.namespace_holder(grant.broker), more), all.len(), held)?;
+    }
+    store(state, grant, credentials)
+}
+
+/// Stores credentials within the limits of their broker and of the cluster.
+fn store(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
     if grant.publish.iter().chain(&grant.subscribe).map(String::len).sum::<usize>() > MAX_GRANT_BYTES {
         return Err(Refused::invalid(format!("the topic filters have more than {MAX_GRANT_BYTES} bytes: name fewer")));
     }
@@ -339,16 +352,16 @@ pub(in crate::metadata) fn issue(state: &mut State, grant: &Grant, credentials: 
     if !credentials.iter().all(|new| fits(&new.client)) {
         return Err(Refused::invalid(format!("a client ID has 1 to {MAX_CLIENT_ID_BYTES} bytes")));
     }
-    let stored = &mut state.access.stored;
+    let (most, stored) = (at_level(state, MAX_STORED), &mut state.access.stored);
     let new: Vec<_> = credentials.iter().filter(|new| !stored.all.contains_key(&new.hash)).collect();
     if stored.count(grant.broker) + new.len() > MAX_STORED_OF_BROKER {
         return Err(Refused::limit(format!(
             "a broker can have {MAX_STORED_OF_BROKER} passwords: delete those that are not used any more"
         )));
     }
-    if stored.all.len() + new.len() > MAX_STORED {
+    if stored.all.len() + new.len() > most {
         return Err(Refused::limit(format!(
-            "a cluster can have {MAX_STORED} passwords: delete those that are not used any more"
+            "a cluster can have {most} passwords: delete those that are not used any more"
         )));
     }
     let grant = stored.shared(grant);
@@ -380,8 +393,7 @@ pub(in crate::metadata) fn delete(
 
 /// Adds credentials of a backup to a new cluster.
 pub(in crate::metadata) fn restore(state: &mut State, cx: Cx, grant: &Grant, credentials: &[NewStored]) {
-    // `issue` refuses credentials whose broker is missing, and those above a limit.
-    if issue(state, grant, credentials).is_ok() {
+    if state.broker(grant.broker).is_some() && store(state, grant, credentials).is_ok() {
         state.note(cx.index, Change::Broker { id: grant.broker, restricts: false });
     }
 }

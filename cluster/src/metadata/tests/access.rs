@@ -97,13 +97,12 @@ fn a_change_and_its_record_are_one_command() {
 }
 
 #[test]
-fn the_log_has_a_bound_and_says_what_it_dropped() {
+fn the_log_has_a_bound_and_drops_the_oldest() {
     let mut log = upgraded();
     let note = |text: &str| CommandBody::Administer(Administer::Note { deed: deed(text), ended: Ended::Done });
     log.done(note(&"é".repeat(MAX_AUDIT_TEXT)));
     let subject = log.state.audit_after(0).next().expect("a record").1.deed.subject.clone();
     assert!(subject.len() <= MAX_AUDIT_TEXT && subject.ends_with("é..."), "{subject}");
-    assert_eq!(log.state.audit_dropped_after(0), 0);
     for _ in 0..MAX_AUDIT_RECORDS + 4 {
         log.done(note("b"));
     }
@@ -111,8 +110,7 @@ fn the_log_has_a_bound_and_says_what_it_dropped() {
         (numbers(&log.state).len(), log.state.newest_audit()),
         (MAX_AUDIT_RECORDS, MAX_AUDIT_RECORDS as u64 + 5)
     );
-    assert_eq!((log.state.audit_dropped_after(0), log.state.audit_dropped_after(3)), (5, 2));
-    assert_eq!(log.state.audit_dropped_after(100), 0);
+    assert_eq!(numbers(&log.state)[0], 6);
 }
 
 #[test]

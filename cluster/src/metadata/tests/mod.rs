@@ -10,6 +10,7 @@ mod nodes;
 mod outside;
 mod props;
 mod pushes;
+mod shares;
 mod stored;
 mod tenants;
 mod trust;

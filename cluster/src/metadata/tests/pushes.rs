@@ -120,7 +120,7 @@ fn there_are_limits_and_snapshots_and_backups_hold_all_within_them() {
     let mut log = upgraded();
     let (id, name, description) = (NamespaceId(2), name("many"), String::new());
     log.created(CommandBody::CreateNamespace { id, account: ACCOUNT, name, description, max_brokers: 100 });
-    for broker in 2..2 + (MAX_PUSHES_OF_ACCOUNT / MAX_PUSHES_OF_BROKER) as u128 {
+    for broker in 2..2 + (MAX_PUSHES_OF_ACCOUNT / 2 / MAX_PUSHES_OF_BROKER) as u128 {
         log.created(create_broker(broker, 2, &format!("b{broker}")));
         for id in 0..MAX_PUSHES_OF_BROKER as u128 {
             log.done(create_in(BrokerId(broker), id, "a", target(None)));

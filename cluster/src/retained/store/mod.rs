@@ -39,6 +39,7 @@ use crate::clock::{Moment, SharedClock, UnixMillis};
 use crate::disk::SharedDisk;
 use crate::ids::BrokerId;
 use crate::log::LogOpenError;
+use crate::quota::Holder;
 use crate::rng::SharedRng;
 
 /// Called when everything that was stored so far is on disk.
@@ -209,6 +210,11 @@ impl Store {
     /// Sets a broker's limits. Messages that it has already stay. Call this for each existing broker.
     pub fn bound(&self, broker: BrokerId, bounds: Bounds) {
         self.shared.bounds.write().insert(broker, bounds);
+    }
+
+    /// See [`Table::assign`]. Call this for each existing broker.
+    pub fn assign(&self, broker: BrokerId, namespace: Holder) {
+        self.shared.table.write().assign(broker, namespace);
     }
 
     /// Checks that the broker may store this message.
