@@ -1,6 +1,7 @@
 //! What callers can ask for. An action is parsed, so its values are valid. Whether the cluster's state allows it is
 //! checked when it is carried out.
 
+mod accounts;
 mod clients;
 mod hubs;
 mod ingests;
@@ -16,6 +17,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId, RequestId, TokenId}
 use rookery_cluster::limits::MAX_CREDENTIALS_PER_CALL;
 use rookery_cluster::metadata::{LoginRules, Name, Preset, Role};
 
+pub use self::accounts::AccountAction;
 pub(super) use self::clients::client_id;
 pub use self::clients::{ClientsAction, ClientsFilter, Traced, position_text};
 pub use self::hubs::{HandlerFields, HubAction, HubRef};
@@ -58,10 +60,7 @@ pub enum Action {
         account: Option<AccountId>,
     },
     ListAccounts,
-    UpdateAccount {
-        account: Option<AccountId>,
-        max_namespaces: u32,
-    },
+    Account(AccountAction),
     DescribeNamespace {
         namespace: Target<NamespaceId>,
     },
@@ -216,7 +215,7 @@ impl Action {
         Some(match self {
             Self::CreateNamespace { .. } => "create namespace",
             Self::DeleteNamespace { .. } => "delete namespace",
-            Self::UpdateAccount { .. } => "update account",
+            Self::Account(action) => action.write_kind(),
             Self::CreateBroker { .. } => "create broker",
             Self::UpdateBroker { .. } => "update broker",
             Self::DeleteBroker { .. } => "delete broker",

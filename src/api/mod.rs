@@ -33,7 +33,7 @@ mod uses;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, BackupAsked, BrokerRef, StoredPage, Target};
+pub use action::{AccountAction, Action, BackupAsked, BrokerRef, StoredPage, Target};
 pub use client_auth::{AuthChange, NewAuthority, Wanted};
 pub use connections::Crowding;
 pub use error::{ApiError, ApiErrorKind};

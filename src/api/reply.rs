@@ -176,6 +176,8 @@ pub struct AccountView {
 #[expect(missing_docs, reason = "named after what they hold")]
 pub struct NamespaceView {
     pub id: NamespaceId,
+    /// The account that has it.
+    pub account: AccountId,
     pub name: String,
     pub description: String,
     pub created_on: UnixMillis,

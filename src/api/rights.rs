@@ -63,7 +63,7 @@ impl Action {
                 (Role::Admin, Reach::Named)
             }
             Self::CreateNamespace { .. } => (Role::Admin, Reach::Account),
-            Self::UpdateAccount { .. }
+            Self::Account(_)
             | Self::CreateJoinToken { .. }
             | Self::RemoveNode { .. }
             | Self::Backup(_)

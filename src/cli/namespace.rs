@@ -13,7 +13,7 @@ use super::pages::{Paging, read_pages};
 use super::{names, output};
 
 /// The fields that people see, in this order.
-const FIELDS: &[&str] = &["id", "name", "former_names", "description", "created_on", "modified_on"];
+const FIELDS: &[&str] = &["id", "name", "account", "former_names", "description", "created_on", "modified_on"];
 
 /// Under which condition something is changed or deleted.
 #[derive(Clone, Debug, Args)]
@@ -35,9 +35,18 @@ pub(super) enum NamespaceCommand {
         /// standard: up to 100 brokers; beta: up to 3, as in Cloudflare's beta.
         #[arg(long, default_value = "standard", value_parser = ["standard", "beta"], ignore_case = true)]
         preset: String,
+        /// The ID of its account. If left out: the account of your API token, or the cluster's first one.
+        #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+        account: String,
     },
     /// List the namespaces.
-    List(Paging),
+    List {
+        /// Only those of the account with this ID.
+        #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
+        account: String,
+        #[command(flatten)]
+        paging: Paging,
+    },
     /// Describe a namespace.
     Describe {
         /// Name or ID of the namespace.
@@ -68,17 +77,17 @@ pub(super) enum NamespaceCommand {
 
 pub(super) fn run(api: &Api, command: NamespaceCommand) -> Result<(), Failure> {
     match command {
-        NamespaceCommand::Create { name, description, preset } => {
-            let (request_id, account) = (request_id(), String::new());
-            let message = CreateNamespaceRequest { name, description, account, preset, request_id };
+        NamespaceCommand::Create { name, description, preset, account } => {
+            let message = CreateNamespaceRequest { name, description, account, preset, request_id: request_id() };
             let made = api.call(|via| {
                 let message = message.clone();
                 async move { NamespacesClient::new(via).create(message).await }
             })?;
             output::object(api.output, FIELDS, &object(&made));
         }
-        NamespaceCommand::List(paging) => {
-            let all = read_pages!(api, paging, NamespacesClient.list(ListNamespacesRequest::default()).namespaces)?;
+        NamespaceCommand::List { account, paging } => {
+            let asked = ListNamespacesRequest { account, ..<_>::default() };
+            let all = read_pages!(api, paging, NamespacesClient.list(asked).namespaces)?;
             let objects: Vec<Value> = all.iter().map(object).collect();
             output::list(api.output, &["name", "id", "description", "created_on"], &objects);
         }
@@ -111,6 +120,7 @@ fn object(namespace: &Namespace) -> Value {
     json!({
         "id": namespace.id,
         "name": namespace.name,
+        "account": namespace.account,
         "description": namespace.description,
         "created_on": namespace.created_on,
         "modified_on": namespace.modified_on,

@@ -12,6 +12,9 @@ fn the_arguments_are_consistent() {
 #[test]
 fn the_commands_of_the_examples_are_understood() {
     for line in [
+        "account create acme --max-namespaces 7",
+        "account delete 0123456789abcdef0123456789abcdef",
+        "namespace list --account 0123456789abcdef0123456789abcdef",
         "account list",
         "account update --preset beta",
         "account update 0123456789abcdef0123456789abcdef --max-namespaces 7",

@@ -18,7 +18,7 @@ account = "ACCOUNT"
 "header.If-Match" = "*"
 
 [[operations]]
-include-operation-id = ["createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken"]
+include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken"]
 checks.positive_data_acceptance.enabled = false
 
 # It would revoke the API token of these requests.

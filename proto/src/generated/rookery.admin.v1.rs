@@ -13,6 +13,9 @@ pub struct Namespace {
     pub created_on: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub modified_on: ::prost::alloc::string::String,
+    /// ID of the account that has it.
+    #[prost(string, tag = "6")]
+    pub account: ::prost::alloc::string::String,
     /// Names that it had before, and that still work.
     #[prost(string, repeated, tag = "21")]
     pub former_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
@@ -132,6 +135,30 @@ pub struct ListAccountsReply {
     #[prost(string, tag = "2")]
     pub next: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CreateAccountRequest {
+    /// A name for people, 1 to 128 bytes. Calls name an account by its ID.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// How many namespaces it may have: `standard` (the default) is 100, `beta` is 3.
+    #[prost(string, tag = "2")]
+    pub preset: ::prost::alloc::string::String,
+    /// The number of namespaces, instead of a preset.
+    #[prost(uint32, optional, tag = "3")]
+    pub max_namespaces: ::core::option::Option<u32>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteAccountRequest {
+    /// ID of the account.
+    #[prost(string, tag = "1")]
+    pub account: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteAccountReply {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UpdateAccountRequest {
     /// ID of the account; empty: the cluster's first one.
@@ -1164,7 +1191,7 @@ pub struct ReadAuditReply {
     /// Where the next records begin. The same as `after` if there is none yet.
     #[prost(uint64, tag = "2")]
     pub next: u64,
-    /// How many records between `after` and the first one that is still kept were dropped, those of other accounts included.
+    /// How many records between `after` and `next` are no longer kept, those of other accounts included.
     #[prost(uint64, tag = "3")]
     pub dropped: u64,
 }
@@ -2374,6 +2401,54 @@ pub mod accounts_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Accounts", "Update"));
             self.inner.unary(req, path, codec).await
         }
+        /// Creates an account without namespaces and API tokens. Needs an API token that covers the whole cluster.
+        pub async fn create(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CreateAccountRequest>,
+        ) -> std::result::Result<tonic::Response<super::Account>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Accounts/Create",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Accounts", "Create"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes an account that has no namespaces, and its API tokens. The cluster's first account cannot be deleted. Needs an
+        /// API token that covers the whole cluster.
+        pub async fn delete(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteAccountRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteAccountReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Accounts/Delete",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Accounts", "Delete"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -2402,6 +2477,20 @@ pub mod accounts_server {
             &self,
             request: tonic::Request<super::UpdateAccountRequest>,
         ) -> std::result::Result<tonic::Response<super::Account>, tonic::Status>;
+        /// Creates an account without namespaces and API tokens. Needs an API token that covers the whole cluster.
+        async fn create(
+            &self,
+            request: tonic::Request<super::CreateAccountRequest>,
+        ) -> std::result::Result<tonic::Response<super::Account>, tonic::Status>;
+        /// Deletes an account that has no namespaces, and its API tokens. The cluster's first account cannot be deleted. Needs an
+        /// API token that covers the whole cluster.
+        async fn delete(
+            &self,
+            request: tonic::Request<super::DeleteAccountRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteAccountReply>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct AccountsServer<T> {
@@ -2554,6 +2643,96 @@ pub mod accounts_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Accounts/Create" => {
+                    #[allow(non_camel_case_types)]
+                    struct CreateSvc<T: Accounts>(pub Arc<T>);
+                    impl<
+                        T: Accounts,
+                    > tonic::server::UnaryService<super::CreateAccountRequest>
+                    for CreateSvc<T> {
+                        type Response = super::Account;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CreateAccountRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Accounts>::create(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CreateSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Accounts/Delete" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteSvc<T: Accounts>(pub Arc<T>);
+                    impl<
+                        T: Accounts,
+                    > tonic::server::UnaryService<super::DeleteAccountRequest>
+                    for DeleteSvc<T> {
+                        type Response = super::DeleteAccountReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteAccountRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Accounts>::delete(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

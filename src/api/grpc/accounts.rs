@@ -1,13 +1,14 @@
 //! `rookery.admin.v1.Accounts`.
 
 use rookery_proto::admin::accounts_server::Accounts;
-use rookery_proto::admin::{Account, ListAccountsReply, ListAccountsRequest, UpdateAccountRequest};
+use rookery_proto::admin::{
+    Account, CreateAccountRequest, DeleteAccountReply, DeleteAccountRequest, ListAccountsReply, ListAccountsRequest,
+    UpdateAccountRequest,
+};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{GrpcApi, misplaced};
-use crate::api::action::{Action, account};
-use crate::api::error::ApiError;
-use crate::api::limits::preset;
+use crate::api::action::{AccountAction, Action};
 use crate::api::page::{Listed, Page};
 use crate::api::reply::{AccountView, Reply};
 use crate::api::time::rfc3339;
@@ -26,18 +27,27 @@ impl Accounts for GrpcApi {
 
     async fn update(&self, request: Request<UpdateAccountRequest>) -> Result<Response<Account>, Status> {
         let (metadata, _, r) = request.into_parts();
-        let action = account(&r.account).and_then(|account| {
-            let max_namespaces = match (preset(&r.preset)?, r.max_namespaces) {
-                (Some(preset), None) => preset.max_namespaces(),
-                (None, Some(most)) => most,
-                _ => return Err(ApiError::invalid("give a preset or max_namespaces, one of them")),
-            };
-            Ok(Action::UpdateAccount { account, max_namespaces })
-        });
-        match self.run(&metadata, &r.request_id, action).await? {
-            Reply::Account(view) => Ok(Response::new(message(view))),
-            _ => Err(misplaced()),
-        }
+        let action = AccountAction::update(&r.account, &r.preset, r.max_namespaces);
+        one(self.run(&metadata, &r.request_id, action.map(Action::Account)).await?)
+    }
+
+    async fn create(&self, request: Request<CreateAccountRequest>) -> Result<Response<Account>, Status> {
+        let (metadata, _, r) = request.into_parts();
+        let action = AccountAction::create(&r.name, &r.preset, r.max_namespaces);
+        one(self.run(&metadata, &r.request_id, action.map(Action::Account)).await?)
+    }
+
+    async fn delete(&self, request: Request<DeleteAccountRequest>) -> Result<Response<DeleteAccountReply>, Status> {
+        let (metadata, _, r) = request.into_parts();
+        self.run(&metadata, &r.request_id, AccountAction::delete(&r.account).map(Action::Account)).await?;
+        Ok(Response::new(DeleteAccountReply {}))
+    }
+}
+
+fn one(reply: Reply) -> Result<Response<Account>, Status> {
+    match reply {
+        Reply::Account(view) => Ok(Response::new(message(view))),
+        _ => Err(misplaced()),
     }
 }
 

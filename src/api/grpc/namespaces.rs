@@ -75,6 +75,7 @@ fn one(reply: Reply) -> Result<Response<Namespace>, Status> {
 fn message(view: NamespaceView) -> Namespace {
     Namespace {
         id: view.id.to_string(),
+        account: view.account.to_string(),
         name: view.name,
         description: view.description,
         created_on: rfc3339(view.created_on),

@@ -79,7 +79,7 @@ fn operation(route: &Route) -> Value {
 
 pub fn part_of_path(name: &str) -> Value {
     let (doc, schema) = match name {
-        "account" => ("The ID of an account.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
+        "account" | "account_id" => ("The ID of an account.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
         "client" => ("A client ID.", json!({"type": "string", "minLength": 1})),
         "handler" => ("The name of an event handler.", Kind::Name.schema()),
         "hub" => {

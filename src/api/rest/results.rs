@@ -222,6 +222,7 @@ fn described<T>(members: &[Member<T>]) -> Value {
 /// What the answers of a route have as `result`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
+    Account,
     Accounts,
     /// The accounts, in the form that `wrangler` reads.
     Memberships,
@@ -253,7 +254,7 @@ pub enum Answer {
     Push,
     Pushes,
     /// Null. Unlike with `Nothing`, the request cannot depend on an `etag`.
-    PushDeleted,
+    Deleted,
     Hub(HubAnswer),
 }
 
@@ -266,6 +267,7 @@ impl Answer {
     /// The result; `None` if the reply has another kind.
     pub fn show(self, reply: Reply) -> Option<Json> {
         Some(match (self, reply) {
+            (Self::Account, Reply::Account(one)) => object(ACCOUNT, &one),
             (Self::Accounts, Reply::Accounts(all)) => list(ACCOUNT, &all.rows),
             (Self::Memberships, Reply::Accounts(all)) => Json::List(all.rows.iter().map(membership).collect()),
             (Self::Namespace, Reply::Namespace(one)) => object(NAMESPACE, &one),
@@ -281,7 +283,7 @@ impl Answer {
             }
             (Self::Unrevoked, Reply::Unrevoked(missing)) => Json::Value(json!({ "not_revoked": missing })),
             (Self::Keys, Reply::Keys(keys)) => Json::Object(vec![("keys".to_owned(), list(KEY, &keys))]),
-            (Self::Nothing | Self::PushDeleted, Reply::Done) => Json::Value(Value::Null),
+            (Self::Nothing | Self::Deleted, Reply::Done) => Json::Value(Value::Null),
             (Self::Clients, Reply::Clients(part)) => clients::listed(&part),
             (Self::Trace, Reply::Trace(view)) => clients::traced(&view),
             (Self::Client, Reply::Client(one)) => clients::described(&one),
@@ -314,6 +316,7 @@ impl Answer {
         let many = |name: &str| json!({"type": "array", "items": one(name)});
         let texts = |doc: &str| json!({"type": "array", "items": {"type": "string"}, "description": doc});
         match self {
+            Self::Account => one("Account"),
             Self::Accounts => many("Account"),
             Self::Memberships => many("Membership"),
             Self::Namespace => one("Namespace"),
@@ -341,7 +344,7 @@ impl Answer {
                 "required": ["not_revoked"],
             }),
             Self::Keys => json!({"type": "object", "properties": {"keys": many("Key")}, "required": ["keys"]}),
-            Self::Nothing | Self::PushDeleted => json!({"type": "null"}),
+            Self::Nothing | Self::Deleted => json!({"type": "null"}),
             Self::Clients => clients::list_schema(),
             Self::Trace => clients::trace_schema(),
             Self::Client => clients::description_schema(),

@@ -1,5 +1,6 @@
 //! The table of routes. It decides what the API accepts, and the OpenAPI document is made from it.
 
+mod accounts;
 mod clients;
 mod hooks;
 pub mod hubs;
@@ -188,24 +189,10 @@ const JTIS: &[Field] = &[required(query(
 
 /// All routes.
 pub const ROUTES: &[Route] = &[
-    Route {
-        method: "GET",
-        path: "accounts",
-        id: "listAccounts",
-        doc: "Lists the accounts that the API token covers.",
-        fields: PAGES,
-        answer: Answer::Accounts,
-        action: |_| Ok(Action::ListAccounts),
-    },
-    Route {
-        method: "GET",
-        path: "memberships",
-        id: "listMemberships",
-        doc: "Lists the same accounts in the form that `wrangler` reads.",
-        fields: PAGES,
-        answer: Answer::Memberships,
-        action: |_| Ok(Action::ListAccounts),
-    },
+    accounts::LIST,
+    accounts::MEMBERSHIPS,
+    accounts::CREATE,
+    accounts::DELETE,
     Route {
         method: "GET",
         path: "accounts/{account}/pubsub/namespaces",

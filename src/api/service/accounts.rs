@@ -1,12 +1,16 @@
 //! Actions on accounts.
 
-use rookery_cluster::metadata::{Account, CommandBody, State};
+use rookery_cluster::ids::{AccountId, LogIndex};
+use rookery_cluster::metadata::{Account, CommandBody, Created, State};
 
 use super::{Caller, Service, misrouted};
-use crate::api::action::Action;
-use crate::api::error::ApiError;
+use crate::api::action::{AccountAction, Action};
+use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::page::Position;
 use crate::api::reply::{AccountView, Reply};
+
+/// Otherwise calls that name no account would begin to change the account of another tenant.
+const FIRST: &str = "the cluster's first account cannot be deleted: it is used by calls that name no account";
 
 impl Service {
     pub(super) async fn accounts(&self, caller: Caller<'_>, action: Action) -> Result<Reply, ApiError> {
@@ -17,20 +21,35 @@ impl Service {
                 let all = covered.map(|it| (Position { time: it.created_on.0, id: it.id.0, ..<_>::default() }, &**it));
                 Ok(Reply::Accounts(caller.page.of(all)?.map(view)))
             }
-            Action::UpdateAccount { account, max_namespaces } => {
+            Action::Account(AccountAction::Create { name, max_namespaces }) => {
+                let command = CommandBody::CreateAccount { id: AccountId(self.0.rng.u128()), name, max_namespaces };
+                let (index, created) = self.write(caller, |_| Ok(command)).await?;
+                // A retry gets the outcome of the first try, which had another ID.
+                let Some(Created::Account(id)) = created else { return Ok(Reply::Done) };
+                self.account_at(index, id).await
+            }
+            Action::Account(AccountAction::Delete(id)) => {
+                let command = |state: &State| match caller.account(state, None)? == id {
+                    true => Err(ApiError::new(ApiErrorKind::Precondition, FIRST)),
+                    false => Ok(CommandBody::DeleteAccount { id }),
+                };
+                self.restrict(caller, command).await
+            }
+            Action::Account(AccountAction::Update { account, max_namespaces }) => {
                 let id = |state: &State| caller.account(state, account);
                 let command = |state: &State| {
                     Ok(CommandBody::UpdateAccount { id: id(state)?, name: None, max_namespaces: Some(max_namespaces) })
                 };
                 let (index, _) = self.write(caller, command).await?;
-                let state = self.see(index).await?;
-                let account = state.account(id(&state)?);
-                Ok(Reply::Account(view(
-                    account.ok_or_else(|| ApiError::not_found("the account was deleted meanwhile"))?,
-                )))
+                self.account_at(index, id(caller.state)?).await
             }
             other => Err(misrouted(&other)),
         }
+    }
+
+    async fn account_at(&self, index: LogIndex, id: AccountId) -> Result<Reply, ApiError> {
+        let account = self.see(index).await?.account(id).map(|account| view(account));
+        account.map(Reply::Account).ok_or_else(|| ApiError::not_found("the account was deleted meanwhile"))
     }
 }
 

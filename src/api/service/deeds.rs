@@ -5,7 +5,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId};
 use rookery_cluster::metadata::{BrokerLimits, Deed, Level, LoginFrom, Origin, Preset, Scope, State};
 
 use super::Caller;
-use crate::api::action::{Action, BrokerRef, ClientsAction, HubAction, NamesAction, PushAction, Target};
+use crate::api::action::{AccountAction, Action, BrokerRef, ClientsAction, HubAction, NamesAction, PushAction, Target};
 use crate::api::client_auth::{AUTH_TYPES, AuthChange, CLIENT_ID_FROM, name_of};
 use crate::api::hooks::{HookChange, ON_FAILURE};
 use crate::api::keys::Rotation;
@@ -57,11 +57,14 @@ impl Caller<'_> {
                 namespace: None,
             },
             Action::DeleteNamespace { namespace } => self.in_namespace(namespace, None),
-            Action::UpdateAccount { account, max_namespaces } => {
-                let account = self.account(state, *account).ok();
-                let subject = account.and_then(|id| state.account(id)).map(|account| account.name.clone());
-                let details = format!("max_namespaces={max_namespaces}");
-                About { subject: subject.unwrap_or_default(), details, account, namespace: None }
+            Action::Account(AccountAction::Create { name, max_namespaces }) => {
+                About { subject: name.clone(), details: format!("max_namespaces={max_namespaces}"), ..self.somewhere() }
+            }
+            Action::Account(AccountAction::Update { account, max_namespaces }) => {
+                About { details: format!("max_namespaces={max_namespaces}"), ..self.of_account(*account) }
+            }
+            Action::Account(AccountAction::Delete(id)) => {
+                About { details: format!("id={id}"), ..self.of_account(Some(*id)) }
             }
             Action::CreateBroker { namespace, name, expiration, on_publish, preset, limits, auth, hook, .. } => {
                 let on_publish = on_publish.as_ref().filter(|url| !url.is_empty());
@@ -172,6 +175,13 @@ impl Caller<'_> {
     /// All that is known is who the caller is.
     fn somewhere(self) -> About {
         About { account: owner(self.scope), namespace: self.grant.namespace, ..About::default() }
+    }
+
+    fn of_account(self, asked: Option<AccountId>) -> About {
+        match self.account(self.state, asked).ok().and_then(|id| self.state.account(id)) {
+            Some(found) => About { subject: found.name.clone(), account: Some(found.id), ..About::default() },
+            None => self.somewhere(),
+        }
     }
 
     fn in_namespace(self, target: &Target<NamespaceId>, broker: Option<&str>) -> About {

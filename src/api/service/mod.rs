@@ -207,7 +207,7 @@ impl Service {
 
     async fn carry_out(&self, caller: Caller<'_>, action: Action) -> Result<Reply, ApiError> {
         match action {
-            Action::ListAccounts | Action::UpdateAccount { .. } => self.accounts(caller, action).await,
+            Action::ListAccounts | Action::Account(_) => self.accounts(caller, action).await,
             Action::CreateNamespace { .. }
             | Action::ListNamespaces { .. }
             | Action::DescribeNamespace { .. }

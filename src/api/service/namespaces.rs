@@ -49,6 +49,7 @@ impl Service {
 pub(super) fn view(state: &State, namespace: &Namespace) -> NamespaceView {
     NamespaceView {
         id: namespace.id,
+        account: namespace.account,
         name: namespace.name.to_string(),
         description: namespace.description.clone(),
         created_on: namespace.created_on,

@@ -21,6 +21,11 @@ pub(super) fn ask(method: Method, path: &str, body: Value) -> Ask<'static> {
     Ask { method, path: format!("{ACCOUNT}{path}"), body, headers: Vec::new() }
 }
 
+/// A request with `path` right below the API's base.
+pub(super) fn ask_at_base(method: Method, path: &str, body: Value) -> Ask<'static> {
+    Ask { path: format!("/client/v4{path}"), ..ask(method, "", body) }
+}
+
 pub(super) fn get(path: &str) -> Ask<'static> {
     ask(Method::GET, path, Value::Null)
 }

@@ -7,7 +7,8 @@ use rookery_cluster::metadata::{Administer, Name, Preset, Role, TokenGrant};
 
 use super::*;
 use crate::api::action::{
-    ClientsAction, ClientsFilter, HubAction, HubRef, IngestAction, NamesAction, PushAction, StoredPage, TargetFields,
+    AccountAction, ClientsAction, ClientsFilter, HubAction, HubRef, IngestAction, NamesAction, PushAction, StoredPage,
+    TargetFields,
 };
 use crate::api::service::Call;
 use crate::api::{AuthChange, HookChange, Rotation, Wanted};
@@ -79,7 +80,9 @@ fn one_of_each() -> Vec<Action> {
         Action::CreateNamespace { name: name(), description: String::new(), account: Some(AccountId(9)), preset },
         Action::ListNamespaces { account: None },
         Action::ListAccounts,
-        Action::UpdateAccount { account: Some(AccountId(9)), max_namespaces: 1 },
+        Action::Account(AccountAction::Create { name: String::new(), max_namespaces: 1 }),
+        Action::Account(AccountAction::Update { account: Some(AccountId(9)), max_namespaces: 1 }),
+        Action::Account(AccountAction::Delete(AccountId(9))),
         Action::DescribeNamespace { namespace: namespace() },
         Action::DeleteNamespace { namespace: namespace() },
         Action::CreateBroker {

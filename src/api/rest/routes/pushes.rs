@@ -101,7 +101,7 @@ pub const DELETE: Route = Route {
     id: "deletePushSubscription",
     doc: "Deletes a push subscription. Messages that wait are dropped.",
     fields: &[],
-    answer: Answer::PushDeleted,
+    answer: Answer::Deleted,
     action: |given| named(given, PushAction::Delete),
 };
 
