@@ -110,9 +110,9 @@ impl AsyncRead for Movable {
         }
         let before = buf.filled().len();
         ready!(self.socket()?.poll_read(cx, buf))?;
-        // An eviction wakes this task, and the next read fails.
-        if let Some(charge) = &self.charge {
-            let _ = charge.received(buf.filled().len() - before);
+        if self.charge.as_ref().is_some_and(|charge| charge.received(buf.filled().len() - before).is_err()) {
+            buf.set_filled(before);
+            return Poll::Ready(Err(NoMemory.into()));
         }
         Poll::Ready(Ok(()))
     }

@@ -32,6 +32,8 @@ use crate::listeners::budget::Budget;
 
 /// Pause after an accept error of this node, such as no free file descriptor, and while the port is full.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Connections that may wait in the kernel. One more has to try again after a second.
+const BACKLOG: i32 = 1024;
 /// The kernel closes a connection of the REST API if the other side does not take what was sent for this long,
 /// milliseconds. Without it, a stream to a device that has vanished would take up its place for a quarter of an hour.
 const UNTAKEN_MS: u32 = 60_000;
@@ -138,6 +140,8 @@ pub(super) async fn serve_within(
 async fn run(site: Site, port: Port, budgets: Arc<Budgets>, shutdown: impl Future<Output = ()> + Send) {
     let (site, stop, mut tasks) = (Arc::new(site), watch::Sender::new(false), JoinSet::new());
     let connections = Connections::new(site.bounds.connections, site.bounds.protected, port.crowding.clone());
+    // If this fails, the port keeps the backlog that it has.
+    let _ = rustix::net::listen(&port.listener, BACKLOG);
     let acceptor = Acceptor { protocol: site.protocol, handshake: site.bounds.handshake, port, connections, budgets };
     let start = |Accepted { stream, usage, from }| {
         while tasks.try_join_next().is_some() {}

@@ -129,7 +129,7 @@ impl Charge {
     pub fn authenticate(&self, payer: Payer) {
         let (budgets, mut state) = (&self.0.budgets, self.0.state.lock());
         match std::mem::replace(&mut state.budget, Budget::Share(payer)) {
-            Budget::Unauthenticated { number, .. } => drop(budgets.unauthenticated.lock().leave(number)),
+            Budget::Unauthenticated { number, .. } => _ = budgets.unauthenticated.lock().leave(number),
             Budget::Share(known) if known == payer => return,
             Budget::Share(other) => drop(budgets.book_share(other, state.held, 0, true)),
         }
@@ -193,7 +193,7 @@ impl Drop for Hold {
 impl Drop for Shared {
     fn drop(&mut self) {
         if let Budget::Unauthenticated { number, .. } = self.state.get_mut().budget
-            && self.budgets.unauthenticated.lock().leave(number).is_none()
+            && self.budgets.unauthenticated.lock().leave(number)
         {
             self.budgets.evicted.fetch_add(1, Ordering::Relaxed);
         }

@@ -28,6 +28,15 @@ fn p12_large_connections_make_room_first_and_then_the_oldest() {
 }
 
 #[test]
+fn p12_while_evicted_connections_have_not_closed_new_ones_get_no_more_memory() {
+    let budgets = Budgets::new(MIB, 0);
+    let filled = |_| Some(budgets.unauthenticated(KIB)).filter(|charge| charge.received(64 * KIB).is_ok());
+    let large: Vec<Charge> = (0..100).filter_map(filled).collect();
+    assert!(large.len() * 128 * KIB <= 3 * MIB / 2, "{}", large.len());
+    assert!(!is_evicted(&budgets.unauthenticated(60 * KIB)), "a usual client still gets in");
+}
+
+#[test]
 fn a_credential_moves_the_holds_to_its_payer_and_cancels_an_eviction() {
     let budgets = Budgets::new(2 * MIB, 100 * MIB);
     let charge = budgets.unauthenticated(KIB);
@@ -72,6 +81,6 @@ fn p12_many_brokers_of_one_account_leave_memory_to_another() {
         let mut hold = budgets.of(Payer::Broker(BrokerId(broker))).hold();
         hold.resize(bytes).ok().map(|()| hold)
     };
-    let _greedy: Vec<_> = (0..100).filter_map(|broker| take(broker, MIB)).collect();
-    assert!(take(100, 10 * MIB).is_some());
+    let greedy: Vec<_> = (0..100).filter_map(|broker| take(broker, MIB)).collect();
+    assert!(greedy.len() <= 75 && take(100, 10 * MIB).is_some());
 }

@@ -38,19 +38,23 @@ impl Eviction {
 #[derive(Debug)]
 pub(super) struct Unauthenticated {
     most: usize,
+    /// Bytes of `entries`.
     total: usize,
     last_number: u64,
     /// The bytes of each connection, in the order of eviction: by whether it is small, and by its number.
     entries: BTreeMap<(bool, u64), (usize, Arc<Eviction>)>,
+    /// The bytes of evicted connections that have not closed yet, by their numbers.
+    closing: BTreeMap<u64, usize>,
+    closing_bytes: usize,
 }
 
 impl Unauthenticated {
     pub fn new(most: usize) -> Self {
-        Self { most, total: 0, last_number: 0, entries: BTreeMap::new() }
+        Self { most, total: 0, last_number: 0, entries: BTreeMap::new(), closing: BTreeMap::new(), closing_bytes: 0 }
     }
 
     pub fn total(&self) -> usize {
-        self.total
+        self.total + self.closing_bytes
     }
 
     /// Enters a connection that holds nothing yet. Returns its number.
@@ -63,23 +67,39 @@ impl Unauthenticated {
     /// The connection holds `bytes` now. Returns the connections that are evicted for that, perhaps this one. The caller
     /// must wake them.
     pub fn book(&mut self, number: u64, bytes: usize) -> Vec<Arc<Eviction>> {
-        if let Some(eviction) = self.leave(number) {
-            self.total += bytes;
-            self.entries.insert((bytes <= LARGE_BYTES, number), (bytes, eviction));
+        let Some(eviction) = self.remove(number) else { return Vec::new() };
+        let is_small = bytes <= LARGE_BYTES;
+        // Evicted connections free their memory only when their tasks run, and thousands of new ones may run before them.
+        let may_wait = if is_small { self.most } else { self.most / 4 };
+        if self.total + bytes > self.most && self.closing_bytes > may_wait {
+            return vec![self.evict(number, bytes, eviction)];
         }
+        self.total += bytes;
+        self.entries.insert((is_small, number), (bytes, eviction));
         let mut evicted = Vec::new();
         while self.total > self.most
-            && let Some((_, (bytes, eviction))) = self.entries.pop_first()
+            && let Some(((_, number), (bytes, eviction))) = self.entries.pop_first()
         {
             self.total -= bytes;
-            eviction.due.store(true, Ordering::Release);
-            evicted.push(eviction);
+            evicted.push(self.evict(number, bytes, eviction));
         }
         evicted
     }
 
-    /// Takes a connection out; `None` if it was evicted before.
-    pub fn leave(&mut self, number: u64) -> Option<Arc<Eviction>> {
+    /// Takes a connection out. Returns whether it was evicted.
+    pub fn leave(&mut self, number: u64) -> bool {
+        self.remove(number);
+        self.closing.remove(&number).inspect(|bytes| self.closing_bytes -= bytes).is_some()
+    }
+
+    fn evict(&mut self, number: u64, bytes: usize, eviction: Arc<Eviction>) -> Arc<Eviction> {
+        self.closing.insert(number, bytes);
+        self.closing_bytes += bytes;
+        eviction.due.store(true, Ordering::Release);
+        eviction
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Arc<Eviction>> {
         let small = self.entries.remove(&(true, number));
         let (bytes, eviction) = small.or_else(|| self.entries.remove(&(false, number)))?;
         self.total -= bytes;

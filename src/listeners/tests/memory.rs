@@ -46,7 +46,8 @@ async fn silent_connections_make_room_for_clients_at_every_listener() {
         for _ in 0..60 {
             silent.push(world.tcp(transport).await);
         }
-        until(|| budgets.stats().evicted >= 10).await;
+        let all_came = || world.listeners.stats()[&transport].accepted == 61;
+        until(|| all_came() && budgets.stats().unauthenticated <= 100 * KIB).await;
         assert!(is_closed(&mut silent[0]).await);
         world.connect(transport, "after").await;
         served.ping().await.unwrap();
