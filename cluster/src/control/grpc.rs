@@ -38,6 +38,10 @@ impl GrpcControl {
 }
 
 impl ControlClient for GrpcControl {
+    fn round_trip(&self, node: NodeId) -> Duration {
+        self.peers.distance(node).unwrap_or_default().round_trip
+    }
+
     fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>> {
         Box::pin(async move {
             let message = wire::RenewLeaseRequest {

@@ -109,6 +109,10 @@ pub trait ClaimsPort: Send + Sync + 'static {
 
 /// Calls to other nodes.
 pub trait ControlClient: Send + Sync + 'static {
+    /// The measured round trip to `node`; zero if it is not known.
+    fn round_trip(&self, _node: NodeId) -> Duration {
+        Duration::ZERO
+    }
     /// Asks `leader` to renew the lease of an incarnation of this node.
     fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>>;
     /// Sends notices to a node.

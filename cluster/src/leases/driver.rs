@@ -23,8 +23,8 @@ use crate::names::named;
 
 /// Pause after a request that failed. Short enough for several attempts between two renewals.
 const RETRY: Duration = Duration::from_millis(200);
-/// How long a node waits until it has applied its own registration. Then it registers again: a new node gets the
-/// metadata only while its lease is live, and it cannot renew the lease without that metadata.
+/// How long a node waits until it has applied its own registration. Then it registers again, because the lease has run
+/// out.
 const APPLY_WITHIN: Duration = LEASE.saturating_mul(2);
 const _: () = assert!(RETRY.as_millis() * 4 < LEASE_RENEW_EVERY.as_millis());
 
@@ -77,6 +77,8 @@ struct Inner {
     /// Whether the log says that the disk hangs.
     disk_logged: AtomicBool,
     table: Mutex<LeaseTable>,
+    /// The last term in which this node has tried to take over the leases, whether it succeeded or not.
+    took_over: watch::Sender<u64>,
     stats: LeaseStats,
     tasks: Mutex<JoinSet<()>>,
     /// The task that renews this node's lease.
@@ -105,6 +107,7 @@ impl Lease {
             disk: OnceLock::new(),
             disk_logged: AtomicBool::new(false),
             table: Mutex::default(),
+            took_over: watch::Sender::new(0),
             stats: LeaseStats::default(),
             tasks: Mutex::default(),
             holder: Mutex::default(),
@@ -255,9 +258,18 @@ impl Lease {
     async fn keep(&self, life: NodeLife) {
         let mut holder = Holder::new(life);
         let mut asks = FuturesUnordered::new();
+        let mut leader = self.0.consensus.status(GroupId::METADATA).leader;
         loop {
-            let wait = holder.next_ask().lazily().since(self.0.clock.now());
+            holder.measured(leader.map_or(Duration::ZERO, |leader| self.0.control.round_trip(leader)));
+            let now = self.0.clock.now();
+            let wait = if holder.next_ask() <= now { Duration::ZERO } else { holder.next_ask().lazily().since(now) };
             tokio::select! {
+                next = self.next_leader(leader) => {
+                    leader = Some(next);
+                    // The earlier leader may never answer, and only so many requests may be open.
+                    asks.clear();
+                    holder.new_leader(self.0.clock.now());
+                }
                 Some((sent, verdict)) = asks.next() => if self.answered(&mut holder, sent, verdict) {
                     return;
                 },
@@ -269,6 +281,17 @@ impl Lease {
                         asks.push(async move { (sent, self.ask(life).await) });
                     }
                 }
+            }
+        }
+    }
+
+    /// Waits until another node than `known` leads group 0.
+    async fn next_leader(&self, known: Option<NodeId>) -> NodeId {
+        let mut status = self.0.consensus.status(GroupId::METADATA);
+        loop {
+            match status.leader {
+                Some(leader) if Some(leader) != known => return leader,
+                _ => status = self.0.consensus.changed(GroupId::METADATA, status).await,
             }
         }
     }

@@ -1,10 +1,15 @@
 //! A node's own lease.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::clock::Moment;
 use crate::ids::{NodeLife, WorkerId};
 use crate::limits::{LEASE, LEASE_ASKS, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
+
+/// A node that is at least this far from the metadata leader renews twice as often. When the leader is lost, the
+/// election and the next renewal take five round trips, and the lease must last until then.
+const FAR: Duration = Duration::from_millis(30);
 
 /// A node's own lease. Call [`Holder::ask`] at [`Holder::next_ask`], and pass the answer to [`Holder::granted`] or
 /// [`Holder::failed`] with the time of that call. Requests do not wait for earlier answers, which may take more than a
@@ -14,10 +19,19 @@ pub struct Holder {
     life: NodeLife,
     until: Moment,
     next: Moment,
-    /// The workers' counters when the newest granted request was sent.
-    turns_at_renewal: Vec<u64>,
-    /// Requests without an answer: when each was sent, and the counters at that time.
-    unanswered: VecDeque<(Moment, Vec<u64>)>,
+    /// The time between two requests.
+    every: Duration,
+    /// The newest granted request before which the workers were checked.
+    checked: Turns,
+    /// Such requests without an answer.
+    unanswered: VecDeque<Turns>,
+}
+
+/// The workers' counters when a request was sent.
+#[derive(Clone, Debug, Default)]
+struct Turns {
+    sent: Moment,
+    turns: Vec<u64>,
 }
 
 /// Whether to send a request for renewal.
@@ -36,7 +50,8 @@ impl Holder {
             life,
             until: Moment::default(),
             next: Moment::default(),
-            turns_at_renewal: Vec::new(),
+            every: LEASE_RENEW_EVERY,
+            checked: Turns::default(),
             unanswered: VecDeque::new(),
         }
     }
@@ -56,13 +71,26 @@ impl Holder {
         self.next
     }
 
+    /// Takes note of the round trip to the metadata leader.
+    pub fn measured(&mut self, round_trip: Duration) {
+        self.every = if round_trip < FAR { LEASE_RENEW_EVERY } else { LEASE_RENEW_EVERY / 2 };
+    }
+
+    /// The metadata group has a new leader. It is asked at once, because the election has used up much of the lease.
+    pub fn new_leader(&mut self, now: Moment) {
+        self.next = self.next.min(now);
+    }
+
     /// Whether to send a request now. `turns` has a counter for each worker, which the worker raises whenever it runs.
     /// New workers are at the end.
     pub fn ask(&mut self, now: Moment, turns: &[u64]) -> Ask {
-        // Every worker that is not stuck runs until then.
-        self.next = now.about(LEASE_RENEW_EVERY);
+        self.next = now.about(self.every);
+        // An idle worker need not have run yet.
+        if now < self.checked.sent.about(LEASE_RENEW_EVERY) && !self.checked.turns.is_empty() {
+            return Ask::Send;
+        }
         let stuck: Vec<WorkerId> = (0_u16..)
-            .zip(turns.iter().zip(&self.turns_at_renewal))
+            .zip(turns.iter().zip(&self.checked.turns))
             .filter(|(_, (turn, at_renewal))| turn == at_renewal)
             .map(|(worker, _)| WorkerId(worker))
             .collect();
@@ -72,7 +100,7 @@ impl Holder {
         if self.unanswered.len() >= LEASE_ASKS {
             self.unanswered.pop_front();
         }
-        self.unanswered.push_back((now, turns.to_vec()));
+        self.unanswered.push_back(Turns { sent: now, turns: turns.to_vec() });
         Ask::Send
     }
 
@@ -81,9 +109,8 @@ impl Holder {
         self.until = self.until.max(sent + (LEASE - LEASE_DRIFT_MARGIN));
         // If a later request was answered first, this one is not in the list any more, and its counters are out of
         // date.
-        if let Some(at) = self.unanswered.iter().position(|(of, _)| *of == sent) {
-            self.turns_at_renewal =
-                self.unanswered.drain(..=at).next_back().map(|(_, turns)| turns).unwrap_or_default();
+        if let Some(at) = self.unanswered.iter().position(|asked| asked.sent == sent) {
+            self.checked = self.unanswered.drain(..=at).next_back().unwrap_or_default();
         }
     }
 
@@ -97,8 +124,6 @@ impl Holder {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::ids::{Incarnation, NodeId};
 
@@ -132,6 +157,26 @@ mod tests {
         assert_eq!(h.ask(at(2250), &[6, 6, 0]), Ask::Send, "a new worker need not have run yet");
         h.granted(at(2250));
         assert_eq!(h.ask(at(3250), &[7, 7, 0]), Ask::Stuck(vec![WorkerId(2)]));
+    }
+
+    #[test]
+    fn a_distant_node_renews_twice_as_often_and_checks_its_workers_as_before() {
+        let mut h = holder();
+        h.measured(Duration::from_millis(80));
+        for (now, turns) in [(0, 1), (500, 1), (1000, 2), (1500, 2)] {
+            assert_eq!((h.next_ask(), h.ask(at(now), &[turns])), (at(now), Ask::Send));
+            h.granted(at(now));
+        }
+        assert_eq!(h.ask(at(2000), &[2]), Ask::Stuck(vec![WorkerId(0)]));
+    }
+
+    #[test]
+    fn a_new_leader_is_asked_at_once() {
+        let mut h = holder();
+        h.ask(at(1000), &[1]);
+        h.granted(at(1000));
+        h.new_leader(at(1010));
+        assert_eq!((h.next_ask(), h.ask(at(1010), &[1])), (at(1010), Ask::Send));
     }
 
     #[test]

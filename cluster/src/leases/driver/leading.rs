@@ -8,7 +8,7 @@ use tracing::{error, info, warn};
 use super::Lease;
 use crate::ids::{GroupId, NodeId, NodeLife};
 use crate::leases::{Duty, Renewal, Request, Verdict};
-use crate::limits::LEASE;
+use crate::limits::{LEASE, LEASE_ANSWER};
 use crate::names::named;
 
 /// How often the leader looks for expired leases.
@@ -29,6 +29,11 @@ impl Lease {
                 round => round,
             },
         };
+        // A new leader answers as soon as it can. A refusal would cost the node a pause and two more round trips.
+        if let Some(term) = self.term_led() {
+            let mut took_over = it.took_over.subscribe();
+            let _in_time_or_not = tokio::time::timeout(LEASE_ANSWER, took_over.wait_for(|last| *last >= term)).await;
+        }
         // Reads the term first. If a later term has begun since, the table refuses the request.
         let leads = self.term_led();
         let (live, ended, drained) =
@@ -87,12 +92,10 @@ impl Lease {
 
     /// Carries out [`Duty::TakeOver`]. Returns whether this node keeps the leases from now on.
     async fn take_over(&self, term: u64) -> bool {
-        let applied = self.0.consensus.linearize(GroupId::METADATA).await;
-        if applied.is_err() || self.0.meta.lead_leases(term).await.is_err() {
-            return false;
-        }
+        let done = tokio::try_join!(self.0.consensus.linearize(GroupId::METADATA), self.0.meta.lead_leases(term));
         let leads = self.term_led();
-        let keeps = self.0.table.lock().took_over(term, leads);
+        let keeps = done.is_ok() && self.0.table.lock().took_over(term, leads);
+        self.0.took_over.send_replace(term);
         if keeps {
             info!(term, "this node now keeps the leases of all nodes");
         }
