@@ -80,6 +80,8 @@ pub struct GroupStatus {
     pub voters: Vec<NodeId>,
     /// Learners of the last membership known here.
     pub learners: Vec<NodeId>,
+    /// Whether that membership has two sets of voters, which each need a majority. `voters` has both.
+    pub joint: bool,
     /// Log index of that membership. It is committed once [`GroupStatus::applied`] has reached this index.
     pub members_at: LogIndex,
     /// Why the local replica stopped, if it did.
@@ -127,7 +129,8 @@ pub trait Consensus: Send + Sync + 'static {
     fn changed(&self, group: GroupId, seen: GroupStatus) -> BoxFuture<'_, GroupStatus>;
 
     /// On the leader only: makes exactly `voters` the voters and `learners` the learners. New voters are first added as
-    /// learners, and the change waits until they have caught up.
+    /// learners, and get their votes once they have caught up. The caller may give up at any time; the next change goes
+    /// on from there.
     fn change_membership(
         &self,
         group: GroupId,
@@ -135,7 +138,8 @@ pub trait Consensus: Send + Sync + 'static {
         learners: Vec<NodeId>,
     ) -> BoxFuture<'_, Result<(), ProposeError>>;
 
-    /// On the leader only: hands leadership of `group` to `to` if it is a voter that has caught up.
+    /// On the leader only: hands leadership of `group` to `to` if it is a voter that answers and has caught up.
+    /// After [`ProposeError::Unavailable`] nothing has changed.
     fn transfer_leader(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 

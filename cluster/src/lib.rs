@@ -25,6 +25,7 @@ pub mod membership;
 pub mod metadata;
 pub mod names;
 pub mod net;
+pub mod panics;
 pub mod pki;
 pub mod placement;
 pub mod quota;

@@ -91,6 +91,7 @@ const NAMES: &str = "cluster/src/names";
 const NET: &str = "cluster/src/net";
 const NET_BOOK: &str = "cluster/src/net/book";
 const NET_WAYS: &str = "cluster/src/net/ways";
+const PANICS: &str = "cluster/src/panics";
 const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
 const QUOTA: &str = "cluster/src/quota";
@@ -132,13 +133,14 @@ pub const MODULES: &[Module] = &[
     driver(CLOCK, &["rustix"], &[]),
     driver(RNG, &["ring"], &[]),
     driver(HEAVY, &["tokio"], &[]),
+    driver(PANICS, &[], &[]),
     // cluster: for the log of a process
     pure(CONDITIONS, &[], &[CLOCK]),
     driver(NAMES, &["parking_lot"], &[IDS]),
     driver(DISK, &["parking_lot", "rustix"], &[]),
     driver(
         NET,
-        &["hyper_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_stream", "tonic", "tower"],
+        &["hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls", "tokio_stream", "tonic", "tower"],
         &[CLOCK, CONDITIONS, CONSENSUS, DISTANCE, IDS, LIMITS, NAMES, NET_BOOK, NET_WAYS, PKI],
     ),
     pure(NET_BOOK, &[], &[CLOCK, IDS]),
@@ -163,7 +165,7 @@ pub const MODULES: &[Module] = &[
     pure(CLAIMS_PROTOCOL, &[], &[CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SESSIONS]),
     pure("cluster/src/placement/plan", &[], &[IDS, LIMITS, METADATA]),
     // cluster: the drivers
-    driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, RNG]),
+    driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, PANICS, RNG]),
     driver(
         "cluster/src/retained/store",
         &["crc32c", "parking_lot"],
@@ -211,12 +213,23 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "cluster/src/placement",
-        &["tokio"],
+        &["futures_util", "tokio"],
         &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, "cluster/src/placement/plan"],
     ),
     driver(
         "cluster/src/join",
-        &["base64", "hyper_util", "parking_lot", "rustls", "serde_json", "tokio", "tokio_rustls", "tonic", "tower"],
+        &[
+            "base64",
+            "futures_util",
+            "hyper_util",
+            "parking_lot",
+            "rustls",
+            "serde_json",
+            "tokio",
+            "tokio_rustls",
+            "tonic",
+            "tower",
+        ],
         &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
     ),
     // The only crate that uses openraft.
@@ -234,7 +247,7 @@ pub const MODULES: &[Module] = &[
             "tokio",
             "tonic",
         ],
-        &[CLOCK, CONSENSUS, DISK, HEAVY, IDS, LIMITS, LOG, NET, PROTO, "cluster/raft/src/pulse", RNG],
+        &[CLOCK, CONSENSUS, DISK, HEAVY, IDS, LIMITS, LOG, NET, PANICS, PROTO, "cluster/raft/src/pulse", RNG],
     ),
     // the broker, pure part
     pure("src/lib", &[], &[]),
@@ -457,7 +470,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/telemetry",
         &["axum", "parking_lot", "tracing_subscriber"],
-        &[CLOCK, CONDITIONS, "src/config", "src/plain"],
+        &[CLOCK, CONDITIONS, PANICS, "src/config", "src/plain"],
     ),
     // The administration API.
     driver(
@@ -521,7 +534,7 @@ pub const MODULES: &[Module] = &[
     // The composition root connects the drivers, so it may use all of them.
     driver(
         "src/node",
-        &["axum", "futures_util", "parking_lot", "rustls", "serde_json", "tokio", "tonic"],
+        &["axum", "futures_util", "parking_lot", "rustix", "rustls", "serde_json", "tokio", "tonic"],
         &[
             QUOTA,
             BACKUP,

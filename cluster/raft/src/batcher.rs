@@ -144,9 +144,9 @@ impl Way {
                 }
                 // A node that has just joined holds an empty replica, which knows nobody: the members it joined through
                 // know the leader. Whoever is asked answers for itself, nothing is forwarded twice.
-                Standing::Follows(leader) => self.route.leader_or(leader),
+                Standing::Follows(leader) => self.route.next(leader),
             },
-            None => self.route.leader(),
+            None => self.route.next(None),
         };
         let Some(leader) = leader else { return Handed::Nowhere };
         let link = self.peers.link(leader, Purpose::Control);

@@ -55,6 +55,10 @@ impl Beats {
         self.pulse.lock().add(group, times, self.clock.now(), self.rng.u64());
     }
 
+    pub(crate) fn remove(&self, group: GroupId) {
+        self.pulse.lock().remove(group);
+    }
+
     /// Looks again now.
     pub(crate) fn hurry(&self) {
         self.sooner.notify_one();
@@ -91,6 +95,15 @@ impl Beats {
 
     pub(crate) fn holds(&self, group: GroupId) -> bool {
         self.pulse.lock().holds(group, self.clock.now())
+    }
+
+    /// Whether the replica here hears its leader, or leads and is answered by a majority.
+    pub(crate) fn is_led(&self, group: GroupId) -> bool {
+        !self.pulse.lock().admits(group, self.clock.now())
+    }
+
+    pub(crate) fn answers(&self, peer: NodeId) -> bool {
+        self.pulse.lock().answers(peer, self.clock.now())
     }
 
     pub(crate) fn hand_over(&self, group: GroupId, term: u64) {

@@ -22,8 +22,6 @@ const META_SNAPSHOT_BYTES: u64 = 8 << 20;
 const SHARD_SNAPSHOT_BYTES: u64 = 16 << 20;
 /// Entries kept behind a snapshot, so that a follower that lags a little need not get the whole snapshot.
 const KEPT_ENTRIES: u64 = 256;
-/// A learner counts as caught up when it lacks fewer entries than this.
-const CAUGHT_UP: u64 = 64;
 /// Installing a snapshot may take this long, besides its transfer.
 const INSTALL: Duration = Duration::from_secs(60);
 /// A leader that is no voter any more goes on this long, so that the change of members reaches all.
@@ -113,7 +111,6 @@ impl GroupConfig {
             install_snapshot_timeout: ms(INSTALL),
             // The log reader limits a message by bytes.
             max_payload_entries: 1024,
-            replication_lag_threshold: CAUGHT_UP,
             // By bytes, see `Machine`: a batch of commands is one entry.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: KEPT_ENTRIES,

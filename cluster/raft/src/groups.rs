@@ -1,11 +1,13 @@
 //! All Raft groups of a node behind one handle: [`Groups`], which implements [`Consensus`].
 
+mod leaders;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError};
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TIMEOUT, PROPOSE_TOGETHER_BYTES};
@@ -16,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::service::RoutesBuilder;
 
+pub use self::leaders::Leader;
 use crate::batcher::Batcher;
 use crate::beats::{self, Beats, Replicas};
 use crate::config::{GroupConfig, InitError, Settings, StartError};
@@ -57,6 +60,8 @@ struct Group {
     batcher: Batcher,
     reads: Rounds<Result<Option<u64>, ProposeError>>,
     confirmations: Rounds<Result<Answer, ProposeError>>,
+    /// What the leader said of the group when it was last asked.
+    reported: Mutex<GroupStatus>,
 }
 
 impl Inner {
@@ -105,8 +110,8 @@ impl Inner {
     /// Replaces what is known of a group; what it proposes goes the new way from now on.
     fn put(&self, id: GroupId, replica: Option<Replica>, route: Arc<Route>) {
         let batcher = Batcher::start(&self.runtime, id, replica.clone(), route.clone(), self.peers.clone());
-        let (reads, confirmations) = Default::default();
-        self.groups.write().insert(id, Arc::new(Group { id, replica, route, batcher, reads, confirmations }));
+        let (reads, confirmations, reported) = Default::default();
+        self.groups.write().insert(id, Arc::new(Group { id, replica, route, batcher, reads, confirmations, reported }));
         self.changes.send_modify(|n| *n += 1);
     }
 }
@@ -157,6 +162,16 @@ impl Groups {
         inner.put(id, Some(replica), known.map_or_else(Arc::default, |group| group.route.clone()));
         inner.beats.hurry();
         Ok(())
+    }
+
+    /// Stops the replica of a group that this node has left. Its log, vote and snapshot stay on disk: the node may
+    /// become a member again, and must then not vote as if it had never been one.
+    pub async fn remove_replica(&self, group: GroupId) {
+        let Some(known) = self.0.group(group) else { return };
+        let Some(replica) = &known.replica else { return };
+        self.0.put(group, None, known.route.clone());
+        self.0.beats.remove(group);
+        replica.leave().await;
     }
 
     /// Says where the other replicas of a group are: who is asked while the leader is not known, or does not answer.
@@ -317,7 +332,7 @@ impl Consensus for Groups {
         let Some(known) = self.0.group(group) else { return GroupStatus::default() };
         match &known.replica {
             Some(replica) => replica.status(),
-            None => GroupStatus { leader: known.route.known(), ..GroupStatus::default() },
+            None => GroupStatus { leader: known.route.known(), applied: LogIndex(0), ..known.reported.lock().clone() },
         }
     }
 

@@ -31,5 +31,5 @@ mod suite;
 mod types;
 
 pub use config::{GroupConfig, InitError, Settings, StartError};
-pub use groups::Groups;
+pub use groups::{Groups, Leader};
 pub use replay::replay;

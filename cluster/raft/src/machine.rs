@@ -1,8 +1,8 @@
 //! openraft's state machine around a [`Replicated`] object.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,6 +34,8 @@ pub(crate) struct Signals {
     pub(crate) snapshot_due: Notify,
     /// Why the machine stopped, in words for the operator.
     pub(crate) stopped: Mutex<Option<String>>,
+    /// Whether the replica was shut down because its node has left the group.
+    pub(crate) left: AtomicBool,
 }
 
 impl Signals {
@@ -142,7 +144,7 @@ impl Machine {
 
 /// A panic in one group's state machine stops that replica, as an unknown command does.
 fn guard<T>(f: impl FnOnce() -> Result<T, UnknownCommand>) -> Result<T, UnknownCommand> {
-    catch_unwind(AssertUnwindSafe(f)).unwrap_or_else(|panic| {
+    rookery_cluster::panics::catch(f).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
         Err(UnknownCommand(format!("the state machine panicked: {text}")))

@@ -20,6 +20,8 @@ pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(8);
 const HANGS: Duration = Duration::from_secs(7);
 /// A beat that is sent or answered later than this is a sign of distance, lost packets or a busy machine.
 const PROMPT: Duration = Duration::from_millis(100);
+/// A peer that has not answered a beat for this long, besides the round trip, is handed no leadership.
+const SILENT: Duration = Duration::from_secs(1);
 /// A node is calm when all its beats were sent and answered promptly for this long.
 const CALM_AFTER: Duration = Duration::from_secs(10);
 /// A calm node waits this many times as long between two beats. Its beats are not delayed, so followers need fewer.
@@ -186,6 +188,10 @@ impl Pulse {
         self.groups.insert(group, known);
     }
 
+    pub(crate) fn remove(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+    }
+
     /// Takes note of what openraft says.
     pub(crate) fn see(&mut self, group: GroupId, standing: Standing, now: Moment) {
         let Some(group) = self.groups.get_mut(&group) else { return };
@@ -349,6 +355,11 @@ impl Pulse {
     pub(crate) fn holds(&self, group: GroupId, now: Moment) -> bool {
         let group = self.groups.get(&group);
         group.is_none_or(|group| !group.standing.leads || group.holds(self.me, &self.peers, now))
+    }
+
+    /// Whether `peer` has left no beat of this node unanswered for long.
+    pub(crate) fn answers(&self, peer: NodeId, now: Moment) -> bool {
+        self.peers.get(&peer).and_then(|peer| peer.asked).is_none_or(|asked| now.since(asked) < SILENT + self.far)
     }
 
     /// The leadership goes to another node. If that one does not take it, the followers have to elect somebody.

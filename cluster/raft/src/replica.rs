@@ -1,10 +1,12 @@
 //! One group's replica on this node: what openraft is asked, in the words of [`rookery_cluster::consensus`].
 
+mod members;
 mod votes;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,12 +14,11 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
-use openraft::{ChangeMembers, LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
+use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
 use rookery_cluster::consensus::{GroupStatus, ProposeError};
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 
 use crate::beats::Beats;
 use crate::config::{GroupConfig, InitError, StartError};
@@ -29,14 +30,8 @@ use crate::snapshot::SnapshotFile;
 use crate::store::Store;
 use crate::types::{Batch, Raft, Types};
 
-/// A leadership transfer that is not done by then has failed, as far as its caller is concerned.
-const TRANSFER: Duration = Duration::from_secs(5);
-/// So has a membership change, learners' catching up included.
-const CHANGE: Duration = Duration::from_secs(120);
 /// A majority confirms a read within this time, or the reader asks again: somebody else may lead by then.
 const READ_ROUND: Duration = Duration::from_secs(2);
-/// A voter may lack this many entries and still be handed the leadership.
-const TRANSFER_LAG: u64 = 1024;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -106,6 +101,8 @@ impl Replica {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         match self.stopped_of(&metrics) {
+            // Proposals that were queued before find the leader like those of any other node.
+            Some(_) if self.signals.left.load(Ordering::Acquire) => Standing::Follows(None),
             Some(why) => Standing::Stopped(why),
             None if self.leads_by(&metrics) && self.beats.holds(self.group) => Standing::Leads,
             None => Standing::Follows(metrics.current_leader.map(NodeId).filter(|leader| *leader != self.me)),
@@ -135,6 +132,7 @@ impl Replica {
             applied: LogIndex(metrics.last_applied.map_or(0, |id| id.index())),
             voters: members.voter_ids().map(NodeId).collect(),
             learners: members.learner_ids().map(NodeId).collect(),
+            joint: members.get_joint_config().len() > 1,
             members_at: LogIndex(metrics.membership_config.log_id().map_or(0, |id| id.index())),
             stopped,
         }
@@ -207,58 +205,10 @@ impl Replica {
         }
     }
 
-    pub(crate) async fn change_membership(&self, voters: &[NodeId], learners: &[NodeId]) -> Result<(), ProposeError> {
-        timeout(CHANGE, self.change(voters, learners)).await.unwrap_or(Err(ProposeError::Unknown))
-    }
-
-    async fn change(&self, voters: &[NodeId], learners: &[NodeId]) -> Result<(), ProposeError> {
-        let known = self.status();
-        for id in voters.iter().chain(learners) {
-            if !known.voters.contains(id) && !known.learners.contains(id) {
-                self.check(self.raft.add_learner(id.0, (), true).await)?;
-            }
-        }
-        let ids = voters.iter().map(|id| id.0).collect();
-        self.check(self.raft.change_membership(ChangeMembers::ReplaceAllVoters(ids), true).await)?;
-        let nodes = voters.iter().chain(learners).map(|id| (id.0, ())).collect();
-        self.check(self.raft.change_membership(ChangeMembers::ReplaceAllNodes(nodes), true).await)
-    }
-
-    fn check<T>(&self, result: Result<T, RaftError<Types, ClientWriteError<Types>>>) -> Result<(), ProposeError> {
-        match result {
-            Ok(_) => Ok(()),
-            Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => Err(ProposeError::Unknown),
-            Err(RaftError::APIError(error)) => {
-                tracing::info!(group = %self.group, %error, "membership change refused");
-                Err(ProposeError::Unavailable)
-            }
-            Err(RaftError::Fatal(_)) => Err(ProposeError::Stopped(self.stopped())),
-        }
-    }
-
-    pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), ProposeError> {
-        let mut metrics = self.raft.metrics();
-        {
-            let now = metrics.borrow_and_update();
-            let status = self.status_of(&now);
-            if status.leads && to == self.me {
-                return Ok(());
-            }
-            let matched = now.replication.as_ref().and_then(|all| all.get(&to.0).copied().flatten());
-            let behind = now.last_log_index.unwrap_or(0).saturating_sub(matched.map_or(0, |id| id.index()));
-            if !status.leads || !status.voters.contains(&to) || matched.is_none() || behind > TRANSFER_LAG {
-                return Err(ProposeError::Unavailable);
-            }
-        }
-        self.beats.hand_over(self.group, metrics.borrow_watched().current_term);
-        self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
-        // A leader that has left the group never hears of its successor.
-        let left = |m: &RaftMetrics<Types>| m.membership_config.membership().get_node(&self.me.0).is_none();
-        let led = metrics.wait_until(|m| m.current_leader == Some(to.0) || left(m));
-        match timeout(TRANSFER, led).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(ProposeError::Unknown),
-        }
+    /// Shuts the replica down, because its node has left the group.
+    pub(crate) async fn leave(&self) {
+        self.signals.left.store(true, Ordering::Release);
+        self.shutdown().await;
     }
 
     pub(crate) async fn shutdown(&self) {

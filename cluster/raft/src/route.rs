@@ -1,4 +1,9 @@
-//! Finds the leader of a group of which this node has no replica, or a replica that does not know the leader.
+//! Chooses the node to ask for a group that this node does not lead.
+//!
+//! Any replica may name an outdated leader: the one on this node, and the ones that are asked. A replica that has left
+//! its group does so for ever. So the search goes in rounds, and each round reaches every planned replica.
+
+use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 use rookery_cluster::ids::NodeId;
@@ -10,24 +15,17 @@ pub(crate) struct Route(Mutex<State>);
 #[derive(Default)]
 struct State {
     replicas: Vec<NodeId>,
+    /// The node that last answered as the leader, or that a replica has named since.
     leader: Option<NodeId>,
-    /// The replica that is asked next while the leader is not known.
-    next: usize,
-    /// The node that was asked last, and does not lead or did not answer.
-    missed: Option<NodeId>,
+    /// The leader that the replica on this node named last.
+    named: Option<NodeId>,
+    /// The nodes that did not lead, or did not answer, in this round.
+    missed: BTreeSet<NodeId>,
 }
 
 impl Route {
     pub(crate) fn set(&self, replicas: Vec<NodeId>) {
-        let mut state = self.0.lock();
-        state.next = state.next.checked_rem(replicas.len()).unwrap_or(0);
-        state.replicas = replicas;
-    }
-
-    /// The leader if known, else one of the replicas.
-    pub(crate) fn leader(&self) -> Option<NodeId> {
-        let state = self.0.lock();
-        state.leader.or_else(|| state.replicas.get(state.next).copied())
+        self.0.lock().replicas = replicas;
     }
 
     /// The leader, if it is known.
@@ -35,28 +33,37 @@ impl Route {
         self.0.lock().leader
     }
 
-    /// The node to ask. This is `known`, the leader according to this node's replica, unless `known` was just asked and
-    /// did not help. After a restart at another address, a replica names an old leader until the current one reaches
-    /// it.
-    pub(crate) fn leader_or(&self, known: Option<NodeId>) -> Option<NodeId> {
-        let missed = self.0.lock().missed;
-        // If there is no other candidate, `known` is asked again: it may lead by now.
-        known.filter(|leader| missed != Some(*leader)).or_else(|| self.leader()).or(known)
+    /// The node to ask. `named` is the leader according to this node's replica. It comes first only while it is news.
+    pub(crate) fn next(&self, named: Option<NodeId>) -> Option<NodeId> {
+        let state = &mut *self.0.lock();
+        if std::mem::replace(&mut state.named, named) != named && named.is_some() {
+            state.leader = named;
+        }
+        if state.leader.is_some() {
+            return state.leader;
+        }
+        let mut candidates = named.into_iter().chain(state.replicas.iter().copied());
+        if candidates.clone().all(|node| state.missed.contains(&node)) {
+            state.missed.clear();
+        }
+        candidates.find(|node| !state.missed.contains(node))
     }
 
+    /// `peer` answered as the leader.
     pub(crate) fn found(&self, peer: NodeId) {
         let mut state = self.0.lock();
         state.leader = Some(peer);
-        state.missed = state.missed.filter(|missed| *missed != peer);
+        state.missed.clear();
     }
 
-    /// `peer` does not lead, or does not answer; it says who does.
+    /// `peer` does not lead, or does not answer. `hint` is the leader that it named, which counts once in a round.
     pub(crate) fn missed(&self, peer: NodeId, hint: Option<NodeId>) {
         let mut state = self.0.lock();
-        state.leader = hint.filter(|hint| *hint != peer);
-        state.missed = Some(peer);
-        let n = state.replicas.len().max(1);
-        state.next = (state.next + 1) % n;
+        let first = state.missed.insert(peer);
+        // Otherwise this is a late answer, and the search has gone on.
+        if state.leader.is_none_or(|leader| leader == peer) {
+            state.leader = hint.filter(|hint| first && *hint != peer);
+        }
     }
 }
 
@@ -64,54 +71,63 @@ impl Route {
 mod tests {
     use super::*;
 
-    #[test]
-    fn asks_one_replica_after_the_other_until_one_knows() {
+    fn route(replicas: &[u64]) -> Route {
         let route = Route::default();
-        assert_eq!(route.leader(), None);
-        route.set(vec![NodeId(1), NodeId(2), NodeId(3)]);
-        assert_eq!(route.leader(), Some(NodeId(1)));
-        route.missed(NodeId(1), None);
-        assert_eq!(route.leader(), Some(NodeId(2)));
-        route.missed(NodeId(2), Some(NodeId(3)));
-        assert_eq!((route.leader(), route.known()), (Some(NodeId(3)), Some(NodeId(3))));
-        route.missed(NodeId(3), Some(NodeId(3)));
-        assert_eq!(route.known(), None);
-        route.found(NodeId(2));
-        assert_eq!(route.leader(), Some(NodeId(2)));
+        route.set(replicas.iter().copied().map(NodeId).collect());
+        route
+    }
+
+    /// The nodes that are asked until `leader` is, 20 at most. The node `n` names `hints[n]`, and this node `hints[0]`.
+    fn search(route: &Route, leader: u64, hints: &[u64]) -> Vec<u64> {
+        let hint = |node: u64| Some(NodeId(hints[node as usize])).filter(|hint| hint.0 != 0);
+        let mut asked = Vec::new();
+        while let Some(node) = route.next(hint(0)).filter(|_| asked.len() < 20) {
+            asked.push(node.0);
+            if node.0 == leader {
+                route.found(node);
+                break;
+            }
+            route.missed(node, hint(node.0));
+        }
+        asked
     }
 
     #[test]
-    fn fewer_replicas_are_asked_all_the_same() {
-        let route = Route::default();
-        route.set(vec![NodeId(1), NodeId(2), NodeId(3)]);
-        route.missed(NodeId(1), None);
-        route.missed(NodeId(2), None);
-        assert_eq!(route.leader(), Some(NodeId(3)));
-        route.set(vec![NodeId(1), NodeId(2)]);
-        assert_eq!(route.leader(), Some(NodeId(1)));
+    fn asks_one_replica_after_the_other_until_one_knows() {
+        assert_eq!(search(&route(&[]), 1, &[0]), [0; 0]);
+        let route = route(&[1, 2, 3]);
+        assert_eq!(search(&route, 4, &[0, 0, 4, 0, 0]), [1, 2, 4]);
+        assert_eq!(route.known(), Some(NodeId(4)));
+    }
+
+    #[test]
+    fn the_leader_is_found_whatever_the_replicas_name() {
+        for number in 0..6_u64.pow(5) {
+            let hints: Vec<u64> = (0..5).map(|place| number / 6_u64.pow(place) % 6).collect();
+            let route = route(&[3, 4, 5]);
+            assert_eq!(search(&route, 5, &hints).last(), Some(&5), "{hints:?}");
+            assert_eq!(search(&route, 5, &hints), [5], "and it is asked first from then on: {hints:?}");
+        }
+    }
+
+    #[test]
+    fn a_new_leader_that_the_own_replica_names_is_asked_first() {
+        let route = route(&[1, 2, 3]);
+        assert_eq!(search(&route, 2, &[1, 2, 0, 0]), [1, 2]);
+        assert_eq!(search(&route, 3, &[3, 0, 0, 0]), [3]);
     }
 
     /// One answer may be lost, or come a moment before its node leads.
     #[test]
     fn the_only_one_who_can_be_asked_is_asked_again() {
-        let route = Route::default();
-        route.missed(NodeId(2), None);
-        assert_eq!(route.leader_or(Some(NodeId(2))), Some(NodeId(2)));
-        assert_eq!(route.leader_or(None), None);
+        assert_eq!(search(&route(&[]), 9, &[2, 0, 0]), [2; 20]);
     }
 
     #[test]
-    fn a_replica_that_says_who_led_once_is_believed_until_that_one_was_asked() {
-        let route = Route::default();
-        route.set(vec![NodeId(1), NodeId(2)]);
-        assert_eq!(route.leader_or(Some(NodeId(1))), Some(NodeId(1)));
-        route.missed(NodeId(1), Some(NodeId(2)));
-        assert_eq!(route.leader_or(Some(NodeId(1))), Some(NodeId(2)));
-        assert_eq!(route.leader_or(Some(NodeId(3))), Some(NodeId(3)), "it was told of another one");
-        route.missed(NodeId(2), None);
-        assert_eq!(route.leader_or(Some(NodeId(1))), Some(NodeId(1)), "by turns");
-        route.missed(NodeId(1), Some(NodeId(2)));
-        route.found(NodeId(2));
-        assert_eq!(route.leader_or(Some(NodeId(1))), Some(NodeId(2)));
+    fn a_late_answer_does_not_undo_the_search() {
+        let route = route(&[1, 2, 3]);
+        route.missed(NodeId(1), Some(NodeId(3)));
+        route.missed(NodeId(1), Some(NodeId(3)));
+        assert_eq!(route.next(None), Some(NodeId(3)));
     }
 }

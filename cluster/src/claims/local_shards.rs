@@ -26,6 +26,11 @@ impl LocalShards {
         Machine::new(ReplicaObserver { shards: self.clone(), group })
     }
 
+    /// Forgets the state of a replica that Raft does not run any more.
+    pub fn remove(&self, group: GroupId) {
+        self.0.views.lock().remove(group);
+    }
+
     /// The number of effects that were dropped because the driver was too slow.
     pub fn dropped(&self) -> u64 {
         self.0.views.lock().dropped

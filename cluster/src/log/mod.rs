@@ -11,7 +11,6 @@ mod suite;
 mod two_slots;
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -94,7 +93,7 @@ fn check_sizes(most: usize, entries: &[(LogIndex, Bytes)]) -> io::Result<()> {
 
 /// Calls a caller back. If the callback panics, the log's thread must go on for the other callers.
 fn tell(durable: Durable, result: io::Result<()>) {
-    if catch_unwind(AssertUnwindSafe(|| durable(result))).is_err() {
+    if crate::panics::catch(|| durable(result)).is_err() {
         tracing::error!("a callback of a log write panicked");
     }
 }

@@ -48,7 +48,7 @@ pub(super) async fn watch(channels: Weak<TlsPeerChannels>, dialer: Arc<Dialer>) 
         let listens = connected.then(|| now.next(LISTEN_EVERY).lazily());
         let pause = next.into_iter().chain(listens).min().map(|next| next.since(dialer.clock.now()));
         let done = tokio::select! {
-            Some(Ok(done)) = tasks.join_next() => Some(done),
+            Some(done) = tasks.join_next() => done.ok(),
             () = dialer.news.notified() => None,
             () = sleep(pause.unwrap_or_default()), if pause.is_some() => None,
         };
@@ -89,7 +89,8 @@ fn turned(channels: &TlsPeerChannels, dialer: &Dialer, peer: NodeId, turn: Turn)
             true
         }
         Turn::Lost => {
-            tracing::info!(%peer, "node {} is reached neither directly nor through another node", named(peer));
+            let at = dialer.address(peer).unwrap_or_default();
+            tracing::info!(%peer, at, "node {} is reached neither directly nor through another node", named(peer));
             false
         }
     }
@@ -121,14 +122,17 @@ async fn check(dialer: Arc<Dialer>, peer: NodeId, what: Check) -> Done {
 }
 
 /// The first connection that `peer` takes.
-async fn knock(dialer: Arc<Dialer>, peer: NodeId, every: Duration) -> BoxStream {
+pub(super) async fn knock(dialer: Arc<Dialer>, peer: NodeId, every: Duration) -> BoxStream {
     let mut knocks = JoinSet::new();
     let mut again = interval(every);
     again.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             biased;
-            Some(Ok(Ok(stream))) = knocks.join_next() => return stream,
+            // A pattern that does not match would disable this branch, and the next one may be disabled too.
+            Some(knock) = knocks.join_next() => if let Ok(Ok(stream)) = knock {
+                return stream;
+            },
             _ = again.tick(), if knocks.len() < KNOCKS as usize => {
                 let dialer = dialer.clone();
                 knocks.spawn(async move { dialer.connect(peer).await });

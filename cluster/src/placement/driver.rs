@@ -1,9 +1,9 @@
 //! Driver. Changes the members and leaders of groups until they are as [`super::plan`] wants them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
+use tokio::task::{AbortHandle, Id, JoinSet};
 use tracing::{info, warn};
 
 use super::plan::{self, Candidate, Members};
@@ -27,6 +27,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Shortest time between two transfers of a group's leadership. A node that is often down must not make it move back
 /// and forth.
 const TRANSFER_EVERY: Duration = Duration::from_secs(15);
+/// A leader that must leave its group tries this often to hand the group over. Then it removes itself, and the others
+/// elect a leader.
+const TRANSFER_TRIES: u32 = 3;
 
 /// The placement controller of this node. Dropping it stops it.
 pub struct Placement {
@@ -41,7 +44,7 @@ impl Placement {
             clock,
             consensus,
             metadata,
-            changing: BTreeSet::new(),
+            changing: BTreeMap::new(),
             pauses: BTreeMap::new(),
             transfers: BTreeMap::new(),
             transferring: None,
@@ -57,9 +60,9 @@ struct Controller {
     clock: SharedClock,
     consensus: SharedConsensus,
     metadata: Metadata,
-    changing: BTreeSet<GroupId>,
+    changing: BTreeMap<GroupId, Changing>,
     pauses: BTreeMap<GroupId, Pause>,
-    transfers: BTreeMap<GroupId, Moment>,
+    transfers: BTreeMap<GroupId, Transfers>,
     /// The group whose leadership is being transferred.
     transferring: Option<GroupId>,
 }
@@ -69,6 +72,21 @@ struct Pause {
     length: Duration,
 }
 
+/// A change of members that is under way.
+struct Changing {
+    to: Members,
+    task: AbortHandle,
+}
+
+/// This node's transfers of one group's leadership.
+#[derive(Clone, Copy, Default)]
+struct Transfers {
+    not_before: Moment,
+    /// How many of the last ones failed.
+    failures: u32,
+}
+
+/// How a change of members, or a transfer, ended.
 type Change = (GroupId, Result<(), ProposeError>);
 
 impl Controller {
@@ -76,7 +94,7 @@ impl Controller {
         let mut watch = self.metadata.watch();
         let mut changes: JoinSet<Change> = JoinSet::new();
         // A transfer may take seconds, and a new node loses its lease unless it becomes a member meanwhile.
-        let mut transfer = JoinSet::new();
+        let mut transfer: JoinSet<Change> = JoinSet::new();
         loop {
             let view = watch.borrow_and_update().clone();
             let candidates = candidates(&view);
@@ -91,14 +109,17 @@ impl Controller {
             let next = async {
                 tokio::select! {
                     changed = watch.changed() => changed.is_ok(),
-                    Some(done) = changes.join_next() => {
-                        if let Ok(done) = done {
-                            self.changed(done);
+                    Some(done) = changes.join_next_with_id() => {
+                        if let Ok((task, done)) = done {
+                            self.changed(task, done);
                         }
                         true
                     }
-                    Some(_) = transfer.join_next() => {
+                    Some(done) = transfer.join_next() => {
                         self.transferring = None;
+                        if let Ok(done) = done {
+                            self.transferred(done);
+                        }
                         true
                     }
                     () = tokio::time::sleep(wait) => true,
@@ -131,38 +152,60 @@ impl Controller {
     fn change_members(&mut self, view: &State, candidates: &[Candidate], changes: &mut JoinSet<Change>) {
         let now = self.clock.now();
         for group in groups(view) {
+            let status = self.consensus.status(group);
+            let Some(next) = status.leads.then(|| next_members(group, view, &status, candidates)).flatten() else {
+                continue;
+            };
+            // That change may wait for a node that will never catch up, because the node follows the new plan.
+            if let Some(outdated) = self.changing.get(&group).filter(|changing| changing.to != next) {
+                outdated.task.abort();
+                self.changing.remove(&group);
+            }
             let paused = self.pauses.get(&group).is_some_and(|p| now < p.until);
-            let busy = self.changing.contains(&group) || self.transferring == Some(group);
-            if paused || busy || self.changing.len() >= CHANGES_AT_ONCE {
+            let busy = self.changing.contains_key(&group) || self.transferring == Some(group);
+            // New nodes wait for the metadata, so that group does not wait for the shards.
+            let crowded = self.changing.len() >= CHANGES_AT_ONCE && group != GroupId::METADATA;
+            if paused || busy || crowded {
                 continue;
             }
-            let status = self.consensus.status(group);
-            let planned = view.replicas(group);
-            let next = status.leads.then(|| plan::members(group, planned, &members(&status), candidates)).flatten();
-            if let Some(next) = next {
-                // An earlier leader has planned this. The next plan has this node as a voter again.
-                let outdated = group == GroupId::METADATA
-                    && !next.voters.contains(&self.node)
-                    && plan::keeps_its_vote(self.node, candidates);
-                if outdated || self.transfers_first(group, &status, &next) {
-                    continue;
-                }
-                info!(%group, voters = ?next.voters, learners = ?next.learners, "changing a group's members");
-                self.changing.insert(group);
-                changes.spawn(change(self.consensus.clone(), group, next));
-            }
+            let Some(step) = self.step_towards(&next, group, view, &status, candidates) else { continue };
+            info!(%group, voters = ?step.voters, learners = ?step.learners, "changing a group's members");
+            let task = changes.spawn(change(self.consensus.clone(), group, step));
+            self.changing.insert(group, Changing { to: next, task });
         }
     }
 
-    /// A leader that must leave its group first transfers the leadership to a remaining member, which saves an
-    /// election. It tries this once. If that fails, it goes on leading and makes the change itself.
-    fn transfers_first(&self, group: GroupId, status: &GroupStatus, next: &Members) -> bool {
-        let stays = |node| next.voters.contains(node) && *node != self.node;
-        let other = group != GroupId::METADATA && status.voters.iter().any(stays);
-        other && !next.voters.contains(&self.node) && !self.transfers.contains_key(&group)
+    /// The members to change to now. A leader that removes itself leaves its shard without a leader for seconds. So it
+    /// hands the shard over first; if no voter stays, it adds the new ones before that.
+    fn step_towards(
+        &self,
+        next: &Members,
+        group: GroupId,
+        view: &State,
+        status: &GroupStatus,
+        candidates: &[Candidate],
+    ) -> Option<Members> {
+        let mut step = next.clone();
+        if next.voters.contains(&self.node) {
+            return Some(step);
+        }
+        if group == GroupId::METADATA {
+            // An earlier leader has planned this. The next plan has this node as a voter again.
+            return (!plan::keeps_its_vote(self.node, candidates)).then_some(step);
+        }
+        if successor(group, view, status, candidates).is_some() {
+            return self.transfers.get(&group).is_some_and(|it| it.failures >= TRANSFER_TRIES).then_some(step);
+        }
+        if next.voters.iter().any(|node| !status.voters.contains(node)) {
+            step.voters.insert(self.node);
+        }
+        Some(step)
     }
 
-    fn changed(&mut self, (group, result): Change) {
+    fn changed(&mut self, task: Id, (group, result): Change) {
+        if self.changing.get(&group).is_none_or(|changing| changing.task.id() != task) {
+            return;
+        }
         self.changing.remove(&group);
         match result {
             Ok(()) => drop(self.pauses.remove(&group)),
@@ -175,38 +218,53 @@ impl Controller {
     }
 
     /// On the leader of a shard that another node should lead: transfers the leadership, of one shard at a time.
-    fn transfer_leadership(&mut self, view: &State, candidates: &[Candidate], transfer: &mut JoinSet<()>) {
+    fn transfer_leadership(&mut self, view: &State, candidates: &[Candidate], transfer: &mut JoinSet<Change>) {
         if self.transferring.is_some() {
             return;
         }
         let now = self.clock.now();
         for group in groups(view) {
             let status = self.consensus.status(group);
-            let recent = self.transfers.get(&group).is_some_and(|at| now.since(*at) < TRANSFER_EVERY);
-            if !status.leads || recent || self.changing.contains(&group) {
+            let leaves = !view.replicas(group).contains(&self.node);
+            let Transfers { not_before, failures } = self.transfers.get(&group).copied().unwrap_or_default();
+            let waits = now < not_before && (failures > 0 || !leaves);
+            if !status.leads || waits || self.changing.contains_key(&group) {
                 continue;
             }
-            // A leader that must leave its group can only choose a current member. The planned new ones join after
-            // that.
-            let leaves = !view.replicas(group).contains(&self.node);
-            let able = |node: &&NodeId| !leaves || status.voters.contains(node);
-            let able: Vec<NodeId> = view.replicas(group).iter().filter(able).copied().collect();
-            let to = plan::leader(group, &able, candidates);
+            let to = match leaves {
+                true => successor(group, view, &status, candidates),
+                false => plan::leader(group, view.replicas(group), candidates),
+            };
             let Some(to) = to.filter(|to| *to != self.node && status.voters.contains(to)) else { continue };
             info!(%group, %to, "transferring a group's leadership");
-            self.transfers.insert(group, now);
             self.transferring = Some(group);
             transfer.spawn(hand_over(self.consensus.clone(), group, to));
             return;
         }
     }
+
+    fn transferred(&mut self, (group, result): Change) {
+        let transfers = self.transfers.entry(group).or_default();
+        transfers.failures = if result.is_ok() { 0 } else { transfers.failures.saturating_add(1) };
+        // Such a refusal has disturbed nobody.
+        let refused = result == Err(ProposeError::Unavailable) && transfers.failures < TRANSFER_TRIES;
+        transfers.not_before = self.clock.now() + if refused { LOOK_EVERY } else { TRANSFER_EVERY };
+    }
 }
 
-async fn hand_over(consensus: SharedConsensus, group: GroupId, to: NodeId) {
+/// The live voter that should lead a shard which its leader leaves.
+fn successor(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Candidate]) -> Option<NodeId> {
+    let staying: Vec<NodeId> = view.replicas(group).iter().copied().filter(|it| status.voters.contains(it)).collect();
+    plan::leader(group, &staying, candidates)
+}
+
+async fn hand_over(consensus: SharedConsensus, group: GroupId, to: NodeId) -> Change {
     let transfer = tokio::time::timeout(PROPOSE_TIMEOUT, consensus.transfer_leader(group, to));
-    if let Err(why) = transfer.await.unwrap_or(Err(ProposeError::Unknown)) {
+    let result = transfer.await.unwrap_or(Err(ProposeError::Unknown));
+    if let Err(why) = &result {
         info!(%group, %to, %why, "could not transfer a group's leadership");
     }
+    (group, result)
 }
 
 async fn change(consensus: SharedConsensus, group: GroupId, next: Members) -> Change {
@@ -220,7 +278,19 @@ pub(super) fn groups(view: &State) -> impl Iterator<Item = GroupId> + use<> {
 }
 
 pub(super) fn members(status: &GroupStatus) -> Members {
-    Members { voters: status.voters.iter().copied().collect(), learners: status.learners.iter().copied().collect() }
+    let set = |nodes: &[NodeId]| nodes.iter().copied().collect();
+    Members { voters: set(&status.voters), learners: set(&status.learners), joint: status.joint }
+}
+
+/// See [`plan::members`].
+pub(super) fn next_members(
+    group: GroupId,
+    view: &State,
+    status: &GroupStatus,
+    candidates: &[Candidate],
+) -> Option<Members> {
+    let nodes: Vec<NodeId> = view.nodes().map(|node| node.id).collect();
+    plan::members(group, view.replicas(group), &members(status), candidates, &nodes)
 }
 
 pub(super) fn candidates(view: &State) -> Vec<Candidate> {
@@ -238,173 +308,4 @@ pub(super) fn candidates(view: &State) -> Vec<Candidate> {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use bytes::Bytes;
-    use futures_util::FutureExt;
-    use parking_lot::Mutex;
-    use tokio::sync::watch;
-
-    use super::*;
-    use crate::clock::{Clock, UnixMillis};
-    use crate::consensus::{Applied, BoxFuture, Consensus, Replicated};
-    use crate::ids::{Incarnation, LogIndex};
-    use crate::metadata::{Level, MetadataMachine, NodeCard, handle};
-    use crate::rng::SystemRng;
-
-    /// A clock that stands still, so that no pause ends.
-    struct Still;
-    impl Clock for Still {
-        fn now(&self) -> Moment {
-            Moment::default()
-        }
-        fn wall(&self) -> UnixMillis {
-            UnixMillis(0)
-        }
-    }
-
-    /// Node 1 leads all groups at first. Membership changes succeed at once.
-    struct Raft {
-        metadata: Mutex<(MetadataMachine, LogIndex)>,
-        groups: watch::Sender<BTreeMap<GroupId, GroupStatus>>,
-        /// If set, transfers of the leadership never end, and this counts them.
-        hanging_transfers: Option<watch::Sender<usize>>,
-    }
-
-    fn raft(hanging_transfers: Option<watch::Sender<usize>>) -> (Arc<Raft>, Metadata) {
-        let (machine, view) = handle::machine();
-        let metadata = Mutex::new((machine, LogIndex(0)));
-        let raft = Arc::new(Raft { metadata, groups: watch::Sender::default(), hanging_transfers });
-        (raft.clone(), Metadata::new(raft, view, Arc::new(Still), Arc::new(SystemRng)))
-    }
-
-    impl Consensus for Raft {
-        fn propose(&self, group: GroupId, command: Bytes) -> BoxFuture<'_, Result<Applied, ProposeError>> {
-            assert_eq!(group, GroupId::METADATA);
-            let mut metadata = self.metadata.lock();
-            let index = LogIndex(metadata.1.0 + 1);
-            metadata.1 = index;
-            let outcome = metadata.0.apply(index, &command).unwrap();
-            metadata.0.applied(index);
-            async move { Ok(Applied { index, outcome }) }.boxed()
-        }
-        fn linearize(&self, _: GroupId) -> BoxFuture<'_, Result<LogIndex, ProposeError>> {
-            async { Ok(LogIndex(0)) }.boxed()
-        }
-        fn confirm_leadership(&self, _: GroupId) -> BoxFuture<'_, Result<(), ProposeError>> {
-            async { Ok(()) }.boxed()
-        }
-        fn status(&self, group: GroupId) -> GroupStatus {
-            let alone =
-                GroupStatus { leader: Some(NodeId(1)), leads: true, voters: vec![NodeId(1)], ..GroupStatus::default() };
-            self.groups.borrow().get(&group).cloned().unwrap_or(alone)
-        }
-        fn changed(&self, _: GroupId, _: GroupStatus) -> BoxFuture<'_, GroupStatus> {
-            std::future::pending().boxed()
-        }
-        fn change_membership(
-            &self,
-            group: GroupId,
-            voters: Vec<NodeId>,
-            learners: Vec<NodeId>,
-        ) -> BoxFuture<'_, Result<(), ProposeError>> {
-            let status = GroupStatus { voters, learners, ..self.status(group) };
-            self.groups.send_modify(|groups| drop(groups.insert(group, status)));
-            async { Ok(()) }.boxed()
-        }
-        fn transfer_leader(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
-            if let Some(count) = &self.hanging_transfers {
-                count.send_modify(|count| *count += 1);
-                return std::future::pending().boxed();
-            }
-            let status = GroupStatus { leader: Some(to), leads: false, ..self.status(group) };
-            self.groups.send_modify(|groups| drop(groups.insert(group, status)));
-            async { Ok(()) }.boxed()
-        }
-    }
-
-    async fn join(metadata: &Metadata, node: u64) {
-        let (name, key_hash) = (format!("n{node}"), [node as u8; 32]);
-        let add = CommandBody::AddNode { name, key_hash, join_token: None, voter_eligible: true };
-        metadata.propose(add).await.unwrap();
-        let (node, incarnation, card) = (NodeId(node), Incarnation(1), NodeCard::default());
-        metadata.propose(CommandBody::RegisterIncarnation { node, incarnation, card }).await.unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn groups_grow_with_the_cluster_and_share_the_lead() {
-        let (raft, metadata) = raft(None);
-        let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
-        join(&metadata, 1).await;
-        metadata.watch().wait_for(|v| v.replicas(GroupId(16)) == [NodeId(1)]).await.unwrap();
-        join(&metadata, 2).await;
-        join(&metadata, 3).await;
-        let three = vec![NodeId(1), NodeId(2), NodeId(3)];
-        let mut groups = raft.groups.subscribe();
-        let done = |groups: &BTreeMap<GroupId, GroupStatus>| {
-            let leaders = groups.values().filter(|s| s.leader == Some(NodeId(2))).count();
-            groups.len() == 17 && groups.values().all(|s| s.voters == three) && leaders == 6
-        };
-        groups.wait_for(done).await.unwrap();
-        groups.wait_for(|g| g.values().filter(|s| s.leads).count() == 6).await.unwrap();
-        assert!(groups.borrow()[&GroupId::METADATA].leads);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_new_node_gets_the_metadata_while_a_transfer_hangs() {
-        let (count, mut transfers) = watch::channel(0);
-        let (raft, metadata) = raft(Some(count));
-        let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
-        for node in 1..=3 {
-            join(&metadata, node).await;
-        }
-        transfers.wait_for(|count| *count == 1).await.unwrap();
-        join(&metadata, 4).await;
-        let mut groups = raft.groups.subscribe();
-        let added = groups.wait_for(|groups| groups[&GroupId::METADATA].learners == [NodeId(4)]);
-        // The clock is paused, and moves on only when all tasks wait.
-        tokio::time::timeout(LOOK_EVERY, added).await.expect("before the transfer times out").unwrap();
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn the_level_rises_once_every_node_supports_it() {
-        let (raft, metadata) = raft(None);
-        join(&metadata, 1).await;
-        join(&metadata, 2).await;
-        let register = |incarnation, level| {
-            let card = NodeCard { level, ..NodeCard::default() };
-            metadata.propose(CommandBody::RegisterIncarnation { node: NodeId(2), incarnation, card })
-        };
-        register(Incarnation(2), Level::FIRST).await.unwrap();
-        let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
-        // The controller has placed the groups, so it has seen all nodes. Then it checks them twice more.
-        metadata.watch().wait_for(|v| !v.replicas(GroupId(16)).is_empty()).await.unwrap();
-        tokio::time::sleep(2 * LOOK_EVERY).await;
-        assert_eq!(metadata.view().level(), Level::FIRST, "node 2 supports only the first level");
-        register(Incarnation(3), Level::SECOND).await.unwrap();
-        metadata.watch().wait_for(|v| v.level() == Level::SECOND).await.unwrap();
-    }
-
-    /// One of four nodes leaves. The plan may want a new member to lead the groups that it leads.
-    #[tokio::test(start_paused = true)]
-    async fn a_leader_that_is_to_go_hands_on_to_a_member() {
-        let (raft, metadata) = raft(None);
-        for node in 1..=4 {
-            join(&metadata, node).await;
-        }
-        let all = (1..=16).map(GroupId);
-        let groups = all.clone().map(|group| (group, vec![NodeId(1), NodeId(2), NodeId(4)])).collect();
-        metadata.propose(CommandBody::SetReplicas { groups }).await.unwrap();
-        let voters = vec![NodeId(1), NodeId(2), NodeId(4)];
-        let led = GroupStatus { leader: Some(NodeId(2)), leads: true, voters, ..GroupStatus::default() };
-        raft.groups.send_modify(|groups| groups.extend(all.clone().map(|group| (group, led.clone()))));
-        metadata.propose(CommandBody::LeaveNode { node: NodeId(2) }).await.unwrap();
-        let _placement = Placement::start(NodeId(2), Arc::new(Still), raft.clone(), metadata.clone());
-        let mut groups = raft.groups.subscribe();
-        let handed_on = |groups: &BTreeMap<GroupId, GroupStatus>| {
-            all.clone().all(|group| groups.get(&group).is_some_and(|it| !it.leads))
-        };
-        tokio::time::timeout(Duration::from_secs(3600), groups.wait_for(handed_on)).await.expect("in time").unwrap();
-    }
-}
+mod tests;

@@ -7,5 +7,7 @@ mod leaving;
 mod level;
 pub mod plan;
 mod settled;
+mod step_down;
 
 pub use settled::unsettled;
+pub use step_down::step_down;

@@ -37,6 +37,8 @@ pub struct Members {
     pub voters: BTreeSet<NodeId>,
     /// The members that only replicate.
     pub learners: BTreeSet<NodeId>,
+    /// Whether a change of the voters is half done, so that the old ones and the new ones each need a majority.
+    pub joint: bool,
 }
 
 /// Gives the new nodes of each group (0 to `shards`) for which the plan differs from `current`. `leader` leads
@@ -74,7 +76,8 @@ pub fn replicas(
     planned
 }
 
-/// Whether the metadata leader must remain a voter. Its leadership is never transferred, because leases depend on it.
+/// Whether the metadata leader must remain a voter. It keeps its leadership as long as it runs, because leases depend
+/// on it.
 pub fn keeps_its_vote(leader: NodeId, candidates: &[Candidate]) -> bool {
     candidates.iter().any(|s| s.node == leader && s.voter && !s.leaving)
 }
@@ -86,20 +89,26 @@ fn odd(n: usize) -> usize {
 
 /// The members that a group's leader should change the group to, if they differ from `now`. The voters stay as they are
 /// while a new one is not live, because it could not catch up.
-pub fn members(group: GroupId, planned: &[NodeId], now: &Members, candidates: &[Candidate]) -> Option<Members> {
-    let there = |node: &NodeId| {
-        let member = now.voters.contains(node) || now.learners.contains(node);
-        member || candidates.iter().any(|s| s.node == *node && s.live)
-    };
+///
+/// `nodes` are all nodes of the cluster. Those that do not vote in the metadata group are its learners, also before
+/// they have registered: a node registers only once it has the metadata.
+pub fn members(
+    group: GroupId,
+    planned: &[NodeId],
+    now: &Members,
+    candidates: &[Candidate],
+    nodes: &[NodeId],
+) -> Option<Members> {
+    let there = |node: &NodeId| now.voters.contains(node) || candidates.iter().any(|s| s.node == *node && s.live);
     let mut voters: BTreeSet<NodeId> = planned.iter().copied().collect();
     if voters.is_empty() || !voters.iter().all(there) {
         voters = now.voters.clone();
     }
     let learners = match group {
-        GroupId::METADATA => candidates.iter().map(|s| s.node).filter(|n| there(n) && !voters.contains(n)).collect(),
+        GroupId::METADATA => nodes.iter().copied().filter(|node| !voters.contains(node)).collect(),
         _ => BTreeSet::new(),
     };
-    let next = Members { voters, learners };
+    let next = Members { voters, learners, joint: false };
     (!next.voters.is_empty() && next != *now).then_some(next)
 }
 
@@ -152,6 +161,11 @@ mod tests {
         current.extend(changes);
         assert_eq!(replicas(candidates, current, shards, None), BTreeMap::new(), "the plan must be final");
         count
+    }
+
+    /// In a cluster whose nodes have all registered.
+    fn members(group: GroupId, planned: &[NodeId], now: &Members, candidates: &[Candidate]) -> Option<Members> {
+        super::members(group, planned, now, candidates, &Vec::from_iter(candidates.iter().map(|it| it.node)))
     }
 
     fn loads(current: &BTreeMap<GroupId, Vec<NodeId>>) -> BTreeMap<NodeId, usize> {
@@ -222,12 +236,12 @@ mod tests {
 
     #[test]
     fn a_leaving_node_goes_on_learning_the_metadata() {
-        let now = Members { voters: set(&[1, 2, 3]), learners: set(&[]) };
+        let now = Members { voters: set(&[1, 2, 3]), learners: set(&[]), joint: false };
         let mut some = candidates(3);
         some[2].leaving = true;
-        let next = Members { voters: set(&[1, 2]), learners: set(&[3]) };
+        let next = Members { voters: set(&[1, 2]), learners: set(&[3]), joint: false };
         assert_eq!(members(GroupId(0), &ids(&[1, 2]), &now, &some), Some(next.clone()));
-        let gone = Members { voters: set(&[1, 2]), learners: set(&[]) };
+        let gone = Members { voters: set(&[1, 2]), learners: set(&[]), joint: false };
         assert_eq!(members(GroupId(0), &ids(&[1, 2]), &next, &some[..2]), Some(gone.clone()));
         assert_eq!(members(GroupId(3), &ids(&[1, 2]), &now, &some), Some(gone));
     }
@@ -298,9 +312,9 @@ mod tests {
 
     #[test]
     fn members_follow_the_plan_once_the_new_ones_are_live() {
-        let now = Members { voters: set(&[1, 2, 3]), learners: set(&[]) };
+        let now = Members { voters: set(&[1, 2, 3]), learners: set(&[]), joint: false };
         let planned = ids(&[2, 3, 4]);
-        let next = Members { voters: set(&[2, 3, 4]), learners: set(&[]) };
+        let next = Members { voters: set(&[2, 3, 4]), learners: set(&[]), joint: false };
         assert_eq!(members(GroupId(3), &planned, &now, &candidates(4)), Some(next.clone()));
         assert_eq!(members(GroupId(3), &planned, &next, &candidates(4)), None);
         let mut some = candidates(4);
@@ -313,11 +327,26 @@ mod tests {
 
     #[test]
     fn everyone_else_learns_the_metadata() {
-        let now = Members { voters: set(&[1]), learners: set(&[9]) };
+        let now = Members { voters: set(&[1]), learners: set(&[9]), joint: false };
         let mut some = candidates(4);
         some[3].live = false;
-        let next = Members { voters: set(&[1]), learners: set(&[2, 3]) };
-        assert_eq!(members(GroupId(0), &ids(&[1]), &now, &some), Some(next));
+        let next = Members { voters: set(&[1]), learners: set(&[2, 3, 4, 5]), joint: false };
+        assert_eq!(super::members(GroupId(0), &ids(&[1]), &now, &some, &ids(&[1, 2, 3, 4, 5])), Some(next));
+    }
+
+    #[test]
+    fn a_learner_that_is_not_live_gets_no_vote() {
+        let now = Members { voters: set(&[1]), learners: set(&[2, 3]), joint: false };
+        let mut some = candidates(3);
+        some[2].live = false;
+        assert_eq!(members(GroupId(0), &ids(&[1, 2, 3]), &now, &some), None);
+    }
+
+    /// The old voter, node 1, is a majority by itself, so the group would stop without it.
+    #[test]
+    fn a_change_that_a_dead_leader_left_half_done_is_finished() {
+        let now = Members { voters: set(&[1, 2, 3]), learners: set(&[]), joint: true };
+        assert_eq!(members(GroupId(3), &ids(&[1, 2, 3]), &now, &candidates(3)), Some(Members { joint: false, ..now }));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::driver::{candidates, groups, members};
+use super::driver::{candidates, groups, members, next_members};
 use super::plan::{self, Candidate};
 use crate::consensus::GroupStatus;
 use crate::ids::{GroupId, NodeId};
@@ -24,10 +24,10 @@ pub fn unsettled(node: NodeId, view: &State, status: impl Fn(GroupId) -> GroupSt
         return Some(format!("{open} groups are yet to be placed"));
     }
     let held = groups(view).filter(|group| *group == GroupId::METADATA || view.replicas(*group).contains(&node));
-    held.into_iter().find_map(|group| missing(group, view.replicas(group), &status(group), &candidates))
+    held.into_iter().find_map(|group| missing(group, view, &status(group), &candidates))
 }
 
-fn missing(group: GroupId, planned: &[NodeId], status: &GroupStatus, candidates: &[Candidate]) -> Option<String> {
+fn missing(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Candidate]) -> Option<String> {
     if let Some(why) = &status.stopped {
         return Some(format!("the replica of group {group} on this node has stopped: {why}"));
     }
@@ -35,13 +35,16 @@ fn missing(group: GroupId, planned: &[NodeId], status: &GroupStatus, candidates:
         return Some(format!("group {group} has no replica on this node yet"));
     }
     let now = members(status);
-    let voters: BTreeSet<NodeId> = planned.iter().copied().collect();
+    let voters: BTreeSet<NodeId> = view.replicas(group).iter().copied().collect();
     if now.voters != voters {
         let listed = |nodes: &BTreeSet<NodeId>| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
         let (has, planned) = (listed(&now.voters), listed(&voters));
         return Some(format!("group {group} has the voters {has}, but should have {planned}"));
     }
-    if plan::members(group, planned, &now, candidates).is_some() {
+    if now.joint {
+        return Some(format!("group {group} is changing its voters"));
+    }
+    if next_members(group, view, status, candidates).is_some() {
         return Some(format!("group {group} has its voters, but not all of its learners"));
     }
     status.leader.is_none().then(|| format!("group {group} has no leader"))

@@ -71,7 +71,8 @@ pub enum CallKind {
     TransferLeader = 4,
     /// Commands to propose if the receiver leads the group. The receiver never forwards them.
     Propose = 5,
-    /// Asks the leader for a read index that a quorum has confirmed.
+    /// Asks the leader for a read index that a quorum has confirmed. With the body 0x01, the leader asks no quorum and
+    /// answers with the group's members; a version that does not know this answers with a read index.
     ReadIndex = 6,
     /// Lists the groups that the sender leads; replaces a heartbeat for each group. The call's group is 0xffffffff, so
     /// that a version that does not know this call answers NO_GROUP.

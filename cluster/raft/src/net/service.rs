@@ -18,7 +18,7 @@ use crate::codec::{self, BadBytes, COMMAND_OVERHEAD};
 use crate::groups::Inner;
 use crate::net::snapshot;
 use crate::net::wire::{self, Answer};
-use crate::replica::{Replica, Written};
+use crate::replica::{Replica, Standing, Written};
 
 /// Calls of one stream that are being answered; the next ones are refused.
 const IN_HAND: usize = 4096;
@@ -211,6 +211,11 @@ async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<By
             let reply = raft.handle_transfer_leader(rpc).await;
             reply.map(|reply| wire::transfer_reply_to_bytes(&reply)).map_err(stopped)
         }
+        CallKind::ReadIndex if *body == wire::ASK_FOR_MEMBERS => Ok(wire::answer_to_bytes(&match replica.standing() {
+            Standing::Leads => Answer::Done(0, vec![wire::members_to_bytes(&replica.status())]),
+            Standing::Follows(leader) => Answer::NotLeader(leader.map(|leader| leader.0)),
+            Standing::Stopped(why) => return Err(stopped(why)),
+        })),
         CallKind::ReadIndex => {
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;
             answer.map(|answer| wire::answer_to_bytes(&answer)).map_err(stopped)

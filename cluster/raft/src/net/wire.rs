@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use openraft::raft::TransferLeaderError;
-use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::consensus::GroupStatus;
+use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 
 use crate::codec::{BadBytes, Reader, Writer, entry_from_bytes, entry_to_bytes};
 use crate::pulse::Claim;
@@ -232,6 +233,27 @@ pub(crate) fn answer_from_bytes(bytes: &Bytes) -> Result<Answer, BadBytes> {
     };
     r.end()?;
     Ok(answer)
+}
+
+/// The body of a call for a read index that asks the leader for its members instead. Earlier versions ignore the body.
+pub(crate) const ASK_FOR_MEMBERS: Bytes = Bytes::from_static(&[1]);
+
+/// What a leader tells a node that asks for its members.
+pub(crate) fn members_to_bytes(status: &GroupStatus) -> Bytes {
+    let mut w = Writer::new(64);
+    [status.term, status.applied.0, status.members_at.0].into_iter().for_each(|number| w.u64(number));
+    for nodes in [&status.voters, &status.learners] {
+        w.count(nodes.len());
+        nodes.iter().for_each(|node| w.u64(node.0));
+    }
+    w.done()
+}
+
+pub(crate) fn members_from_bytes(bytes: &Bytes) -> Result<GroupStatus, BadBytes> {
+    let mut r = Reader::new(bytes)?;
+    let (term, applied, members_at) = (r.u64()?, LogIndex(r.u64()?), LogIndex(r.u64()?));
+    let mut nodes = || (0..r.count(8)?).map(|_| r.u64().map(NodeId)).collect::<Result<Vec<_>, _>>();
+    Ok(GroupStatus { term, applied, members_at, voters: nodes()?, learners: nodes()?, ..GroupStatus::default() })
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::ids::NodeId;
-use rookery_raft::{InitError, StartError};
+use rookery_raft::{InitError, Leader, StartError};
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};
 use crate::ledger::command;
@@ -98,4 +98,80 @@ fn a_group_is_initialized_once_and_runs_once() {
     });
     assert!(matches!(cluster.nodes[0].add(GROUP), Err(StartError::Running(GROUP))));
     cluster.nodes[0].on(async |groups| groups.propose(GROUP, command(1, 1, 1, 0)).await).unwrap();
+}
+
+/// Makes `to` the leader in place of `from`.
+fn hand_over(cluster: &mut Cluster, from: NodeId, to: NodeId) {
+    eventually("the leadership has moved", || {
+        let _ = cluster.node(from).on(async |groups| groups.transfer_leader(GROUP, to).await);
+        cluster.node(to).status().leads
+    });
+}
+
+fn set_voters(cluster: &mut Cluster, leader: u64, voters: &[u64]) {
+    let voters: Vec<NodeId> = voters.iter().copied().map(NodeId).collect();
+    eventually("the voters have changed", || {
+        cluster
+            .node(NodeId(leader))
+            .on(async |groups| groups.change_membership(GROUP, voters.clone(), vec![]).await)
+            .is_ok()
+    });
+}
+
+/// Node 1 leaves while node 2 leads, and node 2 while node 3 leads. Node 4 leads in the end. Each replica that was left
+/// behind names the leader of its time.
+#[test]
+fn a_node_that_has_left_a_group_finds_its_leader() {
+    let mut cluster = Cluster::bare(4);
+    cluster.nodes.iter_mut().for_each(|node| node.add(GROUP).unwrap());
+    cluster.nodes[0].on(async |groups| groups.initialize(GROUP, &[NodeId(1)]).await).unwrap();
+    for node in 1..=3 {
+        set_voters(&mut cluster, node, &[node, node + 1]);
+        hand_over(&mut cluster, NodeId(node), NodeId(node + 1));
+        set_voters(&mut cluster, node + 1, &[node + 1]);
+    }
+    cluster.nodes[0].on(async |groups| {
+        groups.set_route(GROUP, vec![NodeId(4)]);
+        groups.propose(GROUP, command(1, 1, 0, 0)).await.unwrap();
+        assert_eq!(groups.find_leader(GROUP).await, Some(Leader { without_me: true }));
+        groups.remove_replica(GROUP).await;
+        groups.propose(GROUP, command(1, 1, 1, 0)).await.unwrap();
+        groups.find_leader(GROUP).await.unwrap();
+    });
+    let status = cluster.nodes[0].status();
+    assert_eq!((status.replica, status.leader, status.voters), (false, Some(NodeId(4)), vec![NodeId(4)]));
+
+    cluster.nodes[0].add(GROUP).unwrap();
+    set_voters(&mut cluster, 4, &[1, 4]);
+    eventually("the replica is back with all entries", || cluster.nodes[0].view().order.len() == 2);
+    assert_eq!(cluster.nodes[0].on(async |groups| groups.find_leader(GROUP).await), Some(Leader { without_me: false }));
+    cluster.nodes[3].kill();
+    eventually("the leader is missed", || !cluster.nodes[0].groups().hears_leader(GROUP));
+    assert_eq!(cluster.nodes[0].on(async |groups| groups.find_leader(GROUP).await), None);
+}
+
+#[test]
+fn a_node_gets_no_vote_before_it_has_caught_up() {
+    let mut cluster = Cluster::bare(3);
+    cluster.nodes[0].add(GROUP).unwrap();
+    let three = [1, 2, 3].map(NodeId).to_vec();
+    cluster.nodes[0].on(async |groups| {
+        groups.initialize(GROUP, &[NodeId(1)]).await.unwrap();
+        groups.propose(GROUP, command(1, 1, 0, 0)).await.unwrap();
+        // Nodes 2 and 3 have no replica, so they take no entries.
+        let change = groups.change_membership(GROUP, three.clone(), vec![]);
+        let writes = async {
+            for seq in 1..20 {
+                groups.propose(GROUP, command(1, 1, seq, 0)).await.unwrap();
+            }
+        };
+        tokio::select! {
+            changed = change => panic!("the change ended: {changed:?}"),
+            () = writes => {}
+        }
+    });
+    assert_eq!(cluster.nodes[0].status().voters, [NodeId(1)]);
+    cluster.nodes[1..].iter_mut().for_each(|node| node.add(GROUP).unwrap());
+    set_voters(&mut cluster, 1, &[1, 2, 3]);
+    assert_eq!(cluster.settled().order.len(), 20);
 }

@@ -60,6 +60,11 @@ impl ShardViews {
         updates
     }
 
+    /// The replica of `group` has stopped for good.
+    pub fn remove(&mut self, group: GroupId) {
+        self.shards.remove(&group);
+    }
+
     /// A shard.
     pub fn get(&self, group: GroupId) -> Option<&ShardView> {
         self.shards.get(&group).map(|replica| &replica.view)

@@ -1,6 +1,5 @@
 //! Opens the metadata log. All rows are read and checked before the log is used.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -71,10 +70,10 @@ fn open_db(path: &Path, cfg: &SledLogConfig) -> Result<Store, LogOpenError> {
         let config = sled::Config::new().path(path).cache_capacity(cfg.cache_bytes);
         let config = config.flush_every_ms(Some(CLEAN_EVERY_MS));
         // For some kinds of damage, sled panics instead of returning an error.
-        let opened = catch_unwind(AssertUnwindSafe(|| {
+        let opened = crate::panics::catch(|| {
             let db = config.open()?;
             Ok::<_, sled::Error>((db.open_tree("log")?, db.open_tree("meta")?, db))
-        }));
+        });
         match opened {
             Ok(Ok((log, meta, db))) => return Store::new(db, log, meta, path).map_err(|e| LogOpenError::io(path, e)),
             Ok(Err(e)) if is_lock(&e) && waited < LOCK_PATIENCE => {
@@ -99,7 +98,7 @@ fn panicked(path: &Path) -> LogOpenError {
 
 /// Checks every row. Gives the log's state and the size of the rows, bytes.
 fn check(store: &Store, path: &Path) -> Result<(Head, u64), LogOpenError> {
-    let checked = catch_unwind(AssertUnwindSafe(|| Check { store, file: path.join("db") }.run()));
+    let checked = crate::panics::catch(|| Check { store, file: path.join("db") }.run());
     checked.unwrap_or_else(|_| Err(panicked(path)))
 }
 

@@ -178,3 +178,31 @@ async fn a_relay_lets_nobody_in_who_is_no_member() {
     assert_eq!(member.through(NodeId(3), NodeId(100)).await, Err("the relay knows no such member".to_owned()));
     assert_eq!(member.through(NodeId(3), NodeId(50)).await, Err("the relay does not reach the node either".to_owned()));
 }
+
+/// A machine that is switched off: a connection to it fails after some seconds, when the system gives up.
+struct SwitchedOff;
+
+impl Net for SwitchedOff {
+    fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Listener>>> {
+        TokioNet.listen(at)
+    }
+
+    fn connect<'a>(&'a self, _: &'a str) -> BoxFuture<'a, io::Result<BoxStream>> {
+        Box::pin(async {
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            Err(io::ErrorKind::HostUnreachable.into())
+        })
+    }
+
+    fn datagrams(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
+        TokioNet.datagrams(at)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_outlasts_connections_that_fail_late() {
+    let dialer = super::super::dial::Dialer::new(Arc::new(SwitchedOff), tls(&ca(CLUSTER), CLUSTER, 1), clock());
+    dialer.book.lock().remember(NodeId(2), "switched.off:7946".to_owned());
+    let knocks = super::super::links::knock(dialer, NodeId(2), std::time::Duration::from_millis(100));
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(60), knocks).await.is_err());
+}

@@ -1,0 +1,35 @@
+//! A panic ends the process of a node, unless the code that panicked runs inside [`catch`]. A node that went on without
+//! one of its tasks would say that it is healthy, and never do that task's work again.
+
+use std::cell::Cell;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::task::Poll;
+
+thread_local! {
+    static CATCHING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs `work`, and returns its panic as an error. The caller must deal with what `work` has left half done.
+///
+/// # Errors
+/// The panic's payload.
+pub fn catch<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
+    let outer = CATCHING.replace(true);
+    let result = catch_unwind(AssertUnwindSafe(work));
+    CATCHING.set(outer);
+    result
+}
+
+/// Like [`catch`], for the work on one request: a bug that outsiders can reach must not let them end every node.
+/// `None` after a panic.
+pub async fn catch_in<T>(work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|cx| catch(|| work.as_mut().poll(cx)).map_or(Poll::Ready(None), |polled| polled.map(Some))).await
+}
+
+/// Whether a panic of this thread would be caught now.
+pub fn is_catching() -> bool {
+    CATCHING.get()
+}

@@ -1,0 +1,49 @@
+//! Driver. A node that stops hands over the groups that it leads, so that nobody waits for an election.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tracing::info;
+
+use super::driver::{candidates, groups};
+use super::plan::{self, Candidate};
+use crate::consensus::Consensus;
+use crate::ids::{GroupId, NodeId};
+use crate::metadata::Metadata;
+
+/// How long a stopping node tries. A transfer takes two round trips, unless the other nodes stop as well.
+const WITHIN: Duration = Duration::from_secs(2);
+
+/// Transfers the leadership of each group that `node` leads to another live voter. Call this after the node's lease has
+/// ended, and after its [`Placement`](super::driver::Placement) was dropped: a live node is handed its shards back.
+pub async fn step_down(node: NodeId, consensus: &dyn Consensus, metadata: &Metadata) {
+    let view = metadata.view();
+    let mut others = candidates(&view);
+    others.retain(|other| other.live && other.node != node);
+    let all = async {
+        // A node that has not heard of the lease's end yet may hand a shard back.
+        while join_all(groups(&view).map(|group| hand_over(consensus, group, &others))).await.contains(&true) {}
+    };
+    if tokio::time::timeout(WITHIN, all).await.is_err() {
+        info!("this node stops before it has handed over all groups that it leads; their other voters elect leaders");
+    }
+}
+
+/// Whether this node led the group, and another one does now.
+async fn hand_over(consensus: &dyn Consensus, group: GroupId, others: &[Candidate]) -> bool {
+    let status = consensus.status(group);
+    if !status.leads {
+        return false;
+    }
+    let mut voters = status.voters.clone();
+    voters.retain(|voter| others.iter().any(|other| other.node == *voter));
+    // This choice is the one that the shard's next leader would make, so the shard moves only once.
+    let preferred = plan::leader(group, &status.voters, others);
+    voters.sort_by_key(|voter| Some(*voter) != preferred);
+    for to in voters {
+        if consensus.transfer_leader(group, to).await.is_ok() {
+            return true;
+        }
+    }
+    false
+}
