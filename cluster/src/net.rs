@@ -29,7 +29,7 @@ use crate::ids::NodeId;
 
 pub use accepted::Accepted;
 pub use cut::{Cut, CutSignal, Cuttable};
-pub use dial::LinkStats;
+pub use dial::{LinkStats, plain};
 pub use peers::TlsPeerChannels;
 pub use relay::Relay;
 pub use server::{Gate, JoinSource, PeerGate, PeerServer, serve_peers};

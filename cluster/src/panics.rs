@@ -4,7 +4,6 @@
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::pin;
 use std::task::Poll;
 
 thread_local! {
@@ -22,11 +21,12 @@ pub fn catch<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
     result
 }
 
-/// Like [`catch`], for the work on one request: a bug that outsiders can reach must not let them end every node.
+/// Like [`catch`], for the work on one request or connection: a bug that outsiders can reach must not let them end every node.
 /// `None` after a panic.
-pub async fn catch_in<T>(work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    poll_fn(|cx| catch(|| work.as_mut().poll(cx)).map_or(Poll::Ready(None), |polled| polled.map(Some))).await
+pub fn catch_in<T>(work: impl Future<Output = T>) -> impl Future<Output = Option<T>> {
+    // An `async fn` would hold `work` twice.
+    let mut work = Box::pin(work);
+    poll_fn(move |cx| catch(|| work.as_mut().poll(cx)).map_or(Poll::Ready(None), |polled| polled.map(Some)))
 }
 
 /// Whether a panic of this thread would be caught now.

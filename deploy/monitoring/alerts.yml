@@ -19,6 +19,14 @@ groups:
           summary: "{{ $labels.instance }} serves no clients"
           description: "`rookery health` on that machine says why."
 
+      - alert: RookeryClientIdsNotServed
+        expr: rookery_shards_unserved > 0 and rookery_ready == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses some client IDs"
+          description: It reaches no leader of their session shards. `rookery cluster status` says why.
+
       - alert: RookeryIngestNotDelivered
         expr: rate(rookery_ingest_delivery_errors_total[5m]) > 0 or rookery_ingest_full == 1
         for: 15m

@@ -1,5 +1,6 @@
 //! A cluster of real processes, started by `rookery dev`. A test can kill and restart each node.
 
+mod logs;
 mod signals;
 
 use std::collections::BTreeMap;
@@ -145,7 +146,7 @@ pub struct Group {
 }
 
 /// A running cluster. When this is dropped, all processes are stopped and the folder is deleted. After a panic the
-/// folder stays, and the ends of the logs are printed.
+/// folder stays, and the ends of the logs are printed. The drop itself panics if a node's log has a panic.
 pub struct Cluster {
     program: PathBuf,
     folder: PathBuf,
@@ -342,17 +343,6 @@ impl Cluster {
             let _ = self.dev.wait();
         }
     }
-
-    fn show_logs(&self) {
-        for id in self.nodes() {
-            let log = fs::read_to_string(self.folder.join(format!("node-{id}.log"))).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            eprintln!("== end of the log of node {id}, in {}", self.folder.display());
-            for line in &lines[lines.len().saturating_sub(30)..] {
-                eprintln!("{line}");
-            }
-        }
-    }
 }
 
 impl Drop for Cluster {
@@ -360,6 +350,8 @@ impl Drop for Cluster {
         self.end();
         if thread::panicking() {
             self.show_logs();
+        } else if let Some(line) = self.panic_in_logs() {
+            panic!("{line}");
         } else if !self.keep {
             let _ = fs::remove_dir_all(&self.folder);
         }

@@ -47,5 +47,7 @@ pub use reply::{
     RevocationView, StatusView, StoredList, StoredView, TokenView,
 };
 pub use serve::{Port, Protocol, serve, serve_monitoring};
-pub use service::{BrokerEndpoint, ClusterView, Everywhere, IngestPort, Readiness, Service, Tools, administered_until};
+pub use service::{
+    BrokerEndpoint, ClusterView, Everywhere, IngestPort, Readiness, Service, Tools, administered_until, shards_named,
+};
 pub use time::rfc3339;

@@ -293,6 +293,8 @@ pub struct StatusView {
     pub warnings: Vec<String>,
     /// What is wrong now; empty if all is well.
     pub problems: Vec<String>,
+    /// The further losses after which the cluster still serves all clients.
+    pub bears: String,
 }
 
 /// The last state of a node's lease that the cluster committed.

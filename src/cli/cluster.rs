@@ -21,9 +21,9 @@ use super::{Failure, backup, recover, serve};
 use crate::api::rfc3339;
 use crate::auth::Lifetime;
 use crate::config::Flags;
-use crate::node::found::Founded;
+use crate::node::found::{Founded, Joined};
 use crate::node::recover::Recovered;
-use crate::node::restore::Contents;
+use crate::node::restore::{Contents, Trust};
 use crate::plain::plain;
 use crate::telemetry::tell;
 
@@ -38,6 +38,35 @@ pub(super) struct NodeSettings {
     config: Option<PathBuf>,
     #[command(flatten)]
     settings: Flags,
+}
+
+/// The certificate authority of a cluster that is made from an old one.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct AuthorityChoice {
+    /// Make a new certificate authority, for example because a node or a backup was stolen. Clients that trust the old
+    /// `pki/ca.crt` need the new file.
+    #[arg(long)]
+    new_authority: bool,
+}
+
+impl AuthorityChoice {
+    fn trust(self) -> Trust {
+        if self.new_authority { Trust::Renew } else { Trust::Keep }
+    }
+
+    /// Says what clients need.
+    fn tell(self, contents: &Contents) {
+        tell(match (self.new_authority, contents.has_authority) {
+            (false, true) => "The cluster keeps its certificate authority: clients need no new ca.crt",
+            (true, _) => {
+                "The cluster has a new certificate authority: clients that trust the old ca.crt need the new pki/ca.crt"
+            }
+            (false, false) => {
+                "warning: this backup has no certificate authority, so the cluster has a new one: clients that trust the old \
+                 ca.crt need the new pki/ca.crt. `rookery cluster recover` on a node of the old cluster keeps the old one"
+            }
+        });
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -70,12 +99,15 @@ pub(super) enum ClusterCommand {
         /// The node's name or number.
         node: String,
     },
-    /// Back up the whole cluster while it runs. Keep the file secret: it contains the keys that sign credentials.
+    /// Back up the whole cluster while it runs. Keep the file secret: it contains the keys that sign credentials
+    /// and certificates.
     Backup(BackupOptions),
     /// Create a new cluster from a backup, on an empty node. Prints the same as `init`.
     Restore {
         /// The file of the backup.
         file: PathBuf,
+        #[command(flatten)]
+        authority: AuthorityChoice,
         #[command(flatten)]
         node: NodeSettings,
     },
@@ -85,6 +117,8 @@ pub(super) enum ClusterCommand {
         /// Confirm that the old cluster is given up.
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        authority: AuthorityChoice,
         #[command(flatten)]
         node: NodeSettings,
     },
@@ -102,7 +136,15 @@ pub(super) fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), F
         ClusterCommand::Init(node) => init(options.output, &node),
         ClusterCommand::Join { at, token, node } => {
             let at = with_port(&at, PEER_PORT);
-            let id = serve::join(node.config.as_deref(), &node.settings, &at, token.trim())?;
+            let Joined { node: id, broken_links } =
+                serve::join(node.config.as_deref(), &node.settings, &at, token.trim())?;
+            broken_links.iter().for_each(|link| tell(&format!("warning: {}", plain(link))));
+            if !broken_links.is_empty() {
+                tell(
+                    "Open the port of cluster.listen on every node for TCP and UDP, and check cluster.advertise. This node \
+                     gets no vote and serves no clients until the others reach it by TCP.",
+                );
+            }
             output::done(options.output, &format!("joined as node {id}; start it with `rookery serve`"));
             Ok(())
         }
@@ -131,8 +173,8 @@ pub(super) fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), F
             Ok(())
         }
         ClusterCommand::Backup(backup) => backup::run(options, &backup),
-        ClusterCommand::Restore { file, node } => restore(options.output, &file, &node),
-        ClusterCommand::Recover { force, node } => recover(options.output, force, &node),
+        ClusterCommand::Restore { file, authority, node } => restore(options.output, &file, authority, &node),
+        ClusterCommand::Recover { force, authority, node } => recover(options.output, force, authority, &node),
         ClusterCommand::ChangeKey => {
             let reply = Api::find(options)?.call(|via| async move {
                 KeysClient::new(via).change_sealing_key(ChangeSealingKeyRequest::default()).await
@@ -174,19 +216,21 @@ fn init(output: Output, node: &NodeSettings) -> Result<(), Failure> {
     Ok(())
 }
 
-fn restore(output: Output, file: &Path, node: &NodeSettings) -> Result<(), Failure> {
-    let (founded, at, contents) = serve::restore(node.config.as_deref(), &node.settings, file)?;
+fn restore(output: Output, file: &Path, authority: AuthorityChoice, node: &NodeSettings) -> Result<(), Failure> {
+    let (founded, at, contents) = serve::restore(node.config.as_deref(), &node.settings, file, authority.trust())?;
     tell(&format!("restored the backup of {}: {}", rfc3339(contents.at), summed_up(&contents)));
+    authority.tell(&contents);
     print_founded(output, node, &founded, &at);
     Ok(())
 }
 
-fn recover(output: Output, force: bool, node: &NodeSettings) -> Result<(), Failure> {
+fn recover(output: Output, force: bool, authority: AuthorityChoice, node: &NodeSettings) -> Result<(), Failure> {
     recover::check_force(force)?;
-    let recovered = serve::recover(node.config.as_deref(), &node.settings, recover::confirmed)?;
+    let recovered = serve::recover(node.config.as_deref(), &node.settings, authority.trust(), recover::confirmed)?;
     let (founded, at, Recovered { contents, aside }) =
         recovered.ok_or_else(|| Failure::refused("the answer was not yes: nothing was changed"))?;
     tell(&format!("recovered: {}. The old data is in {}", summed_up(&contents), aside.display()));
+    authority.tell(&contents);
     print_founded(output, node, &founded, &at);
     Ok(())
 }
@@ -234,7 +278,7 @@ fn status(options: &ApiOptions) -> Result<(), Failure> {
             "node": reply.node, "version": reply.version, "ready": reply.ready,
             "not_ready_because": reply.not_ready_because, "settled": reply.settled,
             "not_settled_because": reply.not_settled_because, "leases": leases, "groups": groups,
-            "round_trips": trips, "warnings": reply.warnings, "problems": reply.problems,
+            "round_trips": trips, "warnings": reply.warnings, "problems": reply.problems, "bears": reply.bears,
         })),
         Output::Table => {
             output::print(&summary(&reply));
@@ -269,7 +313,8 @@ fn summary(reply: &StatusReply) -> String {
     };
     let problems = problems.iter().map(|problem| format!("  {}", plain(problem)));
     let warnings = reply.warnings.iter().map(|warning| format!("warning: {}", plain(warning)));
-    std::iter::once(first).chain(problems).chain(warnings).collect::<Vec<_>>().join("\n")
+    let bears = (!reply.bears.is_empty()).then(|| format!("bears the loss of: {}", plain(&reply.bears)));
+    std::iter::once(first).chain(problems).chain(bears).chain(warnings).collect::<Vec<_>>().join("\n")
 }
 
 fn group(group: &Group) -> Value {
@@ -352,6 +397,8 @@ mod tests {
         assert!(summary(&well).starts_with("healthy: "), "{}", summary(&well));
         let warned = StatusReply { warnings: vec!["w\u{1b}".into()], ..well.clone() };
         assert!(summary(&warned).ends_with("\nwarning: w\\u{1b}"));
+        let bears = StatusReply { bears: "one node".into(), ..well.clone() };
+        assert!(summary(&bears).ends_with("\nbears the loss of: one node"));
         let ill = StatusReply { problems: vec!["a".into(), "b".into()], ..well.clone() };
         assert_eq!(summary(&ill), "2 problems (seen from node 1, rookery 1):\n  a\n  b");
         let older = StatusReply { ready: false, not_ready_because: "why".into(), ..well };

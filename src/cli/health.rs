@@ -92,6 +92,8 @@ fn verdict(at: &str, answer: &[u8]) -> Result<String, Failure> {
     let status = head.split(' ').nth(1).filter(|_| head.starts_with("HTTP/"));
     match (status, body.trim()) {
         (Some("200"), line @ ("ready" | "ok")) => Ok(line.to_owned()),
+        // A script that upgrades a cluster must not go on with the next node.
+        (Some("200"), line) if line.starts_with("ready, but ") => Err(Failure::refused(line)),
         (Some("503"), line) if line.starts_with("not ready") => Err(Failure::refused(line)),
         _ => Err(Failure::refused(format!("the server at {at} is not the monitoring port of a node"))
             .hint("use the address of the node's `api.http`")),
@@ -133,6 +135,8 @@ mod tests {
         assert!(request.starts_with("GET /healthz "), "{request}");
         let (health, _) = asked("HTTP/1.0 503 Service Unavailable\r\n\r\nnot ready: no lease\n", false);
         assert_eq!(health, Err(Failure::refused("not ready: no lease")));
+        let (health, _) = asked("HTTP/1.0 200 OK\r\n\r\nready, but not for some\n", false);
+        assert_eq!(health, Err(Failure::refused("ready, but not for some")));
     }
 
     #[test]

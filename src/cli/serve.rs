@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::Failure;
 use crate::config::{Config, Flags};
 use crate::node::recover::{self, Recovered, Survey};
-use crate::node::restore::{self, Contents};
+use crate::node::restore::{self, Contents, Trust};
 use crate::node::{self, NodeError, found};
 use crate::telemetry::tell;
 
@@ -42,6 +42,7 @@ pub(super) fn serve(command: &ServeCommand) -> Result<(), Failure> {
     outlive_hangups(&runtime)?;
     let mut config = load(command.config.as_deref(), &command.settings)?;
     crate::telemetry::start_log(&config.log).map_err(Failure::refused)?;
+    crate::telemetry::end_on_panic();
     let files = most_files();
     let (wanted, most) = (config.limits.connections, connections_within(files));
     if wanted > most {
@@ -97,11 +98,12 @@ pub(super) fn restore(
     file: Option<&Path>,
     settings: &Flags,
     from: &Path,
+    trust: Trust,
 ) -> Result<(found::Founded, String, Contents), Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
-    let (founded, contents) = restore::restore(&config, &clock, &rng, from).map_err(failure)?;
+    let (founded, contents) = restore::restore(&config, &clock, &rng, from, trust).map_err(failure)?;
     if contents.queued > config.limits.buffers as u64 {
         tell(&format!(
             "rookery: {} MiB are queued for clients, and this node may keep {}: raise limits.buffer_mib before you start it, or \
@@ -118,22 +120,23 @@ pub(super) fn restore(
 pub(super) fn recover(
     file: Option<&Path>,
     settings: &Flags,
+    trust: Trust,
     confirm: impl FnOnce(&Survey) -> bool,
 ) -> Result<Option<(found::Founded, String, Recovered)>, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
-    let recovered = recover::recover(&config, &clock, &rng, confirm).map_err(failure)?;
+    let recovered = recover::recover(&config, &clock, &rng, trust, confirm).map_err(failure)?;
     let at = config.cluster.advertised(config.cluster.listen);
     Ok(recovered.map(|(founded, recovered)| (founded, at, recovered)))
 }
 
 /// Joins the cluster of the node at `at`.
-pub(super) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<u64, Failure> {
+pub(super) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<found::Joined, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let joined = control_plane()?.block_on(found::join(&config, Arc::new(SystemClock), at, token));
-    joined.map(|files| files.node.0).map_err(failure)
+    joined.map_err(failure)
 }
 
 fn load(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {

@@ -128,6 +128,6 @@ impl Hubs {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.parts.threads.spawn(task);
+        self.parts.threads.spawn(rookery_cluster::panics::catch_in(task));
     }
 }

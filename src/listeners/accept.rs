@@ -13,6 +13,7 @@ use rookery_broker::budgets::Budgets;
 use rookery_broker::core::Transport;
 use rookery_broker::transport::Movable;
 use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
+use rookery_cluster::panics::catch_in;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{sleep, timeout_at};
 
@@ -92,7 +93,8 @@ impl Listener {
                     match accepted {
                         Ok(all) => {
                             let pending = self.assign(all);
-                            handshakes.extend(pending.into_iter().map(|accepted| budget.meter(self.receive(accepted))));
+                            let receive = |accepted| catch_in(budget.meter(self.receive(accepted)));
+                            handshakes.extend(pending.into_iter().map(receive));
                         }
                         Err(error) => {
                             paused = self.accept_failed(&error);
@@ -101,7 +103,7 @@ impl Listener {
                     }
                 }
                 () = &mut pause, if paused => paused = false,
-                Some(()) = handshakes.next(), if !handshakes.is_empty() => {}
+                Some(_) = handshakes.next(), if !handshakes.is_empty() => {}
             }
         }
     }

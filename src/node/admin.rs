@@ -1,5 +1,6 @@
 //! The ports for administration (gRPC, REST) and monitoring (HTTP), and what they show of this node.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use rookery_cluster::control::{AppliedPort, SharedControl, SharedMeta, await_eve
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::Member;
 use rookery_cluster::metadata::Metadata;
@@ -26,6 +28,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::backup::Backups;
+use super::links::Links;
 use super::older::Folder;
 use super::owner::note_address;
 use super::threads::Threads;
@@ -56,6 +59,8 @@ pub struct Admin {
     pub workers: Arc<dyn AppliedPort>,
     /// Knows whether the data folder is an older copy.
     pub(super) folder: Arc<Folder>,
+    /// Knows which nodes and shards this one does not reach.
+    pub(super) links: Arc<Links>,
     /// `None` until the node has a life.
     pub members: RwLock<Option<Members>>,
     pub distances: SharedDistances,
@@ -90,7 +95,8 @@ impl ClusterView for Admin {
             return Err(advice.to_owned());
         }
         if self.lease.life().is_none() {
-            return Err("this node has not registered with the cluster yet".to_owned());
+            let why = self.links.complaint().map(|why| format!(": {why}")).unwrap_or_default();
+            return Err(format!("this node has not registered with the cluster yet{why}"));
         }
         if !self.lease.may_serve()
             && let Some(waited) = self.lease.disk_hangs()
@@ -105,6 +111,10 @@ impl ClusterView for Admin {
         }
         if !*self.serving.read() {
             return Err("the ports for clients are not open yet".to_owned());
+        }
+        let unserved = self.links.shards.unserved();
+        if unserved.len() == self.metadata.view().shards() as usize || self.links.shards.is_searching(&unserved) {
+            return Err(format!("this node reaches no leader of {}", api::shards_named(&unserved)));
         }
         Ok(())
     }
@@ -132,6 +142,10 @@ impl ClusterView for Admin {
         distant::warnings(&self.metadata.view(), &self.round_trips())
     }
 
+    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
+        Box::pin(self.links.reports())
+    }
+
     fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
         Box::pin(async move { clients::everywhere(&self.backups.services, nodes, &asked).await })
     }
@@ -151,6 +165,10 @@ struct WithApi {
 impl Health for WithApi {
     fn ready(&self) -> Result<(), String> {
         self.health.ready()
+    }
+
+    fn exception(&self) -> Option<String> {
+        self.health.exception()
     }
 
     fn metrics(&self, page: &mut Page) {

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 
 use super::services::NodeServices;
 use crate::api::{BackupAsked, BackupPart};
-use crate::auth::{Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority};
+use crate::auth::{CA_KEY_PURPOSE, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -77,8 +77,11 @@ impl Backups {
             Stage::Metadata(from) => {
                 let (entries, next) = state.entries(from);
                 let to = Sealer::new(asked.seal, &[]);
+                // As long as nodes can return to release 0.1.0, that release must be able to restore the backup.
+                let first = asked.after.is_empty() && state.level() > Level::NINTH;
+                let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
                 let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
-                let items = entries.collect::<Result<Vec<_>, _>>()?;
+                let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;
                 (items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata)))
             }
             Stage::Retained(..) if !self.retained.complete() => {
@@ -129,6 +132,18 @@ impl Backups {
         };
         Ok((sessions.into_iter().map(Item::Queue).collect(), Some(next)))
     }
+}
+
+/// The cluster's certificate authority for the backup. Its key is decrypted with `from` and encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt the key.
+pub(super) fn authority_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, state: &State) -> Result<Item, String> {
+    let cluster = state.cluster().ok_or("the cluster has no certificate authority yet")?;
+    let key = from.unseal(CA_KEY_PURPOSE, &cluster.sealed_ca_key);
+    let key = key.map_err(|error| format!("cannot decrypt the key of the certificate authority: {error}"))?;
+    let sealed_key = to.seal(CA_KEY_PURPOSE, &key, rng).into();
+    Ok(Item::Authority { certificate_pem: cluster.ca_pem.clone(), sealed_key })
 }
 
 /// A metadata record for the backup. The private keys of a broker are decrypted with `from` and encrypted with `to`.

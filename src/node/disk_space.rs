@@ -52,8 +52,7 @@ pub(super) fn refused(data: &Path, why: &str) -> ! {
         tracing::error!(%error, "this program could not restart itself");
     }
     tracing::error!(why, "the disk refused a write; this process ends");
-    telemetry::flush_log();
-    std::process::abort()
+    telemetry::abort()
 }
 
 /// Replaces this process by a new run of the same command. Returns only if that fails.

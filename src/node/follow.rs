@@ -1,5 +1,4 @@
-//! Applies changes of the metadata on this node: addresses of nodes, live nodes, replicas, and settings that workers
-//! use.
+//! Applies changes of the metadata on this node: addresses of nodes, live nodes, and settings that workers use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -7,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::Mail;
-use rookery_cluster::claims::LocalShards;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, NodeId};
 use rookery_cluster::join::NodeFiles;
@@ -15,22 +13,19 @@ use rookery_cluster::metadata::{Broker, Change, Lease, Level, State};
 use rookery_cluster::names;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
-use rookery_raft::{GroupConfig, Groups};
+use rookery_raft::Groups;
 use tokio::sync::watch;
 
 use super::limits::{self, settings_of};
 use super::services::NodeServices;
-use super::stores::Stores;
 
-/// Keeps the addresses of the other nodes as the metadata has them, and starts the replicas of session shards that are
-/// placed here. Runs from the start, because a node without addresses reaches nobody.
-pub async fn replicas(
+/// Keeps the addresses of the other nodes as the metadata has them. Runs from the start, because a node without
+/// addresses reaches nobody.
+pub async fn addresses(
     own: NodeId,
     mut views: watch::Receiver<Arc<State>>,
     peers: Arc<TlsPeerChannels>,
     groups: Groups,
-    shards: LocalShards,
-    stores: Arc<Stores>,
 ) {
     loop {
         let view = views.borrow_and_update().clone();
@@ -42,37 +37,11 @@ pub async fn replicas(
             peers.set_address(node.id, node.card.addresses.peer.clone());
         }
         if !known.is_empty() {
-            // A leader cannot reach a node that came back at another address. The node must first report its new
-            // address, through any member.
             groups.set_route(GroupId::METADATA, known);
-        }
-        for (group, replicas) in view.all_replicas().iter() {
-            place(own, *group, replicas, &groups, &shards, &stores).await;
         }
         if views.changed().await.is_err() {
             return;
         }
-    }
-}
-
-async fn place(
-    own: NodeId,
-    group: GroupId,
-    replicas: &[NodeId],
-    groups: &Groups,
-    shards: &LocalShards,
-    stores: &Stores,
-) {
-    if group == GroupId::METADATA {
-        return;
-    }
-    groups.set_route(group, replicas.iter().copied().filter(|node| *node != own).collect());
-    if !replicas.contains(&own) || groups.has_replica(group) {
-        return;
-    }
-    let config = GroupConfig::shard(group, stores.shards.group(group), Box::new(shards.new_replica(group)));
-    if let Err(error) = groups.add_group(config).await {
-        tracing::error!(%group, %error, "a replica of a session shard cannot start on this node; the shard goes on with its other replicas");
     }
 }
 

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::{AccountId, GroupId, RequestId};
-use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, write_atomic};
+use rookery_cluster::ids::{AccountId, GroupId, NodeId, RequestId};
+use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, reach, write_atomic};
 use rookery_cluster::limits::PROPOSE_TIMEOUT;
 use rookery_cluster::metadata::{CommandBody, DEFAULT_MAX_NAMESPACES, Level, Metadata, Outcome, Scope};
 use rookery_cluster::net::TokioNet;
-use rookery_cluster::pki::request_key_hash;
+use rookery_cluster::pki::{ClusterCa, request_key_hash};
 use rookery_cluster::rng::Rng;
 use rookery_raft::{Groups, InitError};
 
@@ -52,18 +52,20 @@ pub struct Founded {
 /// The data folder already belongs to a node, or the disk failed. Then there is no cluster.
 pub fn init(config: &Config, clock: &SharedClock, rng: &dyn Rng) -> Result<Founded, NodeError> {
     recover::must_be_over(&config.node.data_dir)?;
-    found(config, clock, rng, FORMAT, config.cluster.shards, |_| Ok(()))
+    found(config, clock, rng, FORMAT, config.cluster.shards, None, |_| Ok(()))
 }
 
-/// Creates a cluster with `shards` session shards, whose data folder also gets what `fill` writes.
+/// Creates a cluster with `shards` session shards, whose data folder also gets what `fill` writes. Without `ca` it
+/// gets a new authority.
 pub(super) fn restored(
     config: &Config,
     clock: &SharedClock,
     rng: &dyn Rng,
     shards: u32,
+    ca: Option<ClusterCa>,
     fill: impl FnOnce(&NodeFiles) -> Result<(), NodeError>,
 ) -> Result<Founded, NodeError> {
-    found(config, clock, rng, RESTORED, shards, fill)
+    found(config, clock, rng, RESTORED, shards, ca, fill)
 }
 
 fn found(
@@ -72,12 +74,16 @@ fn found(
     rng: &dyn Rng,
     format: u32,
     shards: u32,
+    ca: Option<ClusterCa>,
     fill: impl FnOnce(&NodeFiles) -> Result<(), NodeError>,
 ) -> Result<Founded, NodeError> {
     let data = &config.node.data_dir;
     no_member(data)?;
     let now = clock.wall();
-    let (files, ca) = NodeFiles::found(&config.node.name, &hosts(config), now, rng)?;
+    let (files, ca) = match ca {
+        Some(ca) => (NodeFiles::found_with(&ca, &config.node.name, &hosts(config), now, rng)?, ca),
+        None => NodeFiles::found(&config.node.name, &hosts(config), now, rng)?,
+    };
     let sealer = Sealer::new(files.secrets.key_encryption_key, &[]);
     let expires = UnixMillis(now.0 + JOIN_TOKEN_LIFETIME.as_millis() as u64);
     let join_token = JoinToken::generate(ca.hash(), expires, rng);
@@ -122,11 +128,20 @@ fn key_hash(files: &NodeFiles) -> Result<[u8; 32], NodeError> {
     Ok(request_key_hash(&request.request_pem)?)
 }
 
-/// Asks the member at `at` to admit this node. Writes the data folder.
+/// A node that has joined.
+pub struct Joined {
+    /// Its number.
+    pub node: NodeId,
+    /// A sentence for each link to or from the other nodes that does not work.
+    pub broken_links: Vec<String>,
+}
+
+/// Asks the member at `at` to admit this node. Writes the data folder. Then tries the links to the other nodes. One that
+/// fails is no error: a container that runs this command often has neither the node's address nor its ports.
 ///
 /// # Errors
 /// The folder already belongs to a node, or nothing was written except a key for the next try.
-pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) -> Result<NodeFiles, NodeError> {
+pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) -> Result<Joined, NodeError> {
     let data = &config.node.data_dir;
     no_member(data)?;
     recover::must_be_over(data)?;
@@ -134,7 +149,7 @@ pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) ->
     let advertised = config.cluster.advertised(config.cluster.listen);
     let joining = Joining {
         name: config.node.name.clone(),
-        addresses: BTreeMap::from([(PEER_ADDRESS.to_owned(), advertised)]),
+        addresses: BTreeMap::from([(PEER_ADDRESS.to_owned(), advertised.clone())]),
         hosts: hosts(config),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         region: config.node.region.clone(),
@@ -142,9 +157,12 @@ pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) ->
     };
     make_private(data).and_then(|()| NodeFiles::rehearse(data)).map_err(NodeError::Files)?;
     let own = NodeFiles::joining_key(data)?;
-    let files = join::join(&TokioNet, clock, at, &token, joining, own).await?;
+    let files = join::join(&TokioNet, clock.clone(), at, &token, joining, own).await?;
     files.store(data).map_err(NodeError::Files)?;
-    Ok(files)
+    let (tls, listen) = (files.tls(clock)?, config.cluster.listen);
+    let broken_links = reach::try_links(&TokioNet, &tls, (listen, &advertised), &files.peers).await;
+    let untried = |error| vec![NodeError::Port { what: "cluster.listen", at: listen, error }.to_string()];
+    Ok(Joined { node: files.node, broken_links: broken_links.unwrap_or_else(untried) })
 }
 
 /// Names and addresses for this node's certificate, besides its internal name and the local host.

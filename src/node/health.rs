@@ -16,7 +16,7 @@ use rookery_cluster::retained::store::Store;
 
 use super::admin::Admin;
 use super::{hooks, pushes};
-use crate::api::{ClusterView, administered_until};
+use crate::api::{ClusterView, administered_until, shards_named};
 use crate::auth::Verifier;
 use crate::hooks::HookStats;
 use crate::listeners::reload::ReloadStats;
@@ -73,8 +73,18 @@ impl Health for NodeHealth {
         self.admin.ready()
     }
 
+    fn exception(&self) -> Option<String> {
+        let unserved = Some(self.admin.links.shards.unserved()).filter(|unserved| !unserved.is_empty())?;
+        Some(format!("not for the client IDs of {}, of which this node reaches no leader", shards_named(&unserved)))
+    }
+
     fn metrics(&self, page: &mut Page) {
         page.gauge("rookery_ready", "Whether this node serves clients.", u8::from(self.ready().is_ok()));
+        page.gauge(
+            "rookery_shards_unserved",
+            "Session shards whose client IDs this node cannot serve, because it reaches no leader of theirs.",
+            self.admin.links.shards.unserved().len(),
+        );
         self.cluster(page);
         links(&self.peers, page);
         hooks::metrics(&self.hooks, page);

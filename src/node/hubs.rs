@@ -9,6 +9,7 @@ use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::Handover;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::NodeId;
+use rookery_cluster::panics::catch_in;
 use tokio::task::JoinSet;
 
 use super::NodeError;
@@ -63,13 +64,13 @@ pub(super) fn start(
     });
     Ok(Arc::new(move |mut visit: Visit, from| {
         let hubs = hubs.clone();
-        handle.spawn(async move {
+        handle.spawn(catch_in(async move {
             let tls = visit.is_secure().then(|| visit.certificates());
             let charge = visit.charge().clone();
             if visit.attach().is_ok() {
                 hubs.serve(Box::pin(visit), from, tls, charge).await;
             }
-        });
+        }));
     }))
 }
 

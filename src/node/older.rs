@@ -150,7 +150,7 @@ impl Folder {
     /// The newest life of this node that the node at this address knows.
     async fn ask(&self, at: &str) -> Incarnation {
         loop {
-            match join::standing(&TokioNet, self.clock.clone(), at, self.ca, self.files.node).await {
+            match join::standing(&TokioNet, self.clock.clone(), at, self.ca, self.files.node_name()).await {
                 Ok(Standing::Member { incarnation, .. }) => return incarnation,
                 Ok(Standing::Removed | Standing::Unknown) => return Incarnation(0),
                 Err(_) => sleep(ASK_AGAIN).await,

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use rookery_cluster::claims::Sessions;
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::control::{ControlService, SharedMeta};
+use rookery_cluster::control::{ControlService, NodeMetadata};
 use rookery_cluster::forward::Door;
 use rookery_cluster::ids::NodeId;
+use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
@@ -18,8 +19,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
+use super::ingests;
+use super::links::Links;
 use super::services::NodeServices;
-use super::{ingests, rediscover};
 use crate::config::ClusterConfig;
 
 /// The parts that answer calls to the peer port.
@@ -30,7 +32,10 @@ pub struct PeerPort {
     pub metadata: Metadata,
     pub lease: Lease,
     pub sessions: Sessions,
-    pub meta: SharedMeta,
+    pub meta: Arc<NodeMetadata>,
+    pub links: Arc<Links>,
+    /// This node's name.
+    pub name: String,
     pub services: Arc<NodeServices>,
     pub authority: Arc<dyn JoinAuthority>,
     pub door: Door,
@@ -62,7 +67,11 @@ impl PeerPort {
             gate: gate.clone(),
         });
         let more = self.config.seeds.into_iter().chain(self.last_known).collect();
-        let rediscovering = rediscover::others(exchange.clone(), self.lease.clone(), more);
+        let (links, lease, meta, introduced) =
+            (self.links.clone(), self.lease.clone(), self.meta.clone(), exchange.clone());
+        let introducing = async move { links.introduce(introduced, lease, &meta, more).await };
+        let report = Box::new(move || self.links.report());
+        let reach = ReachService { name: self.name, net: Arc::new(TokioNet), tls: self.tls.clone(), report };
         let sessions = Arc::new(self.sessions);
         let (applied, kept, subscribers) = (self.services.clone(), self.services.clone(), self.services.clone());
         let control = ControlService::new(self.lease, sessions, self.meta, applied, kept, subscribers);
@@ -71,6 +80,7 @@ impl PeerPort {
         control.add_to(&mut peers);
         self.door.add_to(&mut peers);
         peers.add_service(address_service(exchange));
+        peers.add_service(reach.server());
         peers.add_service(ingests::service(self.services));
         let mut joins = Routes::builder();
         joins.add_service(join_service(self.authority));
@@ -89,7 +99,7 @@ impl PeerPort {
             let stopped = Box::pin(async { drop(stopped.await) });
             tokio::select! {
                 served = serve_peers(server, stopped) => served,
-                () = rediscovering => Ok(()),
+                () = introducing => Ok(()),
             }
         });
         Ok(Serving { stop, task })

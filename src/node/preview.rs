@@ -3,19 +3,25 @@
 use std::fs;
 use std::io;
 use std::net::ToSocketAddrs as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::join::NodeFiles;
+use rustix::fs::Access;
 
-use super::sealing_key;
+use super::{recover, sealing_key};
 use crate::config::{Config, Unavailable};
 use crate::listeners::pem;
 use crate::outbound;
+
+/// How deep the folders in a data folder are nested at most.
+const DEPTH: u32 = 4;
 
 /// The mistakes, one line each. Changes nothing; opens each port for a moment and looks up host names.
 pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
     let mut found: Vec<String> = config.log.mistake().into_iter().collect();
     found.extend(config.listeners.tls.as_ref().and_then(|files| pem::check(files, now).err()));
+    found.extend(unusable(&config.node.data_dir).map(|why| format!("node.data_dir: {why}")));
     found.extend(sealing_key::mistake(config));
     found.extend(outbound::authorities(&config.outbound).err());
     let taken = config.unavailable();
@@ -27,6 +33,56 @@ pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
         Some(format!("{key}: the host name in {at} cannot be resolved: {}", last_words(&error)))
     }));
     found
+}
+
+/// Why a node that runs as this user could not use the data folder, or could not create it.
+fn unusable(data: &Path) -> Option<String> {
+    let missing =
+        |folder: &&Path| fs::symlink_metadata(folder).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let checked = match data.ancestors().find(|folder| !missing(folder)) {
+        Some(found) if found == data => open_all(data, DEPTH),
+        parent => {
+            let parent = parent.unwrap_or(Path::new("."));
+            may(parent, Access::WRITE_OK | Access::EXEC_OK).map_err(|error| (parent.to_owned(), error))
+        }
+    };
+    match checked {
+        Ok(()) => NodeFiles::load(data).err().map(|error| format!("{}: {error}", data.display())),
+        Err((path, error)) if error.kind() == io::ErrorKind::PermissionDenied => Some(format!(
+            "this user may not use {}: run the check as the node's user, and give that user the whole data folder (chown -R)",
+            path.display()
+        )),
+        Err((path, error)) => Some(format!("{}: {error}", path.display())),
+    }
+}
+
+/// Checks that this user may read and write a folder and the node's files in it. Returns the first path that fails.
+fn open_all(folder: &Path, depth: u32) -> Result<(), (PathBuf, io::Error)> {
+    let entries =
+        fs::read_dir(folder).and_then(|entries| may(folder, Access::WRITE_OK | Access::EXEC_OK).map(|()| entries));
+    for entry in entries.map_err(|error| (folder.to_owned(), error))?.flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        if name == "lost+found" || depth == DEPTH && !recover::is_data(&name.to_string_lossy()) {
+            continue;
+        }
+        if path.is_dir() {
+            depth.checked_sub(1).map_or(Ok(()), |depth| open_all(&path, depth))?;
+            continue;
+        }
+        // The node replaces its keys and certificates, so it only reads them.
+        let access =
+            if folder.ends_with("pki") || folder.ends_with("secrets") { Access::empty() } else { Access::WRITE_OK };
+        match may(&path, Access::READ_OK | access) {
+            // A running node may have deleted it just now.
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err((path, error)),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn may(path: &Path, access: Access) -> io::Result<()> {
+    Ok(rustix::fs::access(path, access)?)
 }
 
 /// Whether the port is in use by the running node of this data folder.
@@ -50,6 +106,18 @@ mod tests {
 
     use super::*;
     use crate::config::Flags;
+
+    #[test]
+    fn a_data_folder_that_a_node_cannot_open_is_a_mistake() {
+        let data = std::env::temp_dir().join(format!("rookery-unusable-{}", std::process::id()));
+        assert_eq!(unusable(&data.join("not/made/yet")), None);
+        assert_eq!(unusable(Path::new("not-made-yet")), None);
+        fs::create_dir_all(&data).unwrap();
+        fs::write(data.join("node.json"), "{").unwrap();
+        assert!(unusable(&data).unwrap().contains("node.json"));
+        assert!(unusable(&data.join("node.json")).unwrap().contains("Not a directory"));
+        fs::remove_dir_all(&data).unwrap();
+    }
 
     #[test]
     fn ports_of_others_and_unknown_names_are_mistakes() {

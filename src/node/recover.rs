@@ -19,9 +19,9 @@ use rookery_cluster::sessions::{self, Effect, Machine, Observer, Part, ShardView
 use rookery_raft::replay;
 
 use super::NodeError;
-use super::backup::{retained, sealed_for};
+use super::backup::{authority_for, retained, sealed_for};
 use super::found::Founded;
-use super::restore::{Contents, restore};
+use super::restore::{Contents, Trust, restore};
 use super::sealing_key;
 use super::stores::Stores;
 use crate::auth::Sealer;
@@ -49,6 +49,11 @@ const DATA: [&str; 13] = [
     "pki",
     "secrets",
 ];
+
+/// Whether a node uses the file or folder of this name in its data folder.
+pub(super) fn is_data(name: &str) -> bool {
+    DATA.contains(&name) || name == "ingest"
+}
 
 /// What can be recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,12 +89,13 @@ pub fn recover(
     config: &Config,
     clock: &SharedClock,
     rng: &SharedRng,
+    trust: Trust,
     confirm: impl FnOnce(&Survey) -> bool,
 ) -> Result<Option<(Founded, Recovered)>, NodeError> {
     let data = &config.node.data_dir;
     let Some(files) = NodeFiles::load(data).map_err(NodeError::Files)? else {
         return match no_member(data) {
-            NodeError::Recovering(_) => begin_anew(config, clock, rng).map(Some),
+            NodeError::Recovering(_) => begin_anew(config, clock, rng, trust).map(Some),
             error => Err(error),
         };
     };
@@ -101,15 +107,20 @@ pub fn recover(
     if !written? {
         return Ok(None);
     }
-    begin_anew(config, clock, rng).map(Some)
+    begin_anew(config, clock, rng, trust).map(Some)
 }
 
 /// The second half. It can be repeated after an interruption.
-fn begin_anew(config: &Config, clock: &SharedClock, rng: &SharedRng) -> Result<(Founded, Recovered), NodeError> {
+fn begin_anew(
+    config: &Config,
+    clock: &SharedClock,
+    rng: &SharedRng,
+    trust: Trust,
+) -> Result<(Founded, Recovered), NodeError> {
     let data = &config.node.data_dir;
     let aside = set_aside(data, clock.wall()).map_err(NodeError::Files)?;
     let backup = data.join(BACKUP);
-    let (founded, contents) = restore(config, clock, rng, &backup)?;
+    let (founded, contents) = restore(config, clock, rng, &backup, trust)?;
     fs::remove_file(&backup).map_err(NodeError::Files)?;
     Ok((founded, Recovered { contents, aside }))
 }
@@ -197,6 +208,7 @@ impl Old<'_> {
         let to = Sealer::new(seal, &[]);
         let (cluster, shards, program) = (self.files.cluster, state.shards(), env!("CARGO_PKG_VERSION").to_owned());
         let mut writer = Writer::begin(BufWriter::new(file), &About { cluster, at: now, shards, program, seal })?;
+        writer.put(&authority_for(&self.sealer, &to, rng.as_ref(), state).map_err(io::Error::other)?.encode())?;
         let mut next = Some(metadata::Cursor::START);
         while let Some(cursor) = next {
             let (entries, after) = state.entries(cursor);

@@ -67,7 +67,7 @@ impl Removal {
                 if self.lease.may_serve() {
                     break;
                 }
-                let asked = join::standing(&TokioNet, self.clock.clone(), &at, self.ca, self.files.node);
+                let asked = join::standing(&TokioNet, self.clock.clone(), &at, self.ca, self.files.node_name());
                 match asked.await {
                     Ok(Standing::Removed) => return self.removed(),
                     Ok(Standing::Member { incarnation, live: true, address }) if address != self.address => {

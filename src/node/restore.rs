@@ -24,6 +24,7 @@ use rookery_cluster::ids::{
 };
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::metadata::{CommandBody, Entry, Metadata, Outcome};
+use rookery_cluster::pki::ClusterCa;
 use rookery_cluster::retained::store::{Store, StoreConfig, Write};
 use rookery_cluster::retained::{Record, Source, Stamp, Time};
 use rookery_cluster::rng::SharedRng;
@@ -36,7 +37,7 @@ use super::backup::sealed_for;
 use super::found::{self, Founded};
 use super::founding::Founding;
 use super::recover;
-use crate::auth::Sealer;
+use crate::auth::{CA_KEY_PURPOSE, Sealer};
 use crate::config::Config;
 
 /// The file with the entries for the metadata and the shards, until the node first serves.
@@ -72,6 +73,18 @@ pub struct Contents {
     pub sessions: u64,
     /// How many bytes of messages are queued for the sessions.
     pub queued: u64,
+    /// Whether it has the cluster's certificate authority. Backups of release 0.1.0 have none.
+    pub has_authority: bool,
+}
+
+/// The certificate authority of a restored cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trust {
+    /// That of the old cluster, if the backup has it, so that clients go on trusting the cluster. The old nodes stay out
+    /// all the same: their certificates name the old cluster's ID.
+    Keep,
+    /// A new one.
+    Renew,
 }
 
 /// Refuses a folder that has data but no node. An interrupted restore leaves such a folder.
@@ -100,7 +113,17 @@ fn is_used(path: &Path) -> bool {
 pub fn check(backup: &Path) -> Result<Contents, BackupError> {
     let mut reader = open(backup)?;
     let About { cluster, at, shards, .. } = *reader.about();
-    let mut contents = Contents { cluster, at, shards, namespaces: 0, brokers: 0, retained: 0, sessions: 0, queued: 0 };
+    let mut contents = Contents {
+        cluster,
+        at,
+        shards,
+        namespaces: 0,
+        brokers: 0,
+        retained: 0,
+        sessions: 0,
+        queued: 0,
+        has_authority: false,
+    };
     while let Some(item) = reader.next_item()? {
         match item {
             Item::Metadata(Entry::Namespace(_)) => contents.namespaces += 1,
@@ -108,6 +131,7 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
             Item::Retained(_) => contents.retained += 1,
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
             Item::Queue(session) => contents.queued += session.state.len() as u64,
+            Item::Authority { .. } => contents.has_authority = true,
             Item::Metadata(_) | Item::Session(_) => {}
         }
     }
@@ -116,6 +140,15 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
 
 fn open(backup: &Path) -> Result<Reader<BufReader<File>>, BackupError> {
     Reader::open(BufReader::new(File::open(backup)?))
+}
+
+/// The certificate authority in a backup, for a cluster with a new ID.
+fn authority(backup: &Path, rng: &SharedRng) -> Result<Option<ClusterCa>, BackupError> {
+    let mut reader = open(backup)?;
+    let Some(Item::Authority { certificate_pem, sealed_key }) = reader.next_item()? else { return Ok(None) };
+    let key = Sealer::new(reader.about().seal, &[]).unseal(CA_KEY_PURPOSE, &sealed_key).map_err(io::Error::other)?;
+    let ca = ClusterCa::from_pem(ClusterId(rng.u128()), &certificate_pem, &String::from_utf8_lossy(&key));
+    Ok(Some(ca.map_err(io::Error::other)?))
 }
 
 /// Makes a cluster from `backup`. Writes the data folder.
@@ -128,6 +161,7 @@ pub fn restore(
     clock: &SharedClock,
     rng: &SharedRng,
     backup: &Path,
+    trust: Trust,
 ) -> Result<(Founded, Contents), NodeError> {
     let data = &config.node.data_dir;
     if data.join(found::FOUNDING).exists() {
@@ -135,7 +169,8 @@ pub fn restore(
     }
     let named = |error| NodeError::Backup { file: backup.to_owned(), error };
     let contents = check(backup).map_err(named)?;
-    let founded = found::restored(config, clock, rng.as_ref(), contents.shards, |files| {
+    let ca = if trust == Trust::Keep { authority(backup, rng).map_err(named)? } else { None };
+    let founded = found::restored(config, clock, rng.as_ref(), contents.shards, ca, |files| {
         let config = StoreConfig::new(clock.clone(), rng.clone());
         let store = Store::open(&data.join("retained"), Arc::new(SystemDisk), config)?;
         let filled = fill(data, files, &store, rng, backup);
@@ -167,6 +202,7 @@ fn fill(data: &Path, files: &NodeFiles, store: &Store, rng: &SharedRng, backup: 
             Item::Session(_) => waiting.put(&item.encode()).map_err(unwritten)?,
             Item::Retained(message) => messages.take(message),
             Item::Queue(session) => queues.take(session),
+            Item::Authority { .. } => {}
         }
     }
     let mut waiting = waiting.finish().map_err(unwritten)?;
@@ -263,7 +299,7 @@ pub(super) async fn complete(
                     restore_sessions(groups, group, some).await?;
                 }
             }
-            Item::Retained(_) | Item::Queue(_) => {}
+            Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
         }
     }
     if let Some(entries) = entries.rest() {

@@ -1,6 +1,7 @@
 //! Runs a node from start to stop.
 
 mod parts;
+mod stop;
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,8 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Accountant, Mail, Mailbox, Stop, Worker, WorkerConfig};
+use rookery_broker::{Accountant, Mail, Mailbox, Worker, WorkerConfig};
 use rookery_cluster::claims::{LocalShards, Sessions};
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::consensus::SharedConsensus;
@@ -37,6 +37,7 @@ use super::older::Folder;
 use super::peers::{PeerPort, Serving};
 use super::removal::Removal;
 use super::services::{NodeServices, Parts};
+use super::shards::Shards;
 use super::stores::Stores;
 use super::threads::Threads;
 use super::{NodeError, card, distant, follow, found, homes, ingests, pushes, recover, sealing_key};
@@ -44,10 +45,6 @@ use crate::api::{Service, Tools};
 use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::listeners::reload::ReloadStats;
-
-/// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
-/// expires.
-const FAREWELL: Duration = Duration::from_secs(2);
 
 /// Pause before a failed read of the metadata is repeated. Some reads fail at once.
 const READ_PAUSE: Duration = Duration::from_millis(100);
@@ -110,7 +107,7 @@ struct Node {
     port: Option<Serving>,
     data_threads: Threads,
     handshake_threads: Threads,
-    _placement: Placement,
+    placement: Option<Placement>,
     tasks: JoinSet<()>,
     serving: Option<Life>,
 }
@@ -160,18 +157,15 @@ impl Node {
         let folder = Arc::new(folder.map_err(NodeError::Files)?);
         let begin = folder.clone();
         let begin = Arc::new(move |last, next| begin.begin(last, next));
-        let meta: SharedMeta = Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config), begin));
-        let shards = LocalShards::default();
+        let own_metadata = Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config), begin));
+        let meta: SharedMeta = own_metadata.clone();
+        let local_shards = LocalShards::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(folder.clone().check());
-        tasks.spawn(follow::replicas(
-            files.node,
-            metadata.watch(),
-            peers.clone(),
-            groups.clone(),
-            shards.clone(),
-            stores.clone(),
-        ));
+        tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores);
+        tasks.spawn(shards.clone().run());
+        let links = parts::links(files.node, &clock, &metadata, &peers, shards);
         found::complete(data, &files, &groups, &metadata).await?;
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
         let retained = stores.retained.clone();
@@ -183,7 +177,7 @@ impl Node {
             meta.clone(),
             control.clone(),
             lease.clone(),
-            shards,
+            local_shards,
         );
         let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
         let services = NodeServices::new(Parts {
@@ -219,7 +213,9 @@ impl Node {
             metadata: metadata.clone(),
             lease: lease.clone(),
             sessions: sessions.clone(),
-            meta: meta.clone(),
+            meta: own_metadata,
+            links: links.clone(),
+            name: files.name.clone(),
             services: services.clone(),
             authority: authority.clone(),
             door: door.clone(),
@@ -241,6 +237,7 @@ impl Node {
             control: control.clone(),
             workers: services.clone(),
             folder,
+            links,
             members: RwLock::default(),
             distances: peers.distances(),
             serving: RwLock::default(),
@@ -295,7 +292,7 @@ impl Node {
             port: Some(port),
             data_threads,
             handshake_threads,
-            _placement: placement,
+            placement: Some(placement),
             tasks,
             serving: None,
         })
@@ -399,49 +396,5 @@ impl Node {
         let listeners = self.listen(&mut tasks, tls, mailboxes)?;
         tasks.spawn(certificates.keep());
         Ok(Life { workers, forward, accountant, listeners, reloads, members, swim, _tasks: tasks })
-    }
-
-    async fn stop(mut self, end: &Result<End, NodeError>) {
-        *self.admin.serving.write() = false;
-        if let Some(api) = self.api.take() {
-            api.close().await;
-        }
-        if let Some(life) = self.serving.take() {
-            life.listeners.stop_accepting();
-            let reason = match end {
-                Ok(End::LifeOver) | Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => {
-                    ReasonCode::USE_ANOTHER_SERVER
-                }
-                Ok(End::Stopped) | Err(_) => ReasonCode::SERVER_SHUTTING_DOWN,
-            };
-            if matches!(end, Ok(End::Stopped)) {
-                homes::leave(&self.services, reason).await;
-            }
-            let session_saver = self.session_saver(end);
-            for worker in &life.workers {
-                worker.mailbox().post(Mail::Stop(Stop { reason, save: session_saver.save() }));
-            }
-            let joined = tokio::task::spawn_blocking(move || life.workers.into_iter().for_each(Worker::join));
-            let _ = joined.await;
-            session_saver.finish().await;
-            if !matches!(end, Ok(End::LifeOver)) {
-                let _ = tokio::time::timeout(FAREWELL, self.lease.end()).await;
-            }
-            let _ = tokio::time::timeout(FAREWELL, life.members.leave()).await;
-            // Whether or not the cluster confirmed the end of the lease: the next life opens the same port.
-            life.swim.abort();
-            let _ = life.swim.await;
-            life.forward.stop();
-            self.services.ingests.stop().await;
-            self.services.hubs.stop().await;
-        }
-        self.lease.stop();
-        self.sessions.stop();
-        self.tasks.shutdown().await;
-        if let Some(port) = self.port.take() {
-            port.close().await;
-        }
-        self.groups.shutdown().await;
-        self.stores.close();
     }
 }

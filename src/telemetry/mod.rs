@@ -5,8 +5,10 @@ mod http;
 mod lines;
 mod log;
 mod metrics;
+mod panics;
 mod repeats;
 
 pub use self::http::{Health, router};
 pub use log::{flush_log, start_log, tell};
 pub use metrics::Page;
+pub use panics::{abort, end_on_panic};

@@ -36,6 +36,7 @@ mod t33_removed_node;
 mod t34_every_shard;
 mod t35_older_copy;
 mod t36_log;
+mod t37_joining;
 mod t40_bad_packets;
 mod t41_bad_start;
 mod t42_dev_folder;

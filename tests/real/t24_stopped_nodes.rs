@@ -64,3 +64,17 @@ async fn t24_what_is_queued_outlives_a_stop_of_everything() {
         assert_eq!(next_message(&mut held).await, ("news/a".into(), message.into()));
     }
 }
+
+#[tokio::test]
+async fn t24_a_node_that_stops_leaves_no_group_without_a_leader() {
+    let mut cluster = three().await;
+    let stopped = cluster.status(1).await.expect("answers").groups[0].leader.expect("the metadata has a leader");
+    cluster.terminate(stopped).await.expect("stops");
+    // Without an election, which would begin only after seconds.
+    let mut led = Vec::new();
+    for node in cluster.nodes().into_iter().filter(|node| *node != stopped) {
+        let groups = cluster.status(node).await.expect("answers").groups;
+        led.extend(groups.iter().filter(|group| group.leader.is_some_and(|it| it != stopped)).map(|group| group.group));
+    }
+    assert!((0..=16).all(|group| led.contains(&group)), "{led:?}");
+}

@@ -1,8 +1,10 @@
 //! A command that cannot start says why in one line, fails, and changes nothing.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::sync::Mutex;
 
 use rookery_jepsen::cluster::until;
 use tokio::process::Command;
@@ -36,9 +38,15 @@ async fn t41_a_mistake_in_the_settings_is_one_line_that_names_it() {
     fs::remove_dir_all(&folder).unwrap();
 }
 
-/// A free port.
+/// A free port, and another one at each call: the system may name the same one twice while it is unused.
 pub fn free() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port")
+    static GIVEN: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
+    loop {
+        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port");
+        if GIVEN.lock().expect("no holder panics").insert(port) {
+            return port;
+        }
+    }
 }
 
 /// Writes the settings of a node with its data in `folder`. Returns the settings file.
@@ -156,4 +164,33 @@ async fn t41_a_node_serves_although_its_log_cannot_be_written() {
 
 async fn is_ready(http: SocketAddr) -> bool {
     get(&http.to_string(), "/readyz").await.is_some_and(|said| said.starts_with("HTTP/1.1 200"))
+}
+
+#[tokio::test]
+async fn t41_config_check_fails_if_the_node_cannot_read_its_data_folder() {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
+    const NOBODY: u32 = 65534;
+    // Root may read everything, so root runs the program as another user, from a folder which that user can enter.
+    let folder = std::env::temp_dir().join(format!("rookery-unreadable-{}", std::process::id()));
+    fs::create_dir_all(&folder).unwrap();
+    let user = Some(fs::metadata(&folder).unwrap().uid()).filter(|user| *user != 0).unwrap_or(NOBODY);
+    chown(&folder, Some(user), None).unwrap();
+    let (program, file) = (folder.join("rookery"), settings(&folder, "off", "off"));
+    fs::hard_link(PROGRAM, &program).or_else(|_| fs::copy(PROGRAM, &program).map(drop)).unwrap();
+    let command = |arguments: &[&str]| {
+        let mut command = Command::new(&program);
+        command.args(arguments).arg(&file).uid(user).current_dir(&folder);
+        command
+    };
+    output(&mut command(&["cluster", "init", "--config"])).await;
+    output(&mut command(&["config", "check"])).await;
+    for path in ["data/secrets/cluster.key", "data"].map(|path| folder.join(path)) {
+        let before = fs::metadata(&path).unwrap().permissions();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o000)).unwrap();
+        let checked = run(&mut command(&["config", "check"])).await;
+        fs::set_permissions(&path, before).unwrap();
+        let said = String::from_utf8_lossy(&checked.stderr);
+        assert!(!checked.status.success() && said.contains(&format!("may not use {}:", path.display())), "{checked:?}");
+    }
+    fs::remove_dir_all(&folder).unwrap();
 }

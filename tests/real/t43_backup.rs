@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use rookery::client::Client;
+use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
@@ -64,6 +64,12 @@ async fn t43_a_new_cluster_goes_on_with_a_backup() {
     output(&mut restore(&file)).await;
     let mut node =
         Command::new(PROGRAM).args(["serve", "--config", &config]).kill_on_drop(true).spawn().expect("starts");
+    let authority = |data: &Path| fs::read_to_string(data.join("pki/ca.crt")).expect("reads");
+    let old = fs::read_to_string(&cluster.info().ca).expect("reads");
+    assert_eq!(authority(&folder.join("data")), old, "clients need no new file");
+    let renewed = folder.join("renewed");
+    output(restore(&file).args(["--new-authority", "--node-data-dir"]).arg(&renewed)).await;
+    assert_ne!(authority(&renewed), old);
     let at_new = |options: &mut rookery::client::Options| {
         options.url = format!("mqtt://{mqtt}").parse().expect("an address");
     };
@@ -126,7 +132,20 @@ async fn t43_the_last_node_founds_a_new_cluster_with_what_it_has() {
     assert!(recovered.status.success(), "{recovered:?}");
     assert!(said(&recovered).contains("node-3, it had: node-1, node-2"), "{recovered:?}");
     cluster.restart(3).await.expect("serves alone");
-    let (mut held, connack) = session(&cluster, 3, who, |_| {}).await;
+    // The client trusts the old `ca.crt`.
+    let url = cluster.info().options(3, Scheme::Mqtts, "", "").url;
+    let (mut held, connack) = session(&cluster, 3, who, |options| options.url = url.clone()).await;
     assert!(connack.session_present);
     finds_messages(&mut held).await;
+
+    // An old node comes back. It has a certificate of the same authority, and the same number as the new node.
+    let log = fs::File::create(cluster.folder().join("node-1.log")).expect("is made");
+    let mut old = Command::new(PROGRAM);
+    old.args(["serve", "--config"]).arg(cluster.folder().join("node-1.toml")).stderr(log).kill_on_drop(true);
+    let _old = old.spawn().expect("starts");
+    let stays_out = async || cluster.log(1).contains("another node or program answers there");
+    until("the old node is turned away", stays_out).await.unwrap_or_else(|error| panic!("{error}"));
+    let status = cluster.status(3).await.expect("answers");
+    assert!(status.groups.iter().all(|group| group.voters == [1] && group.leader == Some(1)), "{status:?}");
+    held.ping().await.expect("the connection holds");
 }

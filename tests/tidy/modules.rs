@@ -313,7 +313,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/listeners",
         &["futures_util", "parking_lot", "rustix", "rustls", "socket2", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, LIMITS, PKI, "broker/src", "broker/src/core", "src/config"],
+        &[CLOCK, LIMITS, PANICS, PKI, "broker/src", "broker/src/core", "src/config"],
     ),
     driver(
         "src/auth",
@@ -441,6 +441,7 @@ pub const MODULES: &[Module] = &[
             "ulid",
         ],
         &[
+            PANICS,
             QUOTA,
             CLOCK,
             CONSENSUS,
@@ -529,7 +530,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/api/serve",
         &["axum", "futures_util", "hyper", "hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls"],
-        &[CLOCK, NET, "broker/src", "src/api", "src/api/grpc", "src/api/rest", "src/listeners"],
+        &[CLOCK, NET, PANICS, "broker/src", "src/api", "src/api/grpc", "src/api/rest", "src/listeners"],
     ),
     // The composition root connects the drivers, so it may use all of them.
     driver(
@@ -557,6 +558,7 @@ pub const MODULES: &[Module] = &[
             METADATA,
             NAMES,
             NET,
+            PANICS,
             PKI,
             "cluster/src/placement",
             RETAINED,

@@ -61,6 +61,13 @@ pub enum Item {
     Session(BackupEntry),
     /// What is queued for a session.
     Queue(SavedSession),
+    /// The cluster's certificate authority, which clients trust. If a backup has it, it is the first item.
+    Authority {
+        /// Its certificate, PEM.
+        certificate_pem: String,
+        /// Its private key, encrypted like the keys of the brokers.
+        sealed_key: Bytes,
+    },
 }
 
 /// A retained message.

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use super::MetaPort;
 use crate::consensus::{BoxFuture, ProposeError};
 use crate::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, NodeLife};
 use crate::level::Level;
-use crate::metadata::{CommandBody, Metadata, NodeCard, Outcome};
+use crate::metadata::{CommandBody, Metadata, NodeCard, Outcome, State};
 use crate::sessions::ShardLimits;
 
 /// Implements [`MetaPort`] with the real metadata, for one node.
@@ -20,6 +21,8 @@ pub struct NodeMetadata {
     card: NodeCard,
     begin: Begin,
     offers: Mutex<Offers>,
+    /// See [`NodeMetadata::register_before_catching_up`].
+    early: watch::Sender<bool>,
 }
 
 /// Records on disk, before it returns, that the node is about to register. Gets the last incarnation in the metadata
@@ -61,7 +64,24 @@ impl Offers {
 impl NodeMetadata {
     /// The port of `node`, which registers with `card` after it has called `begin`.
     pub fn new(metadata: Metadata, node: NodeId, card: NodeCard, begin: Begin) -> Self {
-        Self { metadata, node, card, begin, offers: Mutex::default() }
+        Self { metadata, node, card, begin, offers: Mutex::default(), early: watch::Sender::new(false) }
+    }
+
+    /// Whether this node may register before it has the metadata. A leader of release 0.1.0 or earlier sends the metadata
+    /// only to nodes that have registered.
+    pub fn register_before_catching_up(&self, early: bool) {
+        self.early.send_replace(early);
+    }
+
+    /// The metadata with which this node registers. From its registration on, all nodes wait for this one. So it first
+    /// shows by a read that the leader reaches it, and that it has caught up.
+    async fn caught_up(&self) -> Result<Arc<State>, ProposeError> {
+        let mut early = self.early.subscribe();
+        tokio::select! {
+            biased;
+            read = self.metadata.read() => read,
+            _ = early.wait_for(|early| *early) => Ok(self.metadata.view()),
+        }
     }
 
     async fn begin(&self, last: Incarnation, next: Incarnation) -> Result<(), ProposeError> {
@@ -150,15 +170,7 @@ impl MetaPort for NodeMetadata {
 
     fn register(&self) -> BoxFuture<'_, Result<NodeLife, ProposeError>> {
         async move {
-            let known = self.metadata.view();
-            // The leader learns a node's address from the registration. So it cannot send the metadata to a node that
-            // has just joined or has a new address. Then the node relies on what it knows.
-            let ask = known.node(self.node).is_some() && self.offers.lock().refusals == 0;
-            let view = match if ask { self.metadata.read().await } else { Ok(known.clone()) } {
-                Ok(view) => view,
-                Err(ProposeError::Unavailable) => known,
-                Err(error) => return Err(error),
-            };
+            let view = self.caught_up().await?;
             let last = view.node(self.node).map_or(Incarnation(0), |record| record.incarnation);
             let incarnation = self.offers.lock().next(last);
             self.begin(last, incarnation).await?;

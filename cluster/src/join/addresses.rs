@@ -11,13 +11,12 @@ use rookery_proto::join::addresses_server::{Addresses, AddressesServer};
 use rookery_proto::join::{NodeAddress, NodeAddresses};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tonic::{Code, Request, Response, Status};
 
-use super::client::channel_over;
+use super::client::member_at;
 use crate::ids::NodeId;
 use crate::net::{PeerGate, SharedNet, TlsPeerChannels};
-use crate::pki::{NodeTls, node_of};
+use crate::pki::NodeTls;
 
 /// Nodes that are asked at a time.
 const ASKED: usize = 8;
@@ -66,24 +65,15 @@ impl AddressExchange {
     }
 
     async fn ask(&self, at: &str) -> Result<(), String> {
-        let tcp = self.net.connect(at).await.map_err(|e| e.to_string())?;
-        let name = self.tls.server_name(self.own()).map_err(|e| e.to_string())?;
-        let connected = TlsConnector::from(self.tls.any_client_config()).connect(name, tcp).await;
-        let stream = connected.map_err(|e| e.to_string())?;
-        let certificates = stream.get_ref().1.peer_certificates().unwrap_or_default();
-        let found = certificates
-            .first()
-            .and_then(|leaf| node_of(leaf).ok().flatten())
-            .ok_or("its certificate is not a node's")?;
-        if found.node == self.own() {
+        let (found, channel) = member_at(&*self.net, &self.tls, at).await?;
+        if found == self.own() {
             return Ok(());
         }
-        let channel = channel_over(stream).await.map_err(|e| e.to_string())?;
         let mut client = AddressesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
         match client.exchange(self.tell()).await {
             Ok(answer) => self.hear(answer.into_inner()),
             // A node of the first release does not know this call, but its own address is confirmed.
-            Err(status) if status.code() == Code::Unimplemented => self.take(found.node, at.to_owned(), Duration::ZERO),
+            Err(status) if status.code() == Code::Unimplemented => self.take(found, at.to_owned(), Duration::ZERO),
             Err(status) => return Err(status.to_string()),
         }
         Ok(())

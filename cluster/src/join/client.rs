@@ -19,9 +19,9 @@ use tonic::{Code, Status};
 
 use super::{JoinError, JoinToken, NodeFiles, Standing};
 use crate::clock::SharedClock;
-use crate::ids::{Incarnation, NodeId};
-use crate::net::{BoxStream, Net};
-use crate::pki::{ALPN_JOIN, CaHash, ClusterSecrets, KeyAndRequest, join_client_config};
+use crate::ids::{ClusterId, Incarnation, NodeId};
+use crate::net::{BoxStream, Net, plain};
+use crate::pki::{ALPN_JOIN, CaHash, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, join_client_config, node_of};
 
 /// Time limit for connecting and verifying the other side.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -90,22 +90,23 @@ async fn ask(
     pin: CaHash,
     request: proto::JoinRequest,
 ) -> Result<proto::JoinReply, JoinError> {
-    let channel = open(net, clock, at, pin).await?;
+    let channel = open(net, clock, at, pin, None).await?;
     match timeout(CALL_TIMEOUT, JoinClient::new(channel).join(request)).await {
         Ok(answer) => Ok(answer.map_err(|status| refused(at, &status))?.into_inner()),
         Err(_) => Err(JoinError::Unavailable("no answer in time".to_owned())),
     }
 }
 
-/// Asks the node at `at` what it knows about `node`. Its cluster must have the authority with the hash `pin`.
+/// Asks the node at `at` what it knows about a node. It must belong to the same cluster, whose authority has
+/// the hash `pin`.
 pub async fn standing(
     net: &dyn Net,
     clock: SharedClock,
     at: &str,
     pin: CaHash,
-    node: NodeId,
+    NodeName { node, cluster }: NodeName,
 ) -> Result<Standing, JoinError> {
-    let channel = open(net, &clock, at, pin).await?;
+    let channel = open(net, &clock, at, pin, Some(cluster)).await?;
     let mut client = JoinClient::new(channel);
     match timeout(CONNECT_TIMEOUT, client.standing(proto::StandingRequest { node: node.0 })).await {
         Ok(Ok(answer)) => {
@@ -124,11 +125,20 @@ pub async fn standing(
     }
 }
 
-async fn open(net: &dyn Net, clock: &SharedClock, at: &str, pin: CaHash) -> Result<Channel, JoinError> {
+async fn open(
+    net: &dyn Net,
+    clock: &SharedClock,
+    at: &str,
+    pin: CaHash,
+    cluster: Option<ClusterId>,
+) -> Result<Channel, JoinError> {
     let stream = match timeout(CONNECT_TIMEOUT, connect(net, clock.clone(), at, pin)).await {
         Ok(connected) => connected?,
         Err(_) => return Err(unreachable(at, "no answer in time")),
     };
+    if cluster.is_some() && name_of(&stream).map(|name| name.cluster) != cluster {
+        return Err(JoinError::WrongAuthority { at: at.to_owned() });
+    }
     channel_over(stream).await.map_err(|e| version(at, e))
 }
 
@@ -156,8 +166,24 @@ fn handshake_failed(at: &str, error: &io::Error) -> JoinError {
     }
 }
 
+/// Connects as a member to whichever node of this cluster is at `at`. An error is in the words of an operator.
+pub(super) async fn member_at(net: &dyn Net, tls: &NodeTls, at: &str) -> Result<(NodeId, Channel), String> {
+    let own = tls.name();
+    let name = tls.server_name(own.node).map_err(|e| e.to_string())?;
+    let tcp = net.connect(at).await.map_err(|e| plain(&e))?;
+    let stream = TlsConnector::from(tls.any_client_config()).connect(name, tcp).await.map_err(|e| plain(&e))?;
+    let found = name_of(&stream).filter(|found| found.cluster == own.cluster);
+    let found = found.ok_or("a node of another cluster answers there")?;
+    Ok((found.node, channel_over(stream).await.map_err(|e| e.to_string())?))
+}
+
+/// The node at the other end. A restored cluster shares its authority with the old one, so the name must be checked.
+fn name_of(stream: &Tls) -> Option<NodeName> {
+    node_of(stream.get_ref().1.peer_certificates()?.first()?).ok().flatten()
+}
+
 /// gRPC over an existing connection. It never reconnects, because only this connection was verified.
-pub(super) async fn channel_over(stream: Tls) -> Result<Channel, tonic::transport::Error> {
+async fn channel_over(stream: Tls) -> Result<Channel, tonic::transport::Error> {
     let stream = Mutex::new(Some(stream));
     let connector = tower::service_fn(move |_: Uri| {
         let taken = stream.lock().take().map(TokioIo::new);

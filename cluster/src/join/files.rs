@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::JoinError;
 use crate::clock::{SharedClock, UnixMillis};
 use crate::ids::{ClusterId, NodeId};
-use crate::pki::{ClusterCa, ClusterSecrets, KeyAndRequest, NodeTls, PkiError};
+use crate::pki::{ClusterCa, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, PkiError};
 use crate::rng::Rng;
 
 const FORMAT: u32 = 1;
@@ -81,11 +81,22 @@ impl NodeFiles {
         now: UnixMillis,
         rng: &dyn Rng,
     ) -> Result<(NodeFiles, ClusterCa), PkiError> {
-        let (cluster, node) = (ClusterId(rng.u128()), NodeId(1));
-        let ca = ClusterCa::generate(cluster, now, rng)?;
+        let ca = ClusterCa::generate(ClusterId(rng.u128()), now, rng)?;
+        Ok((Self::found_with(&ca, name, hosts, now, rng)?, ca))
+    }
+
+    /// Like [`NodeFiles::found`], with an authority that exists.
+    pub fn found_with(
+        ca: &ClusterCa,
+        name: &str,
+        hosts: &[String],
+        now: UnixMillis,
+        rng: &dyn Rng,
+    ) -> Result<NodeFiles, PkiError> {
+        let (cluster, node) = (ca.cluster(), NodeId(1));
         let KeyAndRequest { key_pem, request_pem } = KeyAndRequest::generate()?;
         let cert_pem = ca.issue_node_cert(&request_pem, node, hosts, now, rng)?;
-        let files = NodeFiles {
+        Ok(NodeFiles {
             cluster,
             node,
             name: name.to_owned(),
@@ -94,8 +105,12 @@ impl NodeFiles {
             cert_pem,
             key_pem,
             secrets: ClusterSecrets::generate(rng),
-        };
-        Ok((files, ca))
+        })
+    }
+
+    /// The name in this node's certificate.
+    pub fn node_name(&self) -> NodeName {
+        NodeName { node: self.node, cluster: self.cluster }
     }
 
     /// Reads the files from the data directory. `None` if the node has not joined a cluster yet.

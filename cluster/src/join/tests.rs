@@ -13,6 +13,7 @@ use tonic::service::Routes;
 
 use super::*;
 use crate::clock::UnixMillis;
+use crate::ids::ClusterId;
 use crate::net::{Net, PeerChannels, PeerServer, Purpose, TlsPeerChannels, TokioNet, serve_peers};
 use crate::pki::tests::{CLUSTER, ca, clock, now, tls};
 use crate::pki::{CaHash, ClusterCa, KeyAndRequest, NODE_CERT_LIFETIME, NodeTls};
@@ -62,13 +63,16 @@ impl JoinAuthority for Authority {
 #[tokio::test]
 async fn anybody_may_ask_whether_a_node_was_removed() {
     let cluster = cluster().await;
-    let ask = async |node| standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, NodeId(node)).await;
+    let name = |node, cluster| crate::pki::NodeName { node: NodeId(node), cluster };
+    let ask = async |node| standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(node, CLUSTER)).await;
     let member = Standing::Member { incarnation: Incarnation(4), live: true, address: "one:1".to_owned() };
     assert_eq!(ask(1).await.unwrap(), member);
     assert_eq!(ask(9).await.unwrap(), Standing::Removed);
     assert_eq!(ask(100).await.unwrap(), Standing::Unknown);
-    let other = standing(&TokioNet, clock(), &cluster.at, CaHash([7; 32]), NodeId(9)).await.unwrap_err();
+    let other = standing(&TokioNet, clock(), &cluster.at, CaHash([7; 32]), name(9, CLUSTER)).await.unwrap_err();
     assert!(matches!(other, JoinError::WrongAuthority { .. }), "another cluster's answer must not count: {other}");
+    let restored = standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(9, ClusterId(1))).await;
+    assert!(matches!(restored, Err(JoinError::WrongAuthority { .. })), "nor with the same authority: {restored:?}");
 }
 
 impl Authority {

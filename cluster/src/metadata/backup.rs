@@ -1,7 +1,7 @@
 //! The part of the metadata that a backup holds, and how a new cluster takes it.
 //!
-//! Nodes, leases, the placement, join tokens and the certificate authority are left out. A restored cluster has new
-//! ones. So nodes of the old cluster cannot join by mistake.
+//! The cluster's ID, nodes, leases, the placement and join tokens are left out. A restored cluster has new ones. So
+//! nodes of the old cluster cannot join by mistake.
 
 use std::ops::Bound;
 use std::sync::Arc;

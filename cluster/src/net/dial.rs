@@ -1,5 +1,6 @@
 //! How a connection to a peer is made: TCP, directly or through a third node, and mutual TLS over it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -59,6 +60,8 @@ pub(super) struct Dialer {
     turns: watch::Sender<u64>,
     pub(super) distances: SharedDistances,
     ears: Mutex<Vec<Ear>>,
+    /// For the peers whose last connection failed: the address that was tried, and why.
+    failures: Mutex<BTreeMap<NodeId, (String, String)>>,
 }
 
 /// What is heard on one connection.
@@ -83,6 +86,7 @@ impl Dialer {
             turns: watch::Sender::new(0),
             distances: SharedDistances::default(),
             ears: Mutex::default(),
+            failures: Mutex::default(),
         })
     }
 
@@ -90,6 +94,7 @@ impl Dialer {
         self.book.lock().retain(there);
         self.distances.lock().retain(there);
         self.ways.lock().retain(there);
+        self.failures.lock().retain(|peer, _| there(*peer));
     }
 
     pub(super) fn address(&self, peer: NodeId) -> Option<String> {
@@ -152,9 +157,11 @@ impl Dialer {
         match &dialled {
             Ok(_) => {
                 self.ways(|ways| ways.reached(peer));
+                self.failures.lock().remove(&peer);
                 tracing::info!(target: ENDED, %peer, "node {} is reachable again", named(peer));
             }
             Err(error) => {
+                self.failures.lock().extend(self.address(peer).map(|at| (peer, (at, plain(error)))));
                 self.log(peer, error);
                 self.suspect(peer);
             }
@@ -235,6 +242,14 @@ impl Dialer {
         relays
     }
 
+    /// Why no connection reaches `peer` at its current address, neither directly nor through another node.
+    pub(super) fn failure(&self, peer: NodeId) -> Option<String> {
+        let address = self.address(peer)?;
+        let failed = self.failures.lock().get(&peer).filter(|(at, _)| *at == address).map(|(_, why)| why.clone());
+        // Callers give a dial up before the system does.
+        failed.or_else(|| self.ways(|ways| ways.is_lost(peer)).then(|| plain(&io::ErrorKind::TimedOut.into())))
+    }
+
     /// The far side's refusal arrives here as an alert, after what TLS 1.3 took for a good handshake.
     pub(super) fn log(&self, peer: NodeId, error: &io::Error) {
         let at = self.address(peer).map(|at| format!(" at {at}")).unwrap_or_default();
@@ -243,7 +258,10 @@ impl Dialer {
 }
 
 /// The words of an operator for why a connection failed.
-fn plain(error: &io::Error) -> String {
+pub fn plain(error: &io::Error) -> String {
+    if let Some(rustls::Error::InvalidCertificate(_)) = error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        return "another node or program answers there".to_owned();
+    }
     match error.kind() {
         io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
         io::ErrorKind::ConnectionReset => "connection reset".to_owned(),

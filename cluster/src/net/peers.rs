@@ -108,6 +108,11 @@ impl TlsPeerChannels {
         self.dialer.ways(|ways| ways.relayed().collect())
     }
 
+    /// Why this node reaches `peer` neither directly nor through another node, in the words of an operator.
+    pub fn failure(&self, peer: NodeId) -> Option<String> {
+        self.dialer.failure(peer)
+    }
+
     /// Counts since the start.
     pub fn link_stats(&self) -> &LinkStats {
         &self.dialer.stats

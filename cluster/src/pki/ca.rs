@@ -90,6 +90,11 @@ impl ClusterCa {
         Ok(Self { cluster, issuer, der, pem: cert_pem.to_owned() })
     }
 
+    /// The cluster for whose nodes it signs.
+    pub fn cluster(&self) -> ClusterId {
+        self.cluster
+    }
+
     /// The authority's certificate, PEM.
     pub fn cert_pem(&self) -> &str {
         &self.pem

@@ -836,9 +836,12 @@ pub struct StatusReply {
     /// Problems that clients may notice soon, each with what to do.
     #[prost(string, repeated, tag = "10")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What is wrong now, as the answering node sees it; empty if all is well.
+    /// What is wrong now, as the answering node and the other live nodes see it; empty if all is well.
     #[prost(string, repeated, tag = "11")]
     pub problems: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The further losses after which the cluster still serves all clients, such as `one node; not the region eu`.
+    #[prost(string, tag = "12")]
+    pub bears: ::prost::alloc::string::String,
 }
 /// The distance between two nodes.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -32,6 +32,7 @@ impl Cluster for GrpcApi {
             round_trips: view.round_trips.into_iter().map(round_trip).collect(),
             warnings: view.warnings,
             problems: view.problems,
+            bears: view.bears,
         }))
     }
 

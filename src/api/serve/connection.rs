@@ -17,6 +17,7 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use rookery_broker::budgets::{NoMemory, Payer};
 use rookery_cluster::net::BoxStream;
+use rookery_cluster::panics::catch_in;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, timeout};
 
@@ -94,14 +95,19 @@ impl Site {
 
     async fn answer(self: Arc<Self>, mut open: Open, mut request: Request<Incoming>) -> Response<Body> {
         let is_old = request.version() <= Version::HTTP_11;
-        let mut response = match self.admit(&mut open, &request) {
-            Ok(()) => {
-                request.extensions_mut().insert(open.connection().clone());
-                let Ok(response) = TowerToHyperService::new(self.routes.clone()).call(request).await;
-                response
-            }
+        let uri = request.uri().clone();
+        let answered = catch_in(async {
+            self.admit(&mut open, &request)?;
+            request.extensions_mut().insert(open.connection().clone());
+            let Ok(response) = TowerToHyperService::new(self.routes.clone()).call(request).await;
+            Ok(response)
+        });
+        let bug =
+            || ApiError::new(ApiErrorKind::Internal, "bug: the call broke off, and may or may not have taken effect");
+        let mut response = match answered.await.unwrap_or_else(|| Err(bug())) {
+            Ok(response) => response,
             Err(error) if self.protocol == Protocol::Grpc => grpc::status(error).into_http(),
-            Err(error) => rest::refusal(request.uri().path(), error),
+            Err(error) => rest::refusal(uri.path(), error),
         };
         // Many devices send one request and then leave their connection open. HTTP/2 has no such header.
         if is_old && open.connection().should_leave() {

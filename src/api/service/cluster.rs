@@ -27,7 +27,7 @@ const REMOVAL: Duration = Duration::from_secs(15);
 impl Service {
     pub(super) async fn cluster(&self, caller: Caller<'_>, action: Action) -> Result<Reply, ApiError> {
         match action {
-            Action::Status => Ok(Reply::Status(self.status())),
+            Action::Status => Ok(Reply::Status(self.status().await)),
             Action::Members => Ok(Reply::Members(self.members())),
             Action::CreateJoinToken { seconds, uses } => self.create_join_token(caller, seconds, uses).await,
             Action::RemoveNode { node } => self.remove_node(caller, &node).await,
@@ -59,22 +59,33 @@ impl Service {
         Ok(Reply::Backup(part))
     }
 
-    fn status(&self) -> StatusView {
+    async fn status(&self) -> StatusView {
+        let reports = self.0.cluster.reports().await;
         let (cluster, state) = (&self.0.cluster, self.0.metadata.view());
         let (members, groups) = (cluster.members(), cluster.groups());
         let (ready, settled) = (cluster.ready(), cluster.settled());
-        let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups };
+        let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &reports };
+        let warnings = [seen.warnings(), cluster.warnings(), self.warning_of_expiry().into_iter().collect()].concat();
         StatusView {
             node: cluster.me(),
             version: env!("CARGO_PKG_VERSION"),
             problems: seen.problems(&ready, &settled),
+            bears: seen.bears(),
             ready,
             settled,
             leases: state.nodes().map(|node| lease(node)).collect(),
             groups: groups.into_iter().map(|(id, status)| GroupView { id, status }).collect(),
             round_trips: cluster.round_trips(),
-            warnings: cluster.warnings().into_iter().chain(self.warning_of_expiry()).collect(),
+            warnings,
         }
+    }
+
+    pub(super) fn lost_majority(&self, certain: bool) -> Option<ApiError> {
+        let (state, cluster) = (self.0.metadata.view(), &self.0.cluster);
+        let (members, groups) = (cluster.members(), cluster.groups());
+        let seen =
+            Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &Default::default() };
+        seen.lost_majority(certain).map(|message| ApiError::new(ApiErrorKind::NoMajority, message))
     }
 
     fn members(&self) -> Vec<MemberView> {

@@ -1,7 +1,13 @@
 //! Says what is wrong with the cluster, for the person who has to repair it.
 
+mod links;
+mod losses;
+
+use std::collections::BTreeMap;
+
 use rookery_cluster::consensus::GroupStatus;
 use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::{Member, MemberState};
 use rookery_cluster::metadata::{Lease, NodeRecord, State};
 
@@ -17,6 +23,29 @@ pub(super) struct Seen<'a> {
     pub(super) members: &'a [Member],
     /// By ID; the first one is the metadata group.
     pub(super) groups: &'a [(GroupId, GroupStatus)],
+    /// Of the nodes that were asked; `None` if one did not answer.
+    pub(super) reports: &'a BTreeMap<NodeId, Option<Report>>,
+}
+
+/// Such as `session shards 3 and 7`.
+pub fn shards_named(shards: &[GroupId]) -> String {
+    numbered("session shard", shards)
+}
+
+/// Such as `group 3`, or `groups 1, 2 and 3`.
+fn numbered(noun: &str, groups: &[GroupId]) -> String {
+    let mut words: Vec<String> = groups.iter().take(NAMED).map(GroupId::to_string).collect();
+    words.extend((groups.len() > NAMED).then(|| format!("{} more", groups.len() - NAMED)));
+    format!("{noun}{} {}", if groups.len() == 1 { "" } else { "s" }, listed(&words))
+}
+
+/// Such as `a, b and c`.
+fn listed(words: &[String]) -> String {
+    match words.split_last() {
+        Some((last, [])) => last.clone(),
+        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+        None => String::new(),
+    }
 }
 
 impl Seen<'_> {
@@ -48,15 +77,13 @@ impl Seen<'_> {
         let mut problems: Vec<String> =
             self.lost_majority(true).or_else(|| self.lost_majority(false)).into_iter().collect();
         problems.extend(self.state.nodes().filter_map(|node| self.problem_of(node)));
+        problems.extend(self.unreached());
         let held = || self.groups.iter().filter(|(_, status)| status.replica);
-        let leaderless: Vec<String> =
-            held().filter(|(_, status)| status.leader.is_none()).map(|(id, _)| id.to_string()).collect();
+        let leaderless: Vec<GroupId> =
+            held().filter(|(_, status)| status.leader.is_none()).map(|(id, _)| *id).collect();
         if !leaderless.is_empty() {
-            let (groups, have) = if leaderless.len() == 1 { ("group", "has") } else { ("groups", "have") };
-            let more = leaderless.len().saturating_sub(NAMED);
-            let rest = if more > 0 { format!(" and {more} more") } else { String::new() };
-            let named: Vec<String> = leaderless.into_iter().take(NAMED).collect();
-            problems.push(format!("{groups} {}{rest} {have} no leader", named.join(", ")));
+            let have = if leaderless.len() == 1 { "has" } else { "have" };
+            problems.push(format!("{} {have} no leader", numbered("group", &leaderless)));
         }
         problems.extend(held().filter_map(|(id, status)| {
             let why = status.stopped.as_ref()?;
@@ -69,6 +96,11 @@ impl Seen<'_> {
         problems
     }
 
+    /// What does not stop the cluster now, but may soon.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        [self.weak_links(), self.weak_layout()].concat()
+    }
+
     fn problem_of(&self, node: &NodeRecord) -> Option<String> {
         let named = match node.card.addresses.peer.as_str() {
             "" => format!("node {}", node.name),
@@ -77,8 +109,10 @@ impl Seen<'_> {
         let down = node.id != self.own && self.state_of(node.id) == Some(MemberState::Down);
         match node.lease {
             _ if self.state.is_leaving(node.id) => Some(format!("{named} is being removed")),
-            Lease::Never => Some(format!("{named} has joined, but was never started")),
-            Lease::Live if down => Some(format!("{named} is down or cut off")),
+            Lease::Never => Some(format!("{named} has joined, but was never started, or the others do not reach it")),
+            Lease::Live if down || self.reports.get(&node.id) == Some(&None) => {
+                Some(format!("{named} is down or cut off"))
+            }
             Lease::Live => None,
             _ if down => Some(format!("{named} is down")),
             _ => Some(format!("{named} has no lease: it is down, or does not reach the others")),
@@ -86,84 +120,18 @@ impl Seen<'_> {
     }
 
     fn state_of(&self, node: NodeId) -> Option<MemberState> {
+        // The failure detector also misses a node that only UDP does not reach.
+        if self.reports.get(&node).is_some_and(Option::is_some) {
+            return Some(MemberState::Up);
+        }
         self.members.iter().find(|member| member.life.node == node).map(|member| member.state)
     }
 
     fn names(&self, nodes: &[NodeId]) -> String {
         let name = |id: &NodeId| self.state.node(*id).map_or_else(|| format!("node {id}"), |node| node.name.clone());
-        let names: Vec<String> = nodes.iter().map(name).collect();
-        match names.split_last() {
-            Some((last, [])) => last.clone(),
-            Some((last, others)) => format!("{} and {last}", others.join(", ")),
-            None => String::new(),
-        }
+        listed(&Vec::from_iter(nodes.iter().map(name)))
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use rookery_cluster::clock::UnixMillis;
-    use rookery_cluster::ids::{Incarnation, LogIndex, NodeLife, RequestId};
-    use rookery_cluster::metadata::{Command, CommandBody, NodeCard, apply};
-
-    use super::*;
-
-    fn state() -> State {
-        let mut state = State::default();
-        let name = |n: u8| char::from(b'a' - 1 + n).to_string();
-        let add = |n: u8| {
-            let (name, key_hash) = (name(n), [n; 32]);
-            CommandBody::AddNode { name, key_hash, join_token: None, voter_eligible: true }
-        };
-        let start = |n: u64| {
-            let (node, incarnation, card) = (NodeId(n), Incarnation(1), NodeCard::default());
-            CommandBody::RegisterIncarnation { node, incarnation, card }
-        };
-        for (n, body) in (1..=3).map(add).chain((1..=3).map(start)).enumerate() {
-            let command = Command { request_id: RequestId(n as u128 + 1), at: UnixMillis(1), body };
-            apply(&mut state, LogIndex(n as u64 + 1), &command).into_result().unwrap();
-        }
-        state
-    }
-
-    fn member(node: u64, state: MemberState) -> Member {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-        Member { life, address: ([127, 0, 0, 1], 7946).into(), state, card: None }
-    }
-
-    fn metadata(leader: Option<u64>) -> Vec<(GroupId, GroupStatus)> {
-        let (leader, voters) = (leader.map(NodeId), (1..=3).map(NodeId).collect());
-        vec![(GroupId::METADATA, GroupStatus { leader, voters, replica: true, ..GroupStatus::default() })]
-    }
-
-    #[test]
-    fn who_is_missing_for_a_majority_is_named() {
-        use MemberState::{Down, Suspect, Up};
-        let state = state();
-        let lost = |members: &[Member], leader, certain| {
-            Seen { own: NodeId(1), state: &state, members, groups: &metadata(leader) }.lost_majority(certain)
-        };
-        let two = "no majority: b and c are down or cut off. Start one of them";
-        assert_eq!(lost(&[member(2, Down), member(3, Down)], Some(1), true).as_deref(), Some(two));
-        assert_eq!(lost(&[member(2, Down), member(3, Suspect)], None, true), None);
-        assert_eq!(lost(&[member(2, Down), member(3, Up)], Some(3), true), None);
-        assert_eq!(lost(&[], None, true), None, "a node that has just started knows nothing yet");
-        assert_eq!(lost(&[], None, false).as_deref(), Some(two));
-        assert_eq!(lost(&[], Some(2), false), None);
-    }
-
-    #[test]
-    fn a_healthy_cluster_has_no_problems_and_another_lists_them() {
-        use MemberState::{Down, Up};
-        let state = state();
-        let problems = |members: &[Member], groups: &[_], ready: Readiness, settled: Readiness| {
-            Seen { own: NodeId(1), state: &state, members, groups }.problems(&ready, &settled)
-        };
-        let up = [member(2, Up), member(3, Up)];
-        assert_eq!(problems(&up, &metadata(Some(1)), Ok(()), Ok(())), [""; 0]);
-        let moving = "not everything is in place yet: 3 groups are yet to be placed";
-        assert_eq!(problems(&up, &metadata(Some(1)), Ok(()), Err("3 groups are yet to be placed".into())), [moving]);
-        let one = problems(&[member(2, Down), member(3, Up)], &metadata(None), Err("why".into()), Err("x".into()));
-        assert_eq!(one, ["node b is down or cut off", "group 0 has no leader", "this node serves no clients: why"]);
-    }
-}
+mod tests;

@@ -25,6 +25,7 @@ mod request;
 mod revocations;
 mod tokens;
 
+pub use health::shards_named;
 pub use ingests::IngestPort;
 pub(super) use messages::{Barred, Shown};
 pub use ports::{ClusterView, Everywhere, Readiness};
@@ -278,13 +279,6 @@ impl Service {
     fn explained(&self, error: ProposeError) -> ApiError {
         let missing = if error == ProposeError::Unavailable { self.lost_majority(false) } else { None };
         missing.unwrap_or_else(|| error.into())
-    }
-
-    fn lost_majority(&self, certain: bool) -> Option<ApiError> {
-        let (state, cluster) = (self.0.metadata.view(), &self.0.cluster);
-        let (members, groups) = (cluster.members(), cluster.groups());
-        let seen = health::Seen { own: cluster.me(), state: &state, members: &members, groups: &groups };
-        seen.lost_majority(certain).map(|message| ApiError::new(ApiErrorKind::NoMajority, message))
     }
 
     /// Writes the command that `command` makes from the state. If this request was carried out before, returns the

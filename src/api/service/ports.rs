@@ -1,9 +1,12 @@
 //! What the service needs from the rest of the node.
 
+use std::collections::BTreeMap;
+
 use rookery_cluster::consensus::{BoxFuture, GroupStatus};
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
 
 use super::IngestPort;
@@ -33,6 +36,10 @@ pub trait ClusterView: Send + Sync + 'static {
     fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
     /// Problems that clients may notice soon, with what to do.
     fn warnings(&self) -> Vec<String>;
+    /// What this node and each other live node do not reach; `None` for a node that does not answer.
+    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
+        Box::pin(async { BTreeMap::new() })
+    }
     /// What `nodes` say about clients, and which of the nodes did not answer in time.
     fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
         Box::pin(async { (ClientsFound::default(), nodes) })

@@ -13,6 +13,7 @@ use super::super::disk_space;
 use super::super::figures::NodeFigures;
 use super::super::homes::SessionSaver;
 use super::super::hubs;
+use super::super::links::Links;
 use super::super::retiring;
 use super::super::sweep::sweep;
 use super::super::visitors::Visitors;
@@ -89,6 +90,18 @@ pub(super) fn keep_certificate(
     let ask = renewal(authority.clone(), files.node, hosts.clone());
     let data = config.node.data_dir.clone();
     tasks.spawn(keep_renewed(tls, data, files.key_pem.clone(), hosts, ask, authority.clock.clone()));
+}
+
+/// What this node knows of its links to the others.
+pub(super) fn links(
+    own: NodeId,
+    clock: &SharedClock,
+    metadata: &Metadata,
+    peers: &Arc<TlsPeerChannels>,
+    shards: Arc<Shards>,
+) -> Arc<Links> {
+    let (clock, metadata, peers) = (clock.clone(), metadata.clone(), peers.clone());
+    Arc::new(Links { own, clock, metadata, peers, shards, found: Default::default() })
 }
 
 /// What sends requests to URLs of tenants.
@@ -184,6 +197,7 @@ impl Node {
         let net: SharedNet = Arc::new(TokioNet);
         let (members, running) = swim::start(swim, net, self.clock.clone(), self.rng.clone()).await?;
         tasks.spawn(datagrams::announce(members.clone(), names));
+        tasks.spawn(self.admin.links.clone().watch_datagrams(members.clone()));
         Ok((members, running))
     }
 
