@@ -122,8 +122,11 @@ impl Hook {
         let holder = parts.state.borrow().holder(self.broker);
         let _permit = tokio::time::timeout(DEADLINE, requests.take(holder, 1)).await.map_err(busy)?;
         let body = batch::body(&self.host, messages);
-        let request =
-            Request { timeout: rest(), ..signed::request(key, parts.clock.wall(), &self.url, body, ANSWER_MOST) };
+        let request = Request {
+            timeout: rest(),
+            holder: Some(holder),
+            ..signed::request(key, parts.clock.wall(), &self.url, body, ANSWER_MOST)
+        };
         let mut answer = parts.web.send(request.clone()).await;
         if self.repeats && matches!(answer, Err(OutboundError::Failed { .. })) {
             // Servers close idle connections, sometimes just when a request is on its way.

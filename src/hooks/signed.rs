@@ -33,5 +33,13 @@ pub fn request(key: &SigningKey, now: UnixMillis, url: &str, body: Vec<u8>, most
         ("x-signature-key-id", key.kid.to_string()),
     ];
     let headers = headers.map(|(name, value)| (name.to_owned(), value)).into();
-    Request { url: url.to_owned(), method: Method::POST, headers, body: body.into(), timeout: DEADLINE, most }
+    Request {
+        url: url.to_owned(),
+        method: Method::POST,
+        headers,
+        body: body.into(),
+        timeout: DEADLINE,
+        most,
+        holder: None,
+    }
 }

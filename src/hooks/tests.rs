@@ -187,6 +187,7 @@ async fn the_answer_to_a_small_request_may_have_16_mib() {
     world.ask(A, &[1]);
     world.told().await;
     assert_eq!(world.web.0.lock()[0].most, 16 << 20);
+    assert_eq!(world.web.0.lock()[0].holder, Some(world.state.borrow().holder(A)), "in the broker's share");
 }
 
 #[tokio::test]

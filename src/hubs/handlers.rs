@@ -188,7 +188,7 @@ impl Hubs {
 
     async fn exchange(&self, limits: &OfHub, request: Request) -> Result<Response, OutboundError> {
         let _turn = self.handlers.requests.take(limits.holder, 1).await;
-        self.parts.web.send(request).await
+        self.parts.web.send(Request { holder: Some(limits.holder), ..request }).await
     }
 
     /// Checks that the handler with the URL `template` wants events from `origin`. So nobody can aim a hub at a
@@ -228,7 +228,7 @@ impl Hubs {
 }
 
 fn request(url: String, method: Method, headers: Pairs, body: Bytes, timeout: Duration) -> Request {
-    Request { url, method, headers, body, timeout, most: MAX_MESSAGE_BYTES }
+    Request { url, method, headers, body, timeout, most: MAX_MESSAGE_BYTES, holder: None }
 }
 
 fn outcome(answer: &Answer) -> &'static str {

@@ -40,6 +40,7 @@ pub async fn ask(
         body: Bytes::from(question(asked, broker).to_string()),
         timeout: ANSWER,
         most: MOST,
+        holder: None,
     };
     let turn = tokio::time::timeout(TURN, waiting.turn()).await;
     let _turn = turn.map_err(|_| "too many clients wait for the login server".to_owned())?;

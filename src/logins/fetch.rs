@@ -34,7 +34,7 @@ const MOST: usize = 256 << 10;
 pub async fn fetch_keys(outbound: &Outbound, url: &str) -> Result<Vec<LoginKey>, String> {
     let headers = vec![("accept".to_owned(), "application/json".to_owned())];
     let (method, body) = (Method::GET, Bytes::new());
-    let request = Request { url: url.to_owned(), method, headers, body, timeout: ANSWER, most: MOST };
+    let request = Request { url: url.to_owned(), method, headers, body, timeout: ANSWER, most: MOST, holder: None };
     let answer = outbound.send(request).await.map_err(|error| error.to_string())?;
     if answer.status != 200 {
         return Err(format!("the server answered with status {}", answer.status));

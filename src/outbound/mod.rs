@@ -6,6 +6,7 @@
 //! Redirects are not followed, and proxies in the environment are not used.
 
 mod address;
+mod body;
 mod error;
 mod names;
 mod shown;
@@ -19,9 +20,10 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
+use rookery_cluster::quota::{Holder, Quota};
 use tokio::runtime::Runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -32,6 +34,7 @@ pub use reqwest::Method;
 pub use shown::without_secrets;
 
 use crate::config::OutboundConfig;
+use body::Body;
 use names::CheckedNames;
 
 /// Requests at a time, of all tenants together: each may need a connection, and so a file descriptor. Further requests
@@ -67,6 +70,8 @@ pub struct Request {
     pub timeout: Duration,
     /// Most bytes of the answer's body.
     pub most: usize,
+    /// In whose share of the node's memory a large answer counts. `None` if `most` is small.
+    pub holder: Option<Holder>,
 }
 
 /// The answer of the server, whatever its status. A redirect is an answer like any other.
@@ -104,6 +109,7 @@ pub struct Outbound {
     secure_names: CheckedNames,
     authorities: Vec<Certificate>,
     permits: Semaphore,
+    large_answers: Quota,
     /// Only `drop` takes it.
     runtime: Option<Runtime>,
 }
@@ -128,6 +134,7 @@ impl Outbound {
             secure_names,
             authorities,
             permits: Semaphore::new(REQUESTS),
+            large_answers: Quota::new(body::LARGE_ANSWERS),
             runtime: Some(runtime.map_err(|error| format!("cannot start a thread: {error}"))?),
         })
     }
@@ -153,7 +160,8 @@ impl Outbound {
         let at = url.origin().ascii_serialization();
         let headers = headers(&request.headers)?;
         let client = if url.scheme() == "https" { self.secure()? } else { &self.plain };
-        let Request { method, body, timeout, most, .. } = request;
+        let Request { method, body, timeout, most, holder, .. } = request;
+        let kept = Body::new(holder.map(|holder| self.large_answers.permit(holder)));
         let mut call = reqwest::Request::new(method, url);
         *call.headers_mut() = headers;
         *call.body_mut() = (!body.is_empty()).then(|| body.into());
@@ -162,7 +170,7 @@ impl Outbound {
             let _permit = if wanted == Wanted::Answer { Some(self.permits.acquire().await) } else { None };
             // Dropping the set ends the request.
             let mut task = JoinSet::new();
-            task.spawn_on(exchange(client.clone(), call, wanted, most, at.clone()), self.handle());
+            task.spawn_on(exchange(client.clone(), call, wanted, (kept, most), at.clone()), self.handle());
             let ended = || OutboundError::Failed { at: at.clone(), error: "this node is stopping".to_owned() };
             task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(ended()))
         };
@@ -287,21 +295,22 @@ async fn exchange(
     client: Client,
     call: reqwest::Request,
     wanted: Wanted,
-    most: usize,
+    (mut body, most): (Body, usize),
     at: String,
 ) -> Result<Response, OutboundError> {
     let mut answer = client.execute(call).await.map_err(|error| OutboundError::of(&error, &at))?;
-    let (mut body, mut read) = (BytesMut::new(), 0);
+    let length = answer.content_length().and_then(|length| usize::try_from(length).ok());
+    let (expected, mut read) = (length.map_or(most, |length| length.min(most)), 0);
     while let Some(part) = answer.chunk().await.map_err(|error| OutboundError::of(&error, &at))? {
         read += part.len();
         match wanted {
             Wanted::Answer if read > most => return Err(OutboundError::TooLarge { at, most }),
-            Wanted::Answer => body.extend_from_slice(&part),
+            Wanted::Answer => body.add(&part, expected).await,
             Wanted::Status if read > most => break,
             Wanted::Status => {}
         }
     }
     let text = |(name, value): (&HeaderName, &HeaderValue)| Some((name.to_string(), value.to_str().ok()?.to_owned()));
     let headers = answer.headers().iter().filter_map(text).collect();
-    Ok(Response { status: answer.status().as_u16(), headers, body: body.freeze() })
+    Ok(Response { status: answer.status().as_u16(), headers, body: body.finish() })
 }

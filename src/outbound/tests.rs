@@ -36,7 +36,15 @@ fn allowing(networks: &[&str]) -> OutboundConfig {
 }
 
 fn get(url: String) -> Request {
-    Request { url, method: Method::GET, headers: Vec::new(), body: Bytes::new(), timeout: LONG, most: 100 }
+    Request {
+        url,
+        method: Method::GET,
+        headers: Vec::new(),
+        body: Bytes::new(),
+        timeout: LONG,
+        most: 100,
+        holder: None,
+    }
 }
 
 #[tokio::test]
@@ -190,7 +198,8 @@ async fn a_private_authority_is_trusted_if_the_settings_name_it() {
 async fn a_notification_has_the_status_of_an_answer_that_is_too_large_to_be_read() {
     let (outbound, (at, _, _server)) = (testing::to_loopback(), server(testing::ok("too large")).await);
     let (url, timeout) = (format!("http://{at}"), LONG);
-    let request = Request { url, method: Method::POST, headers: Vec::new(), body: Bytes::new(), timeout, most: 1 };
+    let request =
+        Request { url, method: Method::POST, headers: Vec::new(), body: Bytes::new(), timeout, most: 1, holder: None };
     assert!(matches!(outbound.send(request.clone()).await, Err(OutboundError::TooLarge { .. })));
     assert_eq!(testing::notifier().notify(request).await, Ok(200));
 }

@@ -118,7 +118,8 @@ impl Node for Surroundings {
 impl Web for Outbound {
     fn send(&self, WebRequest { method, url, headers, body }: WebRequest) -> BoxFuture<'_, Result<WebAnswer, String>> {
         Box::pin(async move {
-            let request = Request { url, method, headers, body, timeout: REQUEST, most: MAX_ANSWER_BYTES };
+            let request =
+                Request { url, method, headers, body, timeout: REQUEST, most: MAX_ANSWER_BYTES, holder: None };
             let Response { status, headers, body } = self.send(request).await.map_err(|error| error.to_string())?;
             Ok(WebAnswer { status, headers, body })
         })
