@@ -112,7 +112,16 @@ async fn what_may_have_been_written_is_never_called_unwritten() {
     assert_eq!(metadata.propose(create_account(1)).await, Err(ProposeError::Unknown));
 }
 
-/// A new node receives the metadata only after it has registered, so it does not know its earlier incarnations.
+#[tokio::test]
+async fn a_node_that_cannot_read_the_metadata_does_not_register() {
+    let (metadata, fake) = metadata(vec![Fault::Unavailable; 10_000]);
+    let node = NodeMetadata::new(metadata.impatient(), NodeId(1), NodeCard::default(), Arc::new(|_, _| Ok(())));
+    assert_eq!(node.register().await, Err(ProposeError::Unavailable));
+    assert_eq!(fake.seen.lock().unwrap().len(), 0, "nothing was proposed");
+}
+
+/// A leader of 0.1.0 sends a new node the metadata only after it has registered, so the node does not know its earlier
+/// incarnations.
 #[tokio::test]
 async fn a_node_registers_though_an_earlier_answer_was_lost() {
     let (metadata, fake) = metadata(vec![]);
@@ -123,7 +132,10 @@ async fn a_node_registers_though_an_earlier_answer_was_lost() {
         NodeMetadata::new(metadata.impatient(), NodeId(1), NodeCard::default(), Arc::new(|_, _| Ok(())))
     };
     let node = start();
-    *fake.faults.lock().unwrap() = [vec![Fault::Unavailable; 10_000], vec![Fault::LostAnswer]].concat();
+    node.register_before_catching_up(true);
+    // From the end: the read fails, the answer to the proposal is lost, and its retries fail.
+    *fake.faults.lock().unwrap() =
+        [vec![Fault::Unavailable; 10_000], vec![Fault::LostAnswer, Fault::Unavailable]].concat();
     assert_eq!(node.register().await, Err(ProposeError::Unknown));
     fake.faults.lock().unwrap().clear();
     let life = |incarnation| NodeLife { node: NodeId(1), incarnation: Incarnation(incarnation) };
