@@ -28,7 +28,11 @@ impl Seen<'_> {
     /// Warnings of layouts that bear less than their operator may expect, even while all nodes run.
     pub(super) fn weak_layout(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let even: Vec<GroupId> = self.voters().filter(|(_, it)| it.len().is_multiple_of(2)).map(|(id, _)| id).collect();
+        // While a shard moves, it has its old voters and a new one. Its plan is odd then.
+        let is_even = |(id, voters): &(GroupId, &[NodeId])| {
+            voters.len().is_multiple_of(2) && self.state.replicas(*id).len().is_multiple_of(2)
+        };
+        let even: Vec<GroupId> = self.voters().filter(is_even).map(|(id, _)| id).collect();
         if self.state.nodes().filter(|node| node.lease != Lease::Never).count() == 2 {
             warnings.push("a cluster of two nodes can stop when one of them fails: add a third node".to_owned());
         } else if !even.is_empty() {

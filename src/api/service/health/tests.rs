@@ -135,3 +135,10 @@ fn layouts_that_bear_less_than_they_seem_to_get_a_warning() {
     assert!(warning(&[""; 4], &[&[1, 2, 3, 4], &[1, 2, 3]]).starts_with("an even number of voters, as in group 0,"));
     assert!(warning(&["eu", "eu", "us"], &[&[1, 2, 3]]).starts_with("the cluster cannot go on without the region eu:"));
 }
+
+#[test]
+fn a_shard_that_moves_gets_no_warning() {
+    let mut state = in_regions(&[""; 4]);
+    step(&mut state, CommandBody::SetReplicas { groups: vec![(GroupId(1), [2, 3, 4].map(NodeId).to_vec())] });
+    assert_eq!(layout(&state, &[&[1, 2, 3], &[1, 2, 3, 4]]).1, [""; 0]);
+}
