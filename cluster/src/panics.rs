@@ -1,5 +1,5 @@
-//! A panic ends the process of a node, unless the code that panicked runs inside [`catch`]. A node that went on without
-//! one of its tasks would say that it is healthy, and never do that task's work again.
+//! A panic ends the process of a node, unless the code that panicked runs inside [`catch`]. Otherwise the node would
+//! keep reporting itself healthy after one of its tasks has died.
 
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -1,5 +1,5 @@
-//! The server of each port of the API: accepts connections with or without TLS, and stops in order. `connection` serves
-//! one of them, and `memory` counts what it holds.
+//! The server of each port of the API: accepts connections with or without TLS, and stops in order. The module
+//! `connection` handles a connection's requests, and `memory` counts the memory that they use.
 
 mod connection;
 mod memory;

@@ -1,4 +1,4 @@
-//! Knows the nodes that this one does not reach, and those that do not reach this one.
+//! Tracks broken links between this node and its peers, in both directions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl Links {
         join_all(asked).await.into_iter().chain([(self.own, Some(self.report()))]).collect()
     }
 
-    /// Why another node does not reach this one, if this one has not registered and knows of such a node.
+    /// The reason why a peer could not connect to this node. Peers are asked only until this node has registered.
     pub fn complaint(&self) -> Option<String> {
         self.found.lock().complaint.clone()
     }

@@ -20,7 +20,7 @@ const ANSWER_BYTES: usize = 1 << 20;
 /// Bodies up to this size do not count, and never wait. Their number is bounded, because each subscription has one
 /// request at a time.
 pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
-/// Bytes of larger bodies in memory. Further requests wait; those of one namespace in the order in which they came.
+/// Bytes of larger bodies in memory. Further requests wait. Within a namespace, the oldest is sent first.
 pub const BODY_BYTES: Limits = Limits { node: 128 << 20, account: 64 << 20, ..Limits::NONE };
 /// No body counts for more, so that each can be sent while the URLs of another namespace hang.
 const LARGEST_BODY_BYTES: u64 = BODY_BYTES.account / 4;

@@ -1,5 +1,5 @@
-//! Keeps outsiders' text from breaking a line of the log or acting on a terminal. Every line passes here, also those of
-//! libraries, so no other code has to escape what it logs.
+//! Keeps outsiders' text from breaking a line of the log or acting on a terminal. All log lines are escaped here,
+//! including lines from libraries, so callers need not escape anything.
 
 use std::{fmt, io};
 

@@ -1,4 +1,4 @@
-//! Nodes that join a cluster which serves: ones that the others reach, and ones that they do not.
+//! New nodes join a running cluster. Some of them cannot be reached by the other nodes.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! Chooses the node to ask for a group that this node does not lead.
 //!
-//! Any replica may name an outdated leader: the one on this node, and the ones that are asked. A replica that has left
-//! its group does so for ever. So the search goes in rounds, and each round reaches every planned replica.
+//! A leader hint may be outdated, whether it comes from the local replica or from a peer. A replica that has left its
+//! group never updates its hint. So the search goes in rounds, and each round asks every planned replica.
 
 use std::collections::BTreeSet;
 

@@ -73,8 +73,8 @@ impl NodeMetadata {
         self.early.send_replace(early);
     }
 
-    /// The metadata with which this node registers. From its registration on, all nodes wait for this one. So it first
-    /// shows by a read that the leader reaches it, and that it has caught up.
+    /// Reads the current metadata before this node registers. The read succeeds only if the leader can replicate to this
+    /// node. That check comes first because revocations wait for every registered node.
     async fn caught_up(&self) -> Result<Arc<State>, ProposeError> {
         let mut early = self.early.subscribe();
         tokio::select! {

@@ -92,7 +92,7 @@ pub(super) fn keep_certificate(
     tasks.spawn(keep_renewed(tls, data, files.key_pem.clone(), hosts, ask, authority.clock.clone()));
 }
 
-/// What this node knows of its links to the others.
+/// Creates the tracker of broken links to other nodes.
 pub(super) fn links(
     own: NodeId,
     clock: &SharedClock,

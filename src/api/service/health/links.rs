@@ -1,4 +1,4 @@
-//! Puts the nodes' reports into words: who cannot reach whom, and who cannot serve which client IDs.
+//! Turns the nodes' reports into status messages about broken links and unavailable session shards.
 
 use std::collections::BTreeMap;
 
