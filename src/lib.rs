@@ -16,5 +16,6 @@ pub mod node;
 pub mod outbound;
 mod plain;
 pub mod push;
+mod read_buffer;
 pub mod telemetry;
 mod text;

@@ -1,4 +1,4 @@
-//! The memory that connections and subscriptions make a node hold (P12). Messages that wait have the
+//! The memory that connections, subscriptions and sessions make a node hold (P12). Messages that wait have the
 //! [`Accountant`](crate::Accountant).
 //!
 //! Each connection has a [`Charge`]. Until the connection shows a credential, the charge counts in one budget for all
@@ -21,7 +21,7 @@ pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::unauthenticated::Unauthenticated;
-use crate::core::SubscriptionBudget;
+use crate::core::MemoryBudget;
 
 /// What a connection over TCP takes before anything is read, bytes.
 pub const SOCKET_BYTES: usize = 2 << 10;
@@ -92,12 +92,12 @@ impl Budgets {
     }
 }
 
-impl SubscriptionBudget for Budgets {
+impl MemoryBudget for Budgets {
     fn book(&self, broker: BrokerId, before: usize, now: usize) {
         self.shares.lock().book(Payer::Broker(broker), before, now);
     }
 
     fn has_room(&self, broker: BrokerId, more: usize) -> bool {
-        self.shares.lock().has_room_for_subscriptions(Payer::Broker(broker), more)
+        self.shares.lock().has_room_to_keep(Payer::Broker(broker), more)
     }
 }

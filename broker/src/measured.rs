@@ -1,12 +1,14 @@
 //! Counts the buffers of a WebSocket in its connection's charge.
 //!
 //! The WebSocket library reserves a whole frame as soon as it has read the header, and its buffers never shrink. So this
-//! stream lies below the library, and reads the headers first.
+//! stream lies below the library, and reads the headers first. It also writes the messages itself, with a buffer that it
+//! frees. The library writes only control frames.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use bytes::{Buf as _, BufMut as _, BytesMut};
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -15,12 +17,16 @@ use crate::budgets::{Charge, Hold, NoMemory};
 /// Largest message, bytes: one packet of the largest size and several small ones. A client with more to send uses
 /// several messages; packets may span them (MQTT-6.0.0-2).
 pub const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
-/// Output up to this size is not counted, bytes. A burst of small messages to all subscribers must not end them.
-pub const BATCH_BYTES: usize = 128 << 10;
+/// Most bytes of control frames that wait in the library. If there are more, only the last ping is answered
+/// (RFC 6455 §5.5.3).
+pub const CONTROL_BYTES: usize = 1 << 10;
 
 /// The bits of a frame's header (RFC 6455 §5.2).
 const FINAL: u8 = 0x80;
 const OPCODE: u8 = 0x0f;
+const TEXT: u8 = 0x01;
+const BINARY: u8 = 0x02;
+const CLOSE: u8 = 0x08;
 const CONTROL: u8 = 0x08;
 const MASKED: u8 = 0x80;
 const LONGEST_HEADER: usize = 14;
@@ -86,8 +92,14 @@ fn payload_length(header: &[u8]) -> Option<u64> {
 pub struct Measured<S> {
     stream: S,
     frames: Frames,
-    /// Most bytes that waited in the library to be written.
-    output: usize,
+    /// Frames that the stream has not taken yet.
+    output: BytesMut,
+    /// The memory of `output`, once it has had to wait.
+    waiting: usize,
+    /// Bytes of the library that were added to `output`, and that it still has too.
+    control: usize,
+    /// Whether a close frame was written. No message may follow it.
+    is_closed: bool,
     /// See [`Measured::hold_beside`].
     beside: usize,
     hold: Hold,
@@ -96,7 +108,8 @@ pub struct Measured<S> {
 impl<S> Measured<S> {
     /// `stream` is at the beginning of a frame.
     pub fn new(stream: S, charge: &Charge) -> Self {
-        Self { stream, frames: Frames::default(), output: 0, beside: 0, hold: charge.hold() }
+        let (frames, output) = Default::default();
+        Self { stream, frames, output, waiting: 0, control: 0, is_closed: false, beside: 0, hold: charge.hold() }
     }
 
     /// The stream.
@@ -118,9 +131,66 @@ impl<S> Measured<S> {
         self.settle()
     }
 
-    fn settle(&mut self) -> Result<(), NoMemory> {
-        self.hold.resize(self.frames.held() + self.output.saturating_sub(BATCH_BYTES) + self.beside)
+    /// Adds a message to the output, which `poll_flush` writes. Returns the bytes of the output.
+    ///
+    /// # Errors
+    /// The WebSocket is closing.
+    pub fn push(&mut self, is_text: bool, payload: &[u8]) -> io::Result<usize> {
+        if self.is_closed {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
+        let (output, first) = (&mut self.output, FINAL | if is_text { TEXT } else { BINARY });
+        output.reserve(LONGEST_HEADER + payload.len());
+        match u16::try_from(payload.len()) {
+            Ok(short @ 0..126) => output.put_slice(&[first, short as u8]),
+            Ok(length) => output.put_u32(u32::from_be_bytes([first, 126, 0, 0]) | u32::from(length)),
+            Err(_) => {
+                output.put_slice(&[first, 127]);
+                output.put_u64(payload.len() as u64);
+            }
+        }
+        output.put_slice(payload);
+        Ok(output.len())
     }
+
+    fn settle(&mut self) -> Result<(), NoMemory> {
+        self.hold.resize(self.frames.held() + self.waiting + self.beside)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> Measured<S> {
+    /// Writes all output. It counts only if it has to wait, so a burst to clients that read takes nothing of the budget.
+    fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let memory = self.output.capacity();
+        while !self.output.is_empty() {
+            match Pin::new(&mut self.stream).poll_write(cx, &self.output)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(written) => self.output.advance(written),
+                Poll::Pending => {
+                    self.waiting = self.waiting.max(memory);
+                    self.settle()?;
+                    return Poll::Pending;
+                }
+            }
+        }
+        self.output = BytesMut::new();
+        if std::mem::take(&mut self.waiting) > 0 {
+            // It holds less than before.
+            let _ = self.settle();
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Whether one of these control frames of a server is a close frame.
+fn closes(mut frames: &[u8]) -> bool {
+    while let [first, length, rest @ ..] = frames {
+        if first & OPCODE == CLOSE {
+            return true;
+        }
+        frames = rest.get(usize::from(*length)..).unwrap_or_default();
+    }
+    false
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Measured<S> {
@@ -137,27 +207,36 @@ impl<S: AsyncRead + Unpin> AsyncRead for Measured<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Measured<S> {
+    /// Takes all control frames that wait in the library at once, so that no message gets between the parts of one. The
+    /// library does not always flush, so it has to offer them again until they are written.
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        // The library offers all that waits, pongs included.
-        if buf.len() > self.output.max(BATCH_BYTES) {
-            self.output = buf.len();
-            self.settle()?;
+        if self.control == 0 {
+            (self.control, self.is_closed) = (buf.len(), self.is_closed || closes(buf));
+            self.output.put_slice(buf);
         }
-        Pin::new(&mut self.stream).poll_write(cx, buf)
+        ready!(self.poll_drain(cx))?;
+        Poll::Ready(Ok(std::mem::take(&mut self.control)))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(cx))?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_drain(cx))?;
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncWriteExt as _;
+    use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
+    use rookery_cluster::ids::BrokerId;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio_tungstenite::WebSocketStream;
+    use tokio_tungstenite::tungstenite::Message;
+    use tokio_tungstenite::tungstenite::protocol::Role;
 
     use super::*;
     use crate::budgets::{Budgets, Payer};
@@ -192,14 +271,45 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_output_counts_as_long_as_the_connection_lasts() {
-        let budgets = Budgets::new(0, 2 << 20);
-        let new = || Measured::new(tokio::io::sink(), &budgets.of(Payer::Broker(rookery_cluster::ids::BrokerId(1))));
-        let (mut first, mut second, large) = (new(), new(), vec![0; 1 << 20]);
-        first.write_all(&large).await.unwrap();
-        second.write_all(&large[..BATCH_BYTES]).await.unwrap();
-        assert_eq!(second.write_all(&large).await.unwrap_err().kind(), io::ErrorKind::OutOfMemory);
-        drop(first);
-        new().write_all(&large).await.unwrap();
+    async fn output_counts_only_while_it_waits() {
+        let budgets = Budgets::new(0, 200 << 10);
+        let send = |room: usize| {
+            let (near, far) = duplex(room);
+            let mut stream = Measured::new(near, &budgets.of(Payer::Broker(BrokerId(1))));
+            stream.push(false, &vec![0; 64 << 10]).unwrap();
+            let flushed = stream.flush().now_or_never().map(|it| it.map_err(|error| error.kind()));
+            (flushed, stream, far)
+        };
+        let read: Vec<_> = (0..10).map(|_| send(1 << 20)).collect();
+        assert!(read.iter().all(|(flushed, stream, _)| *flushed == Some(Ok(())) && stream.output.capacity() == 0));
+        let (flushed, mut stalled, mut far) = send(100);
+        assert_eq!((flushed, send(100).0), (None, Some(Err(io::ErrorKind::OutOfMemory))));
+        let mut all = vec![0; 64 << 10];
+        tokio::try_join!(stalled.flush(), far.read_exact(&mut all)).unwrap();
+        assert_eq!(budgets.stats().clients, 0);
+    }
+
+    #[tokio::test]
+    async fn messages_and_the_control_frames_of_the_library_arrive_whole() {
+        let (near, far) = duplex(7);
+        let stream = Measured::new(near, &Budgets::unlimited().of(Payer::Cluster));
+        let mut server = WebSocketStream::from_raw_socket(stream, Role::Server, None).await;
+        let client = WebSocketStream::from_raw_socket(far, Role::Client, None).await;
+        let receive = client.take(11).map(|message| message.unwrap()).collect::<Vec<_>>();
+        let send = async {
+            let (mut sent, pong) = (Vec::new(), Message::Pong(vec![0x88; 100].into()));
+            for length in [0, 125, 126, 65_535, 65_536] {
+                let text = "x".repeat(length);
+                server.get_mut().push(length == 125, text.as_bytes()).unwrap();
+                server.send(pong.clone()).await.unwrap();
+                sent.extend([if length == 125 { Message::text(text) } else { Message::binary(text) }, pong.clone()]);
+            }
+            server.close(None).await.unwrap();
+            assert!(server.get_mut().push(false, b"late").is_err());
+            sent.push(Message::Close(None));
+            sent
+        };
+        let (sent, received) = tokio::join!(send, receive);
+        assert_eq!(received, sent);
     }
 }

@@ -31,8 +31,8 @@ use super::{Seat, Source};
 const SLICES: usize = 32;
 /// Most WebSocket control frames, such as pings, in one read. A flood of them must not delay other connections.
 const ASIDES_PER_READ: u32 = 32;
-/// Most bytes of packets in one WebSocket message, or a single larger packet. Small, because bytes in the WebSocket
-/// library do not count towards the client's limits.
+/// Most bytes of packets in one WebSocket message, or a single larger packet. Small, because a message does not
+/// count towards the client's limit on buffered output.
 const FRAME_BYTES: usize = 64 << 10;
 
 /// Unanswered probes after which a client counts as gone.
@@ -276,8 +276,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
                 ready!(poll_drain(Pin::new(&mut **tls), cx, out))?;
                 Pin::new(&mut **tls).poll_flush(cx)
             }
-            Self::Ws(ws) => poll_send(Pin::new(&mut **ws), cx, out),
-            Self::Wss(ws) => poll_send(Pin::new(&mut **ws), cx, out),
+            Self::Ws(ws) => poll_send(ws, cx, out),
+            Self::Wss(ws) => poll_send(ws, cx, out),
             Self::Inside(stream) => poll_drain(Pin::new(stream), cx, out),
         }
     }
@@ -305,8 +305,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         match self {
             Self::Tcp(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Tls(tls) => Pin::new(&mut **tls).poll_shutdown(cx),
-            Self::Ws(ws) => Pin::new(&mut **ws).poll_close(cx).map_err(to_io),
-            Self::Wss(ws) => Pin::new(&mut **ws).poll_close(cx).map_err(to_io),
+            Self::Ws(ws) => poll_close(ws, cx),
+            Self::Wss(ws) => poll_close(ws, cx),
             Self::Inside(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
@@ -357,19 +357,25 @@ where
     Poll::Pending
 }
 
-fn poll_send<T>(mut ws: Pin<&mut WebSocketStream<T>>, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<io::Result<()>>
+fn poll_send<T>(ws: &mut WebSocketStream<Measured<T>>, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<io::Result<()>>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    // Bytes in the sink do not count towards the client's limit on buffered output. So the sink gets the next frame only when
-    // the socket has taken the last one.
-    ready!(ws.as_mut().poll_flush(cx)).map_err(to_io)?;
+    // The next message is made only when the socket has taken the last one, and the library's control frames.
+    ready!(Pin::new(&mut *ws).poll_flush(cx)).map_err(to_io)?;
     while !out.is_empty() {
-        ready!(ws.as_mut().poll_ready(cx)).map_err(to_io)?;
-        ws.as_mut().start_send(Message::Binary(out.take_packets(FRAME_BYTES))).map_err(to_io)?;
-        ready!(ws.as_mut().poll_flush(cx)).map_err(to_io)?;
+        ws.get_mut().push(false, &out.take_packets(FRAME_BYTES))?;
+        ready!(Pin::new(ws.get_mut()).poll_flush(cx))?;
     }
     Poll::Ready(Ok(()))
+}
+
+fn poll_close<T>(ws: &mut WebSocketStream<Measured<T>>, cx: &mut Context<'_>) -> Poll<io::Result<()>>
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    ready!(Pin::new(ws.get_mut()).poll_flush(cx))?;
+    Pin::new(ws).poll_close(cx).map_err(to_io)
 }
 
 fn to_io(error: tungstenite::Error) -> io::Error {

@@ -1,7 +1,6 @@
-//! Pages of lists. The rows of a page are chosen among references into the metadata, so only these rows are copied and
-//! formatted.
+//! Pages of lists. Only the rows of the page are looked at, copied and formatted.
 
-use std::fmt;
+use rookery_cluster::metadata::{List, Position, State, Within};
 
 use super::error::ApiError;
 
@@ -27,34 +26,17 @@ pub struct Listed<T> {
     pub total: usize,
 }
 
-/// Where a row stands in its list: rows are sorted by these fields, and no two have the same. So a caller who reads page
-/// by page gets each row once, even if others are added or deleted meanwhile.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Position<'a> {
-    pub time: u64,
-    pub namespace: &'a str,
-    pub name: &'a str,
-    pub id: u128,
+/// The `next` of a page whose last row stands `at` this position. No two rows have the same. So a caller who reads page by
+/// page gets each row once, even if others are added or deleted meanwhile.
+fn cursor(at: &Position) -> String {
+    format!("{:x}.{:x}.{}.{}", at.time, at.id, at.namespace, at.name)
 }
 
-impl<'a> Position<'a> {
-    /// In a list whose names are unique.
-    pub fn named(name: &'a str) -> Self {
-        Self { name, ..Self::default() }
-    }
-
-    /// Reverses `to_string`. The name of a namespace has no dot.
-    fn parse(text: &'a str) -> Option<Self> {
-        let mut parts = text.splitn(4, '.');
-        let (time, id) = (u64::from_str_radix(parts.next()?, 16).ok()?, u128::from_str_radix(parts.next()?, 16).ok()?);
-        Some(Self { time, id, namespace: parts.next()?, name: parts.next()? })
-    }
-}
-
-impl fmt::Display for Position<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:x}.{:x}.{}.{}", self.time, self.id, self.namespace, self.name)
-    }
+/// Reverses [`cursor`]. The name of a namespace has no dot.
+fn position(cursor: &str) -> Option<Position> {
+    let mut parts = cursor.splitn(4, '.');
+    let (time, id) = (u64::from_str_radix(parts.next()?, 16).ok()?, u128::from_str_radix(parts.next()?, 16).ok()?);
+    Some(Position { time, id, namespace: parts.next()?.into(), name: parts.next()?.into() })
 }
 
 impl<'a> Page<'a> {
@@ -63,40 +45,57 @@ impl<'a> Page<'a> {
         Self { after, skip: 0, most: most as usize }
     }
 
-    /// This page of the rows `all`, which may come in any order.
-    pub(super) fn of<'r, R>(self, all: impl Iterator<Item = (Position<'r>, R)>) -> Result<Listed<R>, ApiError> {
-        let (after, mut total) = (self.start()?, 0);
-        let mut rows: Vec<_> = all.inspect(|_| total += 1).filter(|(at, _)| Some(*at) > after).collect();
-        // One more row shows whether there is another page.
-        let last = self.skip.saturating_add(self.length());
-        if last < rows.len() {
-            rows.select_nth_unstable_by_key(last, |(at, _)| *at);
-            rows.truncate(last + 1);
-        }
-        rows.sort_unstable_by_key(|(at, _)| *at);
-        Ok(self.of_sorted(rows.into_iter(), total))
+    /// This page of a list of the metadata. `record` finds the record with an ID.
+    pub(super) fn of_list<R>(
+        self,
+        state: &State,
+        (list, within): (List, Within),
+        record: impl Fn(u128) -> Option<R>,
+    ) -> Result<Listed<R>, ApiError> {
+        let (following, total) = state.list(list, within, self.start()?);
+        let Listed { rows, next, total } = self.of_sorted(following, total, |at| (*at).clone());
+        Ok(Listed { rows: rows.into_iter().filter_map(|at| record(at.id)).collect(), next, total })
+    }
+
+    /// This page of a short list whose rows have unique names, and may come in any order.
+    pub(super) fn of_few<R>(
+        self,
+        all: impl Iterator<Item = R>,
+        name: impl Fn(&R) -> &str,
+    ) -> Result<Listed<R>, ApiError> {
+        let (after, mut all) = (self.start()?.unwrap_or_default().name, all.collect::<Vec<_>>());
+        all.sort_unstable_by(|a, b| name(a).cmp(name(b)));
+        let total = all.len();
+        Ok(self.of_sorted(all.into_iter().filter(|it| *name(it) > *after), total, |it| Position::named(name(it), 0)))
     }
 
     /// This page of a list of `total` rows. `following` are those behind [`Page::start`], in their order.
-    pub(super) fn of_sorted<'r, R>(
+    pub(super) fn of_sorted<R>(
         self,
-        following: impl Iterator<Item = (Position<'r>, R)>,
+        following: impl Iterator<Item = R>,
         total: usize,
+        position: impl Fn(&R) -> Position,
     ) -> Listed<R> {
         let mut following = following.skip(self.skip).fuse();
-        let (positions, rows): (Vec<_>, Vec<_>) = following.by_ref().take(self.length()).unzip();
-        let next = following.next().and(positions.last()).map(ToString::to_string).unwrap_or_default();
+        let rows: Vec<_> = following.by_ref().take(self.length()).collect();
+        let next = following.next().and(rows.last()).map(|last| cursor(&position(last))).unwrap_or_default();
         Listed { rows, next, total }
     }
 
     /// The position of the last row before this page, unless it is the first page.
-    pub(super) fn start(self) -> Result<Option<Position<'a>>, ApiError> {
+    pub(super) fn start(self) -> Result<Option<Position>, ApiError> {
         let wrong = || ApiError::invalid("after must be the `next` of an answer");
-        if self.after.is_empty() { Ok(None) } else { Position::parse(self.after).map(Some).ok_or_else(wrong) }
+        if self.after.is_empty() { Ok(None) } else { position(self.after).map(Some).ok_or_else(wrong) }
     }
 
     fn length(self) -> usize {
         if self.most == 0 { usize::MAX } else { self.most }
+    }
+}
+
+impl<T> Default for Listed<T> {
+    fn default() -> Self {
+        Self { rows: Vec::new(), next: String::new(), total: 0 }
     }
 }
 
@@ -118,7 +117,7 @@ mod tests {
     use super::*;
 
     fn page<'a>(page: Page<'_>, names: &[&'a str]) -> Listed<&'a str> {
-        page.of(names.iter().map(|name| (Position::named(name), *name))).unwrap()
+        page.of_few(names.iter().copied(), |name| name).unwrap()
     }
 
     #[test]
@@ -127,7 +126,15 @@ mod tests {
         assert_eq!((first.rows, first.total), (vec!["a", "b.x"], 4));
         let second = page(Page::after(&first.next, 2), &["d", "b", "c"]);
         assert_eq!((second.rows, second.next), (vec!["c", "d"], String::new()));
-        assert!(Page::after("b", 2).of([(Position::default(), ())].into_iter()).is_err());
+        assert!(Page::after("b", 2).start().is_err());
+    }
+
+    #[test]
+    fn a_page_looks_at_its_rows_and_one_more() {
+        let mut seen = 0;
+        let all = (0..1000).inspect(|_| seen += 1);
+        let page = Page::after("", 3).of_sorted(all, 1000, |id| Position::named("", *id));
+        assert_eq!((page.rows, position(&page.next), seen), (vec![0, 1, 2], Some(Position::named("", 2)), 4));
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub use logins::{
 };
 pub use passwords::{
     DELETED_AT_ONCE, Seed, client_of_password, deletion, is_proven, is_stored_revoked, issued_passwords, new_passwords,
-    start_of_hash, stored_id, stored_named, unusable,
+    start_of_hash, stored_id, stored_named, unusable, with_id,
 };
 pub use revoking::{Revoked, Unrevocable, is_client_revoked, revocable, revoked_client, stored};
 pub use sealing::{CA_KEY_PURPOSE, KeyFileError, MAX_FILE_BYTES, Sealer, Unsealable, key_of, reseal_authority};

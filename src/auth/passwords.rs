@@ -124,11 +124,7 @@ pub fn start_of_hash(id: &str) -> Option<u64> {
 }
 
 /// The stored credential of `broker` with this ID.
-pub(super) fn with_id<'a>(
-    state: &'a State,
-    broker: BrokerId,
-    id: &str,
-) -> Option<(&'a TextHash, &'a StoredCredential)> {
+pub fn with_id<'a>(state: &'a State, broker: BrokerId, id: &str) -> Option<(&'a TextHash, &'a StoredCredential)> {
     let issued = Ulid::from_string(id).ok()?.timestamp_ms();
     state.stored_with(start_of_hash(id)?).find(|(_, it)| it.grant.broker == broker && it.issued.0 == issued)
 }

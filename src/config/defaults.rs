@@ -230,11 +230,11 @@ pub const FIELDS: &[Field] = &[
     Field {
         key: "limits.client_mib",
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
-        default: "2048",
-        doc: "Memory for subscriptions, unfinished packets and requests, topic aliases and the buffers of WebSockets, \
-              of all brokers together. A broker that is alone may use half of it. Above its share, its \
-              subscriptions are refused, and connections that need more are closed. In a cgroup with a memory \
-              limit, the default is at most a quarter of it.",
+        default: "4096",
+        doc: "Memory for subscriptions, sessions, wills, unfinished packets and requests, and the buffers of \
+              connections, of all brokers together. A broker that is alone may use half of it. Above its share, its \
+              new subscriptions and sessions are refused, and connections that need more are closed. In a cgroup \
+              with a memory limit, the default is at most a quarter of it.",
     },
     Field {
         key: "limits.unauthenticated_mib",
@@ -243,6 +243,23 @@ pub const FIELDS: &[Field] = &[
         doc: "Memory for connections that have not shown a credential yet, at all listeners and at the ports of the \
               administration API together. When it is used up, large connections are closed first, and then the \
               oldest. In a cgroup with a memory limit, the default is at most an eighth of it.",
+    },
+    Field {
+        key: "limits.retained_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "2048",
+        doc: "Memory for the retained messages of all brokers. A namespace that is alone may use half of it. Above \
+              its share, this node refuses its new retained messages. Every node keeps what any node has accepted, so \
+              give all nodes the same value. In a cgroup with a memory limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.transfer_mib",
+        kind: Kind::Integer { min: 64, max: 512, unit: "MiB" },
+        default: "512",
+        doc: "Most memory for each of four kinds of transfers: bodies that ingests receive, objects that they upload, \
+              bodies of push subscriptions, and answers of hooks and event handlers. The last two never take more than \
+              128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. In a cgroup with a \
+              memory limit, the default is at most a sixteenth of it.",
     },
     Field {
         key: "limits.sys_interval",

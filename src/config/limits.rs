@@ -6,12 +6,20 @@ use super::error::ConfigError;
 use super::values::Values;
 
 /// The settings whose defaults depend on the memory of the process.
-const FROM_MEMORY: [&str; 4] =
-    ["limits.connections", "limits.buffer_mib", "limits.client_mib", "limits.unauthenticated_mib"];
+const FROM_MEMORY: [&str; 6] = [
+    "limits.connections",
+    "limits.buffer_mib",
+    "limits.client_mib",
+    "limits.unauthenticated_mib",
+    "limits.retained_mib",
+    "limits.transfer_mib",
+];
 /// What a connection takes with its task, its session and TLS, bytes.
 const CONNECTION_BYTES: usize = 16 << 10;
 /// The least budget, bytes.
 const LEAST_BYTES: usize = 16 << 20;
+/// The least for transfers, bytes. With it, two tenants can each get the largest answer of a hook.
+const LEAST_TRANSFER_BYTES: usize = 64 << 20;
 
 /// Limits of the whole node, which depend on the size of the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,10 +34,14 @@ pub struct LimitsConfig {
     pub clients: usize,
     /// `limits.unauthenticated_mib`, in bytes.
     pub unauthenticated: usize,
+    /// `limits.retained_mib`, in bytes.
+    pub retained: usize,
+    /// `limits.transfer_mib`, in bytes.
+    pub transfers: usize,
     /// `limits.sys_interval`; `None`: off.
     pub sys_interval: Option<Duration>,
     /// Which of [`FROM_MEMORY`] nobody has set.
-    unset: [bool; 4],
+    unset: [bool; FROM_MEMORY.len()],
 }
 
 impl LimitsConfig {
@@ -45,6 +57,8 @@ impl LimitsConfig {
             buffers: bytes("limits.buffer_mib")?,
             clients: bytes("limits.client_mib")?,
             unauthenticated: bytes("limits.unauthenticated_mib")?,
+            retained: bytes("limits.retained_mib")?,
+            transfers: bytes("limits.transfer_mib")?,
             unset: FROM_MEMORY.map(|key| values.is_default(key)),
         })
     }
@@ -53,9 +67,15 @@ impl LimitsConfig {
     #[must_use]
     pub fn within(mut self, memory: usize) -> Self {
         let part = |parts: usize| (memory / parts).max(LEAST_BYTES);
-        let limits = [&mut self.connections, &mut self.buffers, &mut self.clients, &mut self.unauthenticated];
-        let lower = [(memory / CONNECTION_BYTES).max(1), part(4), part(4), part(8)];
-        for ((limit, lower), unset) in limits.into_iter().zip(lower).zip(self.unset) {
+        let limits = [
+            (&mut self.connections, (memory / CONNECTION_BYTES).max(1)),
+            (&mut self.buffers, part(4)),
+            (&mut self.clients, part(4)),
+            (&mut self.unauthenticated, part(8)),
+            (&mut self.retained, part(4)),
+            (&mut self.transfers, part(16).max(LEAST_TRANSFER_BYTES)),
+        ];
+        for ((limit, lower), unset) in limits.into_iter().zip(self.unset) {
             if unset {
                 *limit = lower.min(*limit);
             }
@@ -75,10 +95,11 @@ mod tests {
         let within = |set: &[(&str, &str)], memory| {
             let set = set.iter().map(|(name, value)| (name.into(), value.into()));
             let limits = Config::load(None, set, &Flags::default()).unwrap().limits.within(memory);
-            (limits.connections, [limits.buffers, limits.clients, limits.unauthenticated].map(|bytes| bytes / MIB))
+            let bytes = [limits.buffers, limits.clients, limits.unauthenticated, limits.retained, limits.transfers];
+            (limits.connections, bytes.map(|bytes| bytes / MIB))
         };
-        assert_eq!(within(&[], 1024 * MIB), (65_536, [256, 256, 128]));
-        assert_eq!(within(&[], usize::MAX), (100_000, [2048, 2048, 256]));
-        assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (4096, [2048, 16, 16]));
+        assert_eq!(within(&[], 1024 * MIB), (65_536, [256, 256, 128, 256, 64]));
+        assert_eq!(within(&[], usize::MAX), (100_000, [2048, 4096, 256, 2048, 512]));
+        assert_eq!(within(&[("ROOKERY_LIMITS_BUFFER_MIB", "2048")], 64 * MIB), (4096, [2048, 16, 16, 16, 64]));
     }
 }

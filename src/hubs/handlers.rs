@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_broker::budgets::{Budgets, Charge, Hold, Payer};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::BrokerId;
@@ -30,6 +31,8 @@ const REQUESTS: Limits = Limits { node: 1024, account: 512, broker: 64, ..Limits
 const PLACES: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
 /// Each event takes one place, and another for so many bytes of its body.
 const PLACE_BYTES: usize = 16 << 10;
+/// So much of the body of an event is covered by the limit of places, bytes.
+const SMALL_BYTES: usize = 1 << 10;
 /// Time limit of one request.
 const ATTEMPT: Duration = Duration::from_secs(30);
 /// Time limit of an event, with its waits and retries.
@@ -90,24 +93,33 @@ type Consent = Arc<tokio::sync::Mutex<Option<(Moment, Result<(), Failure>)>>>;
 
 struct OfHub {
     holder: Holder,
+    /// The memory of all its events.
+    charge: Charge,
     /// By URL: until when it holds, and what it is.
     consents: Mutex<BTreeMap<String, Consent>>,
 }
 
 impl Handlers {
-    fn of(&self, state: &State, broker: BrokerId) -> Arc<OfHub> {
+    fn of(&self, state: &State, budgets: &Arc<Budgets>, broker: BrokerId) -> Arc<OfHub> {
         let mut all = self.hubs.lock();
         all.get(&broker).cloned().unwrap_or_else(|| {
             all.retain(|broker, _| state.hub(*broker).is_some());
-            all.entry(broker)
-                .or_insert(Arc::new(OfHub { holder: state.holder(broker), consents: Mutex::default() }))
-                .clone()
+            let (holder, charge) = (state.holder(broker), budgets.of(Payer::Broker(broker)));
+            all.entry(broker).or_insert(Arc::new(OfHub { holder, charge, consents: Mutex::default() })).clone()
         })
+    }
+
+    /// Takes the places and the memory for an event whose body has so many `bytes`, if the hub has both.
+    fn admit(&self, hub: &OfHub, bytes: usize) -> Option<(Permit, Hold)> {
+        let places = self.places.try_take(hub.holder, (1 + bytes / PLACE_BYTES) as u64).ok()?;
+        let mut memory = hub.charge.hold();
+        memory.resize(bytes.saturating_sub(SMALL_BYTES)).ok()?;
+        Some((places, memory))
     }
 }
 
-/// An event with its places. Without these it has no body, and fails when it is its turn.
-pub(super) struct Placed(Event, Option<Permit>);
+/// An event with its places and its memory. Without these it has no body, and fails when it is its turn.
+pub(super) struct Placed(Event, Option<(Permit, Hold)>);
 
 /// The handler that gets an event.
 fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
@@ -117,10 +129,10 @@ fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
 impl Hubs {
     /// Counts an event for its hub. It may outlive its connection, so the limits of connections do not bound it.
     pub(super) fn place(&self, broker: BrokerId, event: Event) -> Placed {
-        let holder = self.state().holder(broker);
-        match self.handlers.places.try_take(holder, (1 + event.body.len() / PLACE_BYTES) as u64) {
-            Ok(places) => Placed(event, Some(places)),
-            Err(_) => Placed(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
+        let hub = self.handlers.of(&self.state(), &self.parts.budgets, broker);
+        match self.handlers.admit(&hub, event.body.len()) {
+            None => Placed(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
+            taken => Placed(event, taken),
         }
     }
 
@@ -137,7 +149,8 @@ impl Hubs {
         let template = &handler(&hub, &event).ok_or(Failure::NoHandler)?.url;
         let endpoint = endpoint(&state, self.parts.node, broker, &self.parts.domain);
         let origin = url::split(&endpoint).map_or("", |(_, authority, _)| url::host_of(authority));
-        let (limits, is_connect) = (self.handlers.of(&state, broker), !event.is_user && event.name == "connect");
+        let (limits, is_connect) =
+            (self.handlers.of(&state, &self.parts.budgets, broker), !event.is_user && event.name == "connect");
         drop(state);
         let headers = {
             let keys: Vec<_> = self.keys(&hub).map(|(_, key)| key).collect();
@@ -282,5 +295,22 @@ impl Events {
     /// Sends all events. Nobody gets their answers any more.
     pub async fn finish(&mut self) {
         while std::future::poll_fn(|cx| self.poll_answer(cx)).await.is_some() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_count_in_the_share_of_their_broker() {
+        let (handlers, budgets) = (Handlers::default(), Budgets::new(0, 20 << 20));
+        let [first, second] = [1, 2].map(|broker| handlers.of(&State::default(), &budgets, BrokerId(broker)));
+        let waiting: Vec<_> = std::iter::from_fn(|| handlers.admit(&first, 1 << 20)).collect();
+        assert_eq!(waiting.len(), 10);
+        assert!(handlers.admit(&first, 100).is_some(), "the end of a connection is still told");
+        assert!(handlers.admit(&second, 1 << 20).is_some());
+        drop(waiting);
+        assert_eq!(budgets.stats().clients, 0);
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rookery_broker::Mailbox;
+use rookery_broker::budgets::{Hold, Payer};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_webpubsub::profile::{Profile, Scope};
 use rookery_webpubsub::reliable::{Done, Unacknowledged};
@@ -165,8 +166,34 @@ pub(super) struct Seat {
     /// The node waits for the task as long as this exists.
     pub stops: watch::Receiver<bool>,
     hub: Arc<Mutex<OfHub>>,
-    /// What the hub keeps, and this connection's part of it.
-    kept: (Arc<AtomicUsize>, usize),
+    pub kept: Kept,
+}
+
+/// Counts the unacknowledged messages of one connection, for its hub's limit and in its broker's share of the memory.
+pub(super) struct Kept {
+    of_hub: Arc<AtomicUsize>,
+    /// Its part of that.
+    own: usize,
+    hold: Hold,
+}
+
+impl Kept {
+    /// Notes how many bytes the connection keeps. Returns whether it may keep more.
+    pub fn set(&mut self, bytes: usize) -> bool {
+        let now = bytes.saturating_sub(OWN_BYTES);
+        if now != self.own {
+            // The sum wraps around, so this also subtracts.
+            self.of_hub.fetch_add(now.wrapping_sub(std::mem::replace(&mut self.own, now)), Ordering::Relaxed);
+        }
+        self.hold.force(bytes);
+        (now == 0 || self.of_hub.load(Ordering::Relaxed) < KEPT_BYTES) && !self.hold.charge().is_overdrawn()
+    }
+}
+
+impl Drop for Kept {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 impl Deref for Seat {
@@ -191,19 +218,9 @@ impl Seat {
             all.entry(broker).or_default().clone()
         };
         hub.lock().add(member.clone());
-        let kept = (hub.lock().kept.clone(), 0);
+        let hold = hubs.parts.budgets.of(Payer::Broker(broker)).hold();
+        let kept = Kept { of_hub: hub.lock().kept.clone(), own: 0, hold };
         Self { hubs: hubs.clone(), member, inbox, stops: hubs.stops.subscribe(), hub, kept }
-    }
-
-    /// Notes how many bytes of unacknowledged messages the connection keeps. Returns whether it may keep more.
-    pub fn keep(&mut self, bytes: usize) -> bool {
-        let (all, own) = &mut self.kept;
-        let now = bytes.saturating_sub(OWN_BYTES);
-        if now != *own {
-            // The sum wraps around, so this also subtracts.
-            all.fetch_add(now.wrapping_sub(std::mem::replace(own, now)), Ordering::Relaxed);
-        }
-        now == 0 || all.load(Ordering::Relaxed) < KEPT_BYTES
     }
 
     /// Notes that the connection is in a group with this highest QoS, or is not (`None`).
@@ -237,13 +254,28 @@ impl Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         self.leave();
-        self.keep(0);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Successor;
+    use rookery_broker::budgets::{Budgets, FREE_BYTES};
+
+    use super::*;
+
+    #[test]
+    fn unacknowledged_messages_count_in_the_share_of_their_broker() {
+        let (budgets, of_hub) = (Budgets::new(0, 20 * (OWN_BYTES - FREE_BYTES)), Arc::<AtomicUsize>::default());
+        let new =
+            |broker| Kept { of_hub: of_hub.clone(), own: 0, hold: budgets.of(Payer::Broker(BrokerId(broker))).hold() };
+        let mut all: Vec<Kept> = (0..100).map(|_| new(1)).collect();
+        assert_eq!(all.iter_mut().position(|kept| !kept.set(OWN_BYTES)), Some(10));
+        assert!(!all[0].set(OWN_BYTES), "an acknowledgement of nothing makes no room");
+        assert!(all[11].set(FREE_BYTES) && new(2).set(2 * OWN_BYTES));
+        assert!(all[0].set(0) && all[10].set(OWN_BYTES));
+        drop(all);
+        assert_eq!((budgets.stats().clients, of_hub.load(Ordering::Relaxed)), (0, 0));
+    }
 
     #[test]
     fn late_news_of_a_new_session_spares_a_newer_connection() {

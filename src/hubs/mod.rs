@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rookery_broker::Mailbox;
+use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{HookMessage, Settings};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
@@ -36,7 +37,7 @@ use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Broker, State};
 use rookery_cluster::rng::SharedRng;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 pub use self::admit::endpoint;
 pub use self::orders::{ask_for_refusals, empty_report, refusals_in};
@@ -64,6 +65,8 @@ pub struct Parts {
     pub settings: fn(&State, &Broker) -> Settings,
     /// The way to the workers.
     pub messages: Messages,
+    /// The memory of each broker.
+    pub budgets: Arc<Budgets>,
     /// The other nodes.
     pub peers: Box<dyn Peers>,
     /// Asks an on-publish hook about a message. The verdict comes to the mailbox.
@@ -89,10 +92,7 @@ pub struct Hubs {
     handlers: handlers::Handlers,
     records: records::Records,
     selector: select::Selector,
-    /// See [`orders::ORDER_BYTES`].
-    sending: Semaphore,
-    /// See [`orders::ANNOUNCEMENTS`].
-    announcing: Arc<Semaphore>,
+    orders: orders::Quotas,
     /// Becomes `true` when the node stops. Each connection's task has a receiver.
     stops: watch::Sender<bool>,
 }
@@ -100,10 +100,9 @@ pub struct Hubs {
 impl Hubs {
     /// Has no connections yet.
     pub fn new(parts: Parts) -> Arc<Self> {
-        let (members, handlers, records, stops) = Default::default();
-        let (sending, announcing) = (Semaphore::new(orders::ORDER_BYTES), Semaphore::new(orders::ANNOUNCEMENTS).into());
+        let (members, handlers, records, orders, stops) = Default::default();
         let selector = select::Selector::new(parts.clock.clone());
-        Arc::new(Self { parts, members, handlers, records, selector, sending, announcing, stops })
+        Arc::new(Self { parts, members, handlers, records, selector, orders, stops })
     }
 
     /// Ends what is left of the connections after the workers have stopped, and tells the event handlers.

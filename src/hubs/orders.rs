@@ -12,6 +12,7 @@ use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId, NodeId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::metadata::State;
+use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 use rookery_webpubsub::profile::{Scope, Selection};
 use rookery_webpubsub::roles::{MAX_TARGETS, Permission};
 use serde::{Deserialize, Serialize};
@@ -24,10 +25,12 @@ use super::{Hubs, marks};
 
 /// Most bytes of large orders on their way to other nodes. They share a connection with leases and claims, which must not
 /// wait behind them for long (R18).
-pub const ORDER_BYTES: usize = 4 << 20;
+const ORDER_BYTES: Limits = Limits { node: 8 << 20, ..Limits::NONE };
+/// No order counts for more, so that each can be sent while those of another hub wait.
+const LARGEST_BYTES: u64 = ORDER_BYTES.node / 8;
 /// Most orders on their way that nobody waits for. Without one, the older session of a client ends for its event handler
 /// only when it expires.
-pub const ANNOUNCEMENTS: usize = 4096;
+const ANNOUNCEMENTS: Limits = Limits { node: 8192, ..Limits::NONE };
 /// Orders up to this size do not count.
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a node may take for an order. A subscription waits for a dead node as long as a publish does.
@@ -40,6 +43,25 @@ const LEGACY: Duration = Duration::from_secs(3);
 const AT_ONCE: usize = 1024;
 /// If a filter chooses at most so many connections of a node, each MQTT session gets a copy that names its addressee.
 const PRIVATE: usize = 32;
+
+/// What the orders of all hubs to other nodes compete for.
+pub(super) struct Quotas {
+    bytes: Quota,
+    announcements: Quota,
+}
+
+impl Default for Quotas {
+    fn default() -> Self {
+        Self { bytes: Quota::new(ORDER_BYTES), announcements: Quota::new(ANNOUNCEMENTS) }
+    }
+}
+
+impl Quotas {
+    /// Waits until the hub may send an order of so many `bytes`.
+    async fn turn(&self, hub: Holder, bytes: usize) -> Option<Permit> {
+        if bytes <= SMALL_BYTES { None } else { Some(self.bytes.take(hub, LARGEST_BYTES.min(bytes as u64)).await) }
+    }
+}
 
 /// Append-only: nodes of different versions read it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -158,7 +180,7 @@ impl Hubs {
 
     /// Gives the other nodes an order, and does not wait.
     pub(super) fn announce(self: &Arc<Self>, broker: BrokerId, order: Order) {
-        let Ok(place) = self.announcing.clone().try_acquire_owned() else {
+        let Ok(place) = self.orders.announcements.try_take(self.state().holder(broker), 1) else {
             return tracing::warn!(%broker, "other nodes answer too slowly to be told of new sessions of a hub");
         };
         let hubs = self.clone();
@@ -169,7 +191,7 @@ impl Hubs {
         let (state, bytes) = (self.state(), encoded(&(broker, order)));
         let within = if matches!(order, Order::Yield(..)) { LEGACY } else { REPORT };
         let others = state.live_set().keys().filter(|node| **node != self.parts.node);
-        let ask = |node: &NodeId| timeout(within, self.ask(*node, &state, bytes.clone(), within));
+        let ask = |node: &NodeId| timeout(within, self.ask(*node, &state, broker, bytes.clone(), within));
         let (mut reports, mut all): (FuturesUnordered<_>, _) = (others.map(ask).collect(), Report::default());
         while let Some(report) = reports.next().await {
             let report = report.unwrap_or_else(|_| Report::failed("another node does not answer"));
@@ -183,11 +205,9 @@ impl Hubs {
     }
 
     /// The report of another node. If it has none, waits until the node's life has ended: then it has no connections.
-    async fn ask(&self, node: NodeId, state: &State, order: Bytes, within: Duration) -> Report {
+    async fn ask(&self, node: NodeId, state: &State, broker: BrokerId, order: Bytes, within: Duration) -> Report {
         let answered = async {
-            let bytes = if order.len() <= SMALL_BYTES { 0 } else { order.len().min(ORDER_BYTES) };
-            // The semaphore is never closed.
-            let _room = if bytes > 0 { self.sending.acquire_many(bytes as u32).await.ok() } else { None };
+            let _turn = self.orders.turn(state.holder(broker), order.len()).await;
             postcard::from_bytes(&self.parts.peers.ask(node, order, within).await?).ok()
         };
         let (life, mut views) = (state.live_set().get(&node), self.parts.state.clone());
@@ -284,4 +304,19 @@ pub(super) async fn command(members: Vec<Arc<Member>>, make: impl Fn(Reply) -> C
         report.failure = report.failure.or(failure);
     }
     report
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn the_orders_of_one_hub_leave_room_for_those_of_another() {
+        let (quotas, [busy, other]) = (Quotas::default(), [1, 2].map(|id| Holder::NODE.broker(BrokerId(id))));
+        let _sent: Vec<_> = std::iter::from_fn(|| quotas.turn(busy, 20_000).now_or_never()).collect();
+        let _announced: Vec<_> = std::iter::from_fn(|| quotas.announcements.try_take(busy, 1).ok()).collect();
+        assert!(quotas.turn(other, 4 << 20).now_or_never().is_some() && quotas.announcements.has_room(&other, 1));
+    }
 }

@@ -29,6 +29,7 @@ use super::admit::Pass;
 use super::handlers::{Failure, is_success};
 use super::records::{HANDLER_ANSWERED, Who, cut};
 use super::{Hubs, json, mqtt};
+use crate::read_buffer::ReadBuffer;
 
 /// How long the head of the next request may take to come.
 const IDLE: Duration = Duration::from_secs(30);
@@ -129,11 +130,15 @@ impl Hubs {
     /// Serves a network connection until it ends, or has become a WebSocket. With TLS, `tls` has the client's
     /// certificates.
     pub async fn serve(self: Arc<Self>, stream: BoxStream, from: SocketAddr, tls: Option<Vec<Bytes>>, charge: Charge) {
+        let buffer = &ReadBuffer::new(&charge, HEAD_BYTES);
         let answer = service_fn(|request| {
-            let (hubs, tls, charge) = (self.clone(), tls.clone(), charge.clone());
+            let (hubs, tls, charge, size) = (self.clone(), tls.clone(), charge.clone(), buffer.size_for(&request));
             async move {
                 let answer = Box::pin(hubs.answer_request(request, from, tls, charge)).await;
-                Ok::<_, Infallible>(answer.unwrap_or_else(|problem| last(refusal(&problem))))
+                Ok::<_, Infallible>(match answer {
+                    Ok(answer) if answer.status().is_informational() || buffer.may_stay(size) => answer,
+                    answer => last(answer.unwrap_or_else(|problem| refusal(&problem))),
+                })
             }
         });
         let mut server = http1::Builder::new();

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rookery_broker::budgets::{Charge, NoMemory};
-use rookery_broker::measured::{BATCH_BYTES, Measured};
+use rookery_broker::measured::{CONTROL_BYTES, Measured};
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
@@ -33,9 +33,8 @@ const REASON_BYTES: usize = 123;
 pub(super) const FRAME_BYTES: usize = 64;
 /// What a frame of an MQTT client may have besides one packet of the largest size, bytes.
 const SMALL_PACKETS: usize = 64 << 10;
-
-/// Most bytes in the library's buffer, pongs included. In JSON, a byte of text may take six.
-const WRITE_BYTES: usize = 7 * MAX_MESSAGE_BYTES;
+/// Frames are written together until they have so many bytes.
+const WRITE_BYTES: usize = 32 << 10;
 
 /// Why a connection ends whose buffers do not fit into the share of its hub's broker.
 pub(super) const NO_MEMORY: &str = "the hub has used up its memory on this node";
@@ -69,8 +68,8 @@ pub(super) enum Broken {
 /// The WebSocket on a connection whose handshake is done.
 pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
     let most = Some(MAX_MESSAGE_BYTES + if mqtt { SMALL_PACKETS } else { 0 });
-    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(32 << 10);
-    let config = config.max_write_buffer_size(WRITE_BYTES).max_message_size(most).max_frame_size(most);
+    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
+    let config = config.max_write_buffer_size(CONTROL_BYTES).max_message_size(most).max_frame_size(most);
     WebSocketStream::from_raw_socket(Measured::new(TokioIo::new(upgraded), charge), Role::Server, Some(config)).await
 }
 
@@ -117,9 +116,9 @@ impl Socket {
         self.settle()
     }
 
-    /// Brings the connection's charge up to date.
+    /// Brings the connection's charge up to date. Frames count only if the socket has not taken all earlier ones.
     fn settle(&mut self) -> Result<(), NoMemory> {
-        let bytes = self.input + self.waiting().saturating_sub(BATCH_BYTES);
+        let bytes = self.input + if self.unflushed { self.waiting() } else { 0 };
         self.stream.as_mut().map_or(Ok(()), |stream| stream.get_mut().hold_beside(bytes))
     }
 
@@ -132,23 +131,34 @@ impl Socket {
         self.settle().map_err(|NoMemory| Broken::Offence(code::TRY_AGAIN, NO_MEMORY))?;
         if let Poll::Ready(written) = written {
             self.stall = None;
-            return Poll::Ready(written.map_err(|_| Broken::Lost));
+            let broken = |error: io::Error| match error.kind() {
+                ErrorKind::OutOfMemory => Broken::Offence(code::TRY_AGAIN, NO_MEMORY),
+                _ => Broken::Lost,
+            };
+            return Poll::Ready(written.map_err(broken));
         }
         ready!(self.stall.get_or_insert_with(|| Box::pin(sleep(STALL))).as_mut().poll(cx));
         Poll::Ready(Err(Broken::Offence(code::POLICY, "the client reads too slowly")))
     }
 
-    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
-        let Some(stream) = &mut self.stream else { return Poll::Ready(Ok(())) };
-        while !self.queue.is_empty() || !self.packets.is_empty() {
-            ready!(stream.poll_ready_unpin(cx))?;
-            let frame = self.queue.pop_front().inspect(|frame| self.queued -= frame.len() + FRAME_BYTES);
-            stream.start_send_unpin(frame.unwrap_or_else(|| Message::Binary(self.packets.split().freeze())))?;
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(stream) = self.stream.as_mut().map(WebSocket::get_mut) else { return Poll::Ready(Ok(())) };
+        loop {
+            if self.unflushed {
+                ready!(Pin::new(&mut *stream).poll_flush(cx))?;
+                self.unflushed = false;
+            }
+            if self.queue.is_empty() && self.packets.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            let mut bytes = 0;
+            while bytes < WRITE_BYTES && !(self.queue.is_empty() && self.packets.is_empty()) {
+                let frame = self.queue.pop_front().inspect(|frame| self.queued -= frame.len() + FRAME_BYTES);
+                let frame = frame.unwrap_or_else(|| Message::Binary(std::mem::take(&mut self.packets).freeze()));
+                bytes = stream.push(frame.is_text(), &frame.into_data())?;
+            }
             (self.unflushed, self.stall) = (true, None);
         }
-        ready!(stream.poll_flush_unpin(cx))?;
-        self.unflushed = false;
-        Poll::Ready(Ok(()))
     }
 
     /// The next frame with text or bytes.

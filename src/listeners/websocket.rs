@@ -5,8 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::budgets::{Budgets, Charge};
-use rookery_broker::measured::{MAX_MESSAGE_BYTES, Measured};
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_broker::measured::{CONTROL_BYTES, MAX_MESSAGE_BYTES, Measured};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -109,13 +108,10 @@ async fn linger<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> io::Result
     Ok(())
 }
 
-/// Most bytes that wait for a client that does not read: a frame with the largest packet, and pongs. If there is more,
-/// only the last ping is answered (RFC 6455 §5.5.3).
-const WRITE_BUFFER_BYTES: usize = 2 * MAX_PACKET_BYTES;
-
 fn config() -> WebSocketConfig {
     WebSocketConfig::default()
-        .max_write_buffer_size(WRITE_BUFFER_BYTES)
+        .write_buffer_size(0)
+        .max_write_buffer_size(CONTROL_BYTES)
         .read_buffer_size(READ_BUFFER_BYTES)
         .max_message_size(Some(MAX_MESSAGE_BYTES))
         .max_frame_size(Some(MAX_MESSAGE_BYTES))

@@ -20,6 +20,8 @@ pub(super) fn fit(mut config: Config) -> Config {
             buffer_mib = limits.buffers >> 20,
             client_mib = limits.clients >> 20,
             unauthenticated_mib = limits.unauthenticated >> 20,
+            retained_mib = limits.retained >> 20,
+            transfer_mib = limits.transfers >> 20,
             "the cgroup has a memory limit; limits that are not set are taken from it"
         );
     }

@@ -47,6 +47,7 @@ pub(super) fn start(
         state: services.metadata.watch(),
         settings: settings_of,
         messages: Messages::new(gate, services.clock.clone(), rng.clone()),
+        budgets: services.budgets.clone(),
         peers: Box::new(services.handover.clone()),
         ask_hook: Box::new(move |answer, message| asker.hooks.ask(answer, vec![message])),
         web: services.outbound.clone(),

@@ -63,6 +63,7 @@ pub(super) async fn start(
         region: config.ingest.region.clone(),
         folder: config.node.data_dir.join("ingest"),
         backlog_bytes: config.ingest.backlog_bytes,
+        transfer_bytes: config.limits.transfers as u64,
         disk: Arc::new(SystemDisk),
         clock: authority.clock.clone(),
         rng: authority.rng.clone(),

@@ -12,7 +12,11 @@ pub(super) fn metrics(budgets: &Budgets, page: &mut Page) {
         "Memory of connections that have shown no credential.",
         stats.unauthenticated,
     );
-    page.gauge("rookery_client_bytes", "Memory of subscriptions and connections, of all brokers.", stats.clients);
+    page.gauge(
+        "rookery_client_bytes",
+        "Memory of subscriptions, sessions and connections, of all brokers.",
+        stats.clients,
+    );
     page.gauges(
         "rookery_broker_client_bytes",
         "Memory of subscriptions and connections, for each broker with 1 MiB or more.",

@@ -15,7 +15,7 @@ use super::limits::settings_of;
 use super::services::NodeServices;
 use super::threads::Threads;
 use super::visitors::Visitors;
-use crate::config::OutboundConfig;
+use crate::config::Config;
 use crate::messages::Messages;
 use crate::outbound::Notifier;
 use crate::push::{self, Parts, PushStats};
@@ -26,7 +26,7 @@ pub(super) fn start(
     tasks: &mut JoinSet<()>,
     services: &Arc<NodeServices>,
     authority: &Authority,
-    outbound: &OutboundConfig,
+    config: &Config,
 ) -> Result<(), NodeError> {
     let rng = &authority.rng;
     let gate = Arc::new(Visitors::new(services.clone(), rng.clone()));
@@ -38,8 +38,8 @@ pub(super) fn start(
         sealer: authority.sealer.clone(),
         clock: services.clock.clone(),
         domain: services.domain.clone(),
-        notifier: Notifier::start(outbound).map_err(NodeError::Outbound)?,
-        bodies: Quota::new(push::BODY_BYTES),
+        notifier: Notifier::start(&config.outbound).map_err(NodeError::Outbound)?,
+        bodies: Quota::new(push::BODY_BYTES.at_most(config.limits.transfers as u64)),
         stats: services.pushes.clone(),
     };
     spawn_apart(tasks, push::run(parts))

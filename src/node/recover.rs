@@ -100,7 +100,7 @@ pub fn recover(
         };
     };
     let sealer = sealing_key::sealer(config, &files)?;
-    let stores = Stores::open(data, clock.clone(), rng.clone())?;
+    let stores = Stores::open(data, config.limits.retained, clock.clone(), rng.clone())?;
     let old = Old { data, files: &files, stores: &stores, sealer };
     let written = old.write(clock.wall(), rng, confirm);
     stores.close();

@@ -137,7 +137,7 @@ impl Node {
         for (node, address) in files.peers.iter().filter(|(node, _)| **node != files.node) {
             peers.set_address(*node, address.clone());
         }
-        let stores = Arc::new(Stores::open(data, clock.clone(), rng.clone())?);
+        let stores = Arc::new(Stores::open(data, config.limits.retained, clock.clone(), rng.clone())?);
         let shared_peers: SharedPeers = peers.clone();
         let groups = Groups::start(Settings {
             node: files.node,
@@ -388,7 +388,7 @@ impl Node {
         let (members, swim) = self.membership(life, &mut tasks).await?;
         homes::take_up(&self.services, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
-        pushes::start(&mut tasks, &self.services, &self.authority, &self.config.outbound)?;
+        pushes::start(&mut tasks, &self.services, &self.authority, &self.config)?;
         ingests::start(&mut tasks, (&self.services, &self.authority, &self.config), life, self.peers.clone()).await?;
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;

@@ -28,7 +28,7 @@ impl Stores {
     ///
     /// # Errors
     /// A log is damaged. The error names the file and the record, and the node does not start.
-    pub fn open(data: &Path, clock: SharedClock, rng: SharedRng) -> Result<Self, LogOpenError> {
+    pub fn open(data: &Path, retained_bytes: usize, clock: SharedClock, rng: SharedRng) -> Result<Self, LogOpenError> {
         let disk: SharedDisk = Arc::new(SystemDisk);
         let folder = data.to_path_buf();
         let fatal = FatalHook::new(move |why| disk_space::refused(&folder, why));
@@ -42,7 +42,8 @@ impl Stores {
             disk.clone(),
             SegmentLogConfig { fatal, ..SegmentLogConfig::default() },
         )?;
-        let retained = Store::open(&data.join("retained"), disk, StoreConfig::new(clock, rng))?;
+        let config = StoreConfig { memory: retained_bytes, ..StoreConfig::new(clock, rng) };
+        let retained = Store::open(&data.join("retained"), disk, config)?;
         Ok(Self { metadata: Arc::new(metadata), shards, retained, snapshots: data.join("snapshots") })
     }
 

@@ -139,6 +139,13 @@ impl Outbound {
         })
     }
 
+    /// Lets large answers take at most `bytes` together.
+    #[must_use]
+    pub fn within(mut self, bytes: usize) -> Self {
+        self.large_answers = Quota::new(body::LARGE_ANSWERS.at_most(bytes as u64));
+        self
+    }
+
     /// Checks as much of a URL as is possible without a connection, to refuse it when a tenant sets it.
     ///
     /// # Errors

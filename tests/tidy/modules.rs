@@ -461,8 +461,10 @@ pub const MODULES: &[Module] = &[
             "src/hubs/marks",
             "src/messages",
             "src/outbound",
+            "src/read_buffer",
         ],
     ),
+    driver("src/read_buffer", &["axum", "parking_lot"], &["broker/src"]),
     driver(
         "src/logins",
         &["futures_util", "parking_lot", "tokio"],
@@ -530,7 +532,17 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/api/serve",
         &["axum", "futures_util", "hyper", "hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls"],
-        &[CLOCK, NET, PANICS, "broker/src", "src/api", "src/api/grpc", "src/api/rest", "src/listeners"],
+        &[
+            CLOCK,
+            NET,
+            PANICS,
+            "broker/src",
+            "src/api",
+            "src/api/grpc",
+            "src/api/rest",
+            "src/listeners",
+            "src/read_buffer",
+        ],
     ),
     // The composition root connects the drivers, so it may use all of them.
     driver(

@@ -114,6 +114,12 @@ impl Charge {
         matches!(self.0.state.lock().budget, Budget::Share(_))
     }
 
+    /// Whether the connection holds more than [`FREE_BYTES`] while its payer holds more than its share.
+    pub fn is_overdrawn(&self) -> bool {
+        let State { held, budget } = &*self.0.state.lock();
+        matches!(budget, Budget::Share(payer) if *held > FREE_BYTES && !self.0.budgets.shares.lock().has_room(*payer, 0))
+    }
+
     /// Counts bytes that were read before a credential. They count twice, because buffers grow by doubling.
     ///
     /// # Errors
@@ -160,6 +166,14 @@ impl Hold {
         if bytes != self.bytes {
             let _ = self.change(bytes, true);
         }
+    }
+
+    /// Holds at least `bytes` from now on: for a buffer that never shrinks.
+    ///
+    /// # Errors
+    /// As for [`Hold::resize`].
+    pub fn grow_to(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        self.resize(self.bytes.max(bytes))
     }
 
     /// The connection's charge.

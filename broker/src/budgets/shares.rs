@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use rookery_cluster::ids::{BrokerId, NamespaceId};
+use rookery_cluster::ids::BrokerId;
 use rookery_cluster::quota::{Holder, Ledger, Limits};
 
 use super::Payer;
@@ -47,11 +47,7 @@ impl Shares {
     /// Something of `payer` has changed its size from `before` to `now` bytes.
     pub fn book(&mut self, payer: Payer, before: usize, now: usize) {
         let (holder, held) = self.of(payer);
-        if now < before {
-            self.ledger.subtract(&holder, (before - now) as u64);
-        } else {
-            self.ledger.add(&holder, (now - before) as u64);
-        }
+        self.ledger.resize(&holder, before as u64, now as u64);
         match held + now - before {
             0 => self.held.remove(&payer),
             held => self.held.insert(payer, (holder, held)),
@@ -63,16 +59,15 @@ impl Shares {
         payer == Payer::Cluster || self.ledger.check(&self.of(payer).0, more as u64).is_ok()
     }
 
-    /// The same for subscriptions. They leave a quarter of the share, so that clients can still send packets.
-    pub fn has_room_for_subscriptions(&self, payer: Payer, more: usize) -> bool {
+    /// The same for what lasts, such as subscriptions and sessions. It leaves a quarter of the share, so that clients can still send packets.
+    pub fn has_room_to_keep(&self, payer: Payer, more: usize) -> bool {
         self.has_room(payer, more + (self.of(payer).1 + more) / 3)
     }
 
     fn of(&self, payer: Payer) -> (Holder, usize) {
         let holder = || match payer {
             Payer::Broker(broker) => (self.holders)(broker),
-            // Its administrators count as one more namespace.
-            Payer::Account(account) => Holder::namespace(account, NamespaceId(account.0)),
+            Payer::Account(account) => Holder::account(account),
             Payer::Cluster => Holder::NODE,
         };
         self.held.get(&payer).copied().unwrap_or_else(|| (holder(), 0))

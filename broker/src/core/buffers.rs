@@ -6,12 +6,12 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
 
 use super::clients::{Buffered, Holding};
-use super::tenants::{MemoryLimit, SubscriptionBudget, Usage};
+use super::tenants::{MemoryBudget, MemoryLimit, Usage};
 use super::{ConnKey, Core};
 
 impl Core {
-    /// Takes the memory for subscriptions from the node's budget.
-    pub fn share_budget(&mut self, budget: Arc<dyn SubscriptionBudget>) {
+    /// Takes the memory for subscriptions, sessions, wills and traces from the node's budget.
+    pub fn share_budget(&mut self, budget: Arc<dyn MemoryBudget>) {
         self.tenants.share_budget(budget);
     }
 
@@ -66,6 +66,7 @@ impl Core {
         self.tenants.begin_recount();
         self.clients.recount(|client, buffered, unread| {
             self.tenants.recount_client(client.tenant(), buffered, unread, client.settings());
+            self.tenants.count_session(client.tenant(), client.kept_bytes());
         });
         for (broker, bytes) in self.routes.waiting() {
             self.tenants.recount_route(broker, bytes);

@@ -7,6 +7,7 @@ use rookery_cluster::ids::{Epoch, Nonce};
 
 use super::clients::{Client, Durable, Importing};
 use super::read::Fault;
+use super::tenants::of_session;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, connect};
@@ -64,9 +65,15 @@ impl Core {
         let (broker, client) = (admitted.broker, admitted.client.clone());
         let clean_start = connect.clean_start;
         let session_expiry = connect::session_expiry(connect, &admitted.settings);
+        let will_bytes = will.as_ref().map_or(0, |(message, _)| message.len());
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
         let watched = self.describe_connection(key, connect, &admitted);
-        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, watched.is_some()) else {
+        if !self.tenants.may_keep(broker, of_session(None, will_bytes)) {
+            let ending =
+                Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for this will on this node");
+            return self.fault(key, Fault::Refuse(ending, version), out);
+        }
+        let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {
             return self.stats.impossible("a claim for a connect that was not checked");
         };
         let worker = self.worker;
@@ -140,25 +147,30 @@ impl Core {
         }
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
-        let withdrawn = view.admits(admitted).is_err();
-        let full = !withdrawn && !self.tenants.take_connection(admitted.broker, admitted.settings.connections);
-        if withdrawn || full {
-            let ending = if withdrawn {
-                Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more")
-            } else {
-                Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node")
-            };
+        let is_new = grant.is_some_and(|grant| !grant.present);
+        let refusal = if view.admits(admitted).is_err() {
+            Some((ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
+        } else if is_new && !self.tenants.may_keep(admitted.broker, of_session(Some(&admitted.client), 0)) {
+            Some((ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session on this node"))
+        } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
+            Some((ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node"))
+        } else {
+            None
+        };
+        if let Some((reason, why)) = refusal {
+            let ending = Ending::with(reason, why);
             self.refuse_claimed(key, ending, out);
             return false;
         }
-        let Some((connect, mut admitted)) = self.clients.take_claiming(key) else { return false };
+        let Some((connect, mut admitted, will_bytes)) = self.clients.take_claiming(key) else { return false };
         let session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
         let expiry = connect::session_expiry(&connect, &admitted.settings);
         let tenant = self.tenants.of(admitted.broker);
         self.tenants[tenant].connection_began();
         admitted.settings = self.tenants[tenant].shared(admitted.settings);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
-        let client = Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable));
+        let client = Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes));
+        self.tenants.count_session(tenant, client.kept_bytes());
         self.begin_session(key, connect, client, grant, out);
         true
     }

@@ -85,7 +85,7 @@ use self::subscribe::Barriers;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
-pub use self::tenants::{Counts, Figures, Limited, MemoryLimit, Quota, SubscriptionBudget, Tally, Usage};
+pub use self::tenants::{Counts, Figures, Limited, MemoryBudget, MemoryLimit, Quota, Tally, Usage};
 use self::trace::Traces;
 pub use self::view::{Admitted, AuthRequest, Certificate, Transport, Unkept, View};
 use self::will::Wills;

@@ -1,5 +1,6 @@
 //! Records the steps of messages while an administrator traces them. While nobody does, a step costs one comparison.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -12,11 +13,9 @@ use super::keys::{RouteIndex, TenantIndex};
 use super::{ConnKey, Core};
 use crate::mqtt::codec::{PacketId, QoS};
 
-/// Traces at one time.
-const TRACES: usize = 32;
-/// Traces of one broker at one time.
+/// Traces of one broker at one time. A further one ends the oldest.
 const TRACES_OF_BROKER: usize = 4;
-/// Steps of one trace that are kept until they are asked for.
+/// Steps of one trace that are kept until they are asked for, as far as the broker has memory for them.
 const STEPS: usize = 1000;
 /// Members of one shared subscription that are shown.
 const MEMBERS: usize = 20;
@@ -29,13 +28,15 @@ const TEXT: usize = 256;
 struct Trace {
     wanted: TraceWanted,
     steps: Vec<TracedStep>,
+    /// What the steps count in the broker's memory.
+    bytes: usize,
     missed: u64,
     asked: Moment,
 }
 
-/// The traces of this worker.
+/// The traces of this worker by broker, the oldest first. No list is empty.
 #[derive(Debug, Default)]
-pub(super) struct Traces(Vec<Trace>);
+pub(super) struct Traces(BTreeMap<BrokerId, Vec<Trace>>);
 
 impl Traces {
     /// Whether any message is traced.
@@ -46,9 +47,8 @@ impl Traces {
 }
 
 impl Trace {
-    fn wants(&self, broker: BrokerId, client: &str, topic: &str) -> bool {
-        self.wanted.broker == broker
-            && self.wanted.client.as_ref().is_none_or(|wanted| **wanted == *client)
+    fn wants(&self, client: &str, topic: &str) -> bool {
+        self.wanted.client.as_ref().is_none_or(|wanted| **wanted == *client)
             && self.wanted.filter.as_ref().is_none_or(|filter| matches(filter, topic))
     }
 }
@@ -66,26 +66,27 @@ impl Core {
     /// Begins or continues a trace, and returns its steps since the last call.
     pub fn trace(&mut self, now: Moment, wanted: &TraceWanted) -> ClientsFound {
         self.end_abandoned_traces(now);
-        let Traces(all) = &mut self.traces;
-        let same = |trace: &&mut Trace| (trace.wanted.trace, trace.wanted.broker) == (wanted.trace, wanted.broker);
-        if let Some(trace) = all.iter_mut().find(same) {
+        let all = self.traces.0.entry(wanted.broker).or_default();
+        if let Some(trace) = all.iter_mut().find(|trace| trace.wanted.trace == wanted.trace) {
             trace.asked = now;
+            self.tenants.book(wanted.broker, std::mem::take(&mut trace.bytes), 0);
             let (steps, missed) = (std::mem::take(&mut trace.steps), std::mem::take(&mut trace.missed));
             return ClientsFound { steps, missed, ..ClientsFound::default() };
         }
-        // The broker's own oldest trace ends first. So a tenant cannot end the traces of others.
-        let own = all.iter().filter(|trace| trace.wanted.broker == wanted.broker).count();
-        if all.len() >= TRACES || own >= TRACES_OF_BROKER {
-            let oldest = all.iter().position(|trace| own == 0 || trace.wanted.broker == wanted.broker);
-            oldest.map(|at| all.remove(at));
+        if all.len() >= TRACES_OF_BROKER {
+            self.tenants.book(wanted.broker, all.remove(0).bytes, 0);
         }
-        all.push(Trace { wanted: wanted.clone(), steps: Vec::new(), missed: 0, asked: now });
+        all.push(Trace { wanted: wanted.clone(), steps: Vec::new(), bytes: 0, missed: 0, asked: now });
         ClientsFound::default()
     }
 
     /// Ends the traces for which nobody asks any more.
     pub(super) fn end_abandoned_traces(&mut self, now: Moment) {
-        self.traces.0.retain(|trace| now.since(trace.asked) < ABANDONED);
+        self.traces.0.retain(|broker, all| {
+            let abandoned = all.extract_if(.., |trace| now.since(trace.asked) >= ABANDONED);
+            self.tenants.book(*broker, abandoned.map(|trace| trace.bytes).sum(), 0);
+            !all.is_empty()
+        });
     }
 
     /// Records a step, if it belongs to a trace. Callers check [`Traces::are_on`] first.
@@ -99,11 +100,16 @@ impl Core {
         detail: &str,
     ) {
         let broker = self.tenants[tenant].broker();
-        for trace in self.traces.0.iter_mut().filter(|trace| trace.wants(broker, client, topic)) {
-            if trace.steps.len() >= STEPS {
+        let Some(all) = self.traces.0.get_mut(&broker) else { return };
+        let bytes =
+            size_of::<TracedStep>() + [client, topic, detail].map(|text| text.len().min(TEXT)).iter().sum::<usize>();
+        for trace in all.iter_mut().filter(|trace| trace.wants(client, topic)) {
+            if trace.steps.len() >= STEPS || !self.tenants.may_keep(broker, bytes) {
                 trace.missed += 1;
                 continue;
             }
+            self.tenants.book(broker, 0, bytes);
+            trace.bytes += bytes;
             trace.steps.push(TracedStep {
                 at: self.calendar.at(self.clock),
                 node: self.life.node,

@@ -9,8 +9,8 @@ use super::nodes::Lease;
 use super::outcome::{Outcome, Refused, RefusedKind};
 use super::state::State;
 use super::{
-    access, accounts, backup, brokers, cluster, keys, leaving, namespaces, nodes, outside, placement, pushes,
-    revocations, tokens,
+    access, accounts, authors, backup, brokers, cluster, keys, leaving, lists, namespaces, nodes, outside, placement,
+    pushes, revocations, tokens,
 };
 use crate::clock::UnixMillis;
 use crate::ids::LogIndex;
@@ -34,11 +34,14 @@ pub fn apply(state: &mut State, index: LogIndex, command: &Command) -> Outcome {
         return outcome.clone();
     }
     let cx = Cx { index, at: command.at };
-    let outcome = match run(state, cx, &command.body) {
-        Ok(outcome) => outcome,
-        Err(refused) => Outcome::Refused(refused),
+    let author = command.body.deed().and_then(|deed| authors::of(state, deed));
+    let outcome = {
+        let before = state.clone();
+        let answer = run(state, cx, &command.body);
+        lists::follow(state, &before);
+        answer.unwrap_or_else(Outcome::Refused)
     };
-    state.requests.remember(command.request_id, outcome.clone());
+    state.requests.remember(command.request_id, outcome.clone(), author);
     outcome
 }
 

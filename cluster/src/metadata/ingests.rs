@@ -161,7 +161,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
         }),
         IngestChange::Delete { id } => {
             let ingest = existing(state, id)?;
-            let hashes: Vec<TextHash> = state.keys_of_ingest(&ingest).map(|(hash, _)| *hash).collect();
+            let hashes: Vec<TextHash> = state.keys_of_ingest(ingest.id, None).map(|(hash, _)| *hash).collect();
             stored::delete(state, cx, ingest.broker, &hashes, &[], true)?;
             state.ingests.all.remove(&id);
             Ok(Outcome::Done)

@@ -9,6 +9,7 @@
 mod access;
 mod accounts;
 mod apply;
+mod authors;
 mod backup;
 mod brokers;
 mod cluster;
@@ -20,6 +21,7 @@ mod journal;
 mod keys;
 mod leaving;
 mod limits;
+mod lists;
 mod maps;
 mod names;
 mod namespaces;
@@ -64,6 +66,7 @@ pub use ingests::{
 pub use journal::{Change, JOURNAL_MEMORY};
 pub use keys::{Key, KeyState, Kid, MAX_KEYS, NewKey};
 pub use limits::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
+pub use lists::{List, Position, Within};
 pub use names::{BadName, Name};
 pub use namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES, Namespace};
 pub use nodes::{Addresses, Lease, MAX_NODES, NodeCard, NodeRecord};

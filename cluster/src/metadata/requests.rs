@@ -4,10 +4,14 @@
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::authors::{Author, Authors};
 use super::maps;
 use super::outcome::Outcome;
 use crate::ids::RequestId;
 use crate::limits::REQUEST_MEMORY;
+
+/// Most outcomes of one namespace.
+const OF_NAMESPACE: usize = REQUEST_MEMORY / 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Requests {
@@ -16,6 +20,9 @@ pub(super) struct Requests {
     #[serde(deserialize_with = "maps::read")]
     order: OrdMap<u64, RequestId>,
     next: u64,
+    /// A snapshot has them at its end.
+    #[serde(skip)]
+    pub(super) authors: Authors,
 }
 
 impl Requests {
@@ -23,14 +30,17 @@ impl Requests {
         self.outcomes.get(&id)
     }
 
-    pub(super) fn remember(&mut self, id: RequestId, outcome: Outcome) {
+    pub(super) fn remember(&mut self, id: RequestId, outcome: Outcome, author: Option<Author>) {
         self.outcomes.insert(id, outcome);
         self.order.insert(self.next, id);
+        author.into_iter().for_each(|author| self.authors.insert(self.next, author));
         self.next += 1;
-        if let Some(oldest) = self.next.checked_sub(1 + REQUEST_MEMORY as u64)
-            && let Some(id) = self.order.remove(&oldest)
+        let oldest = || self.order.get_min().map(|(number, _)| *number).filter(|_| self.order.len() > REQUEST_MEMORY);
+        if let Some(number) = author.and_then(|author| self.authors.surplus(author, OF_NAMESPACE)).or_else(oldest)
+            && let Some(id) = self.order.remove(&number)
         {
             self.outcomes.remove(&id);
+            self.authors.remove(number);
         }
     }
 }
@@ -43,7 +53,7 @@ mod tests {
     fn forgets_the_oldest_only() {
         let mut requests = Requests::default();
         for n in 0..REQUEST_MEMORY as u128 + 2 {
-            requests.remember(RequestId(n), Outcome::Done);
+            requests.remember(RequestId(n), Outcome::Done, None);
         }
         assert_eq!(requests.outcomes.len(), REQUEST_MEMORY);
         assert_eq!(requests.order.len(), REQUEST_MEMORY);

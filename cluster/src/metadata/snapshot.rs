@@ -17,7 +17,7 @@ const WITH_OUTSIDE: u8 = 4;
 const WITH_PUSHES: u8 = 5;
 /// First byte at [`Level::NINTH`]: `Ingests` and `Hubs` follow these.
 const WITH_INGESTS: u8 = 6;
-/// First byte since [`Level::TENTH`]: the authors of the audit log follow these.
+/// First byte since [`Level::TENTH`]: the authors of audit records and of requests follow these.
 const WITH_AUTHORS: u8 = 7;
 
 impl State {
@@ -37,7 +37,7 @@ impl State {
                 vec![WITH_INGESTS],
             )
         } else {
-            let authors = &self.access.administration.audit.authors;
+            let authors = (&self.access.administration.audit.authors, &self.requests.authors);
             postcard::to_extend(
                 &(self, &self.access, &self.outside, &self.pushes, &self.ingests, &self.hubs, authors),
                 vec![WITH_AUTHORS],
@@ -54,7 +54,7 @@ impl State {
                 let (state, access, outside, pushes, ingests, hubs, authors) =
                     decode_versioned(bytes, WITH_AUTHORS, WHAT)?;
                 let mut state = State { access, outside, pushes, ingests, hubs, ..state };
-                state.access.administration.audit.authors = authors;
+                (state.access.administration.audit.authors, state.requests.authors) = authors;
                 state
             }
             Some(WITH_INGESTS) => {

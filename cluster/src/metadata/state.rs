@@ -14,6 +14,7 @@ use super::hubs::Hubs;
 use super::ingests::Ingests;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
+use super::lists::{self, Lists};
 use super::maps;
 use super::names::Name;
 use super::namespaces::Namespace;
@@ -84,6 +85,7 @@ pub(super) struct Index {
     pub(super) namespaces: OrdMap<Name, NamespaceId>,
     pub(super) brokers: OrdMap<(NamespaceId, Name), BrokerId>,
     pub(super) kids: OrdMap<Kid, BrokerId>,
+    pub(super) lists: Lists,
     pub(super) live: Arc<BTreeMap<NodeId, Incarnation>>,
 }
 
@@ -260,7 +262,9 @@ impl State {
         }
         self.index = index;
         self.hubs.rebuild();
+        lists::follow(self, &State::default());
         self.access.administration.audit.authors.rebuild();
+        self.requests.authors.rebuild();
         self.refresh_live();
         self.applied = self.last_command;
         self.journal = Journal::starting_at(self.last_command);

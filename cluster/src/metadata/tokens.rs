@@ -97,8 +97,7 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, namespace: Opti
 fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Result<(), Refused> {
     let holder = |scope, namespace: Option<NamespaceId>| match scope {
         Scope::All => None,
-        // The tokens for a whole account count as one more namespace of it.
-        Scope::Account(id) => Some(Holder::namespace(id, namespace.unwrap_or(NamespaceId(id.0)))),
+        Scope::Account(id) => Some(namespace.map_or(Holder::account(id), |it| Holder::namespace(id, it))),
     };
     let (total, is_shared) = (state.tokens.len(), state.level >= Level::TENTH);
     if let Some(own) = holder(scope, namespace).filter(|_| is_shared) {

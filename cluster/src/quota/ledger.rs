@@ -49,6 +49,12 @@ impl Limits {
     pub const NONE: Self =
         Self { node: u64::MAX, account: u64::MAX, namespace: u64::MAX, broker: u64::MAX, client: u64::MAX };
 
+    /// The same limits, with at most `node` for all tenants together.
+    #[must_use]
+    pub fn at_most(self, node: u64) -> Self {
+        Self { node: self.node.min(node), ..self }
+    }
+
     fn at(&self, tier: Tier) -> u64 {
         [self.node, self.account, self.namespace, self.broker, self.client][tier as usize]
     }
@@ -69,6 +75,11 @@ impl Holder {
     /// A namespace of an account.
     pub const fn namespace(account: AccountId, namespace: NamespaceId) -> Self {
         Self([Some([0; 16]), Some(account.0.to_be_bytes()), Some(namespace.0.to_be_bytes()), None, None])
+    }
+
+    /// What belongs to an account but to none of its namespaces. It counts as one more namespace.
+    pub const fn account(account: AccountId) -> Self {
+        Self::namespace(account, NamespaceId(account.0))
     }
 
     /// A broker of this namespace.
@@ -143,6 +154,11 @@ impl Ledger {
                 _ => _ = self.held.remove(&key),
             }
         }
+    }
+
+    /// Something of `holder` has changed its size from `before` to `now`, even beyond the holder's share.
+    pub fn resize(&mut self, holder: &Holder, before: u64, now: u64) {
+        if now < before { self.subtract(holder, before - now) } else { self.add(holder, now - before) }
     }
 
     /// What is held at the lowest tier of `holder`. For [`Holder::NODE`], that is everything.

@@ -122,12 +122,12 @@ impl Permit {
     /// Holds exactly `amount` from now on, even beyond the holder's share: for what is in use already.
     pub fn set(&mut self, amount: u64) {
         let before = std::mem::replace(&mut self.amount, amount);
-        if amount > before {
-            self.quota.0.lock().ledger.add(&self.holder, amount - before);
-        } else if amount < before {
+        if amount != before {
             let mut inner = self.quota.0.lock();
-            inner.ledger.subtract(&self.holder, before - amount);
-            inner.serve();
+            inner.ledger.resize(&self.holder, before, amount);
+            if amount < before {
+                inner.serve();
+            }
         }
     }
 }

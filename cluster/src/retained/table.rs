@@ -1,6 +1,6 @@
 //! All retained records of a node, in memory.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use crate::quota::Holder;
 
 /// Messages that expire while the table is locked at one time.
 pub(super) const EXPIRE_AT_ONCE: usize = 5000;
+/// What a record takes besides its topic and its message, bytes.
+const RECORD_BYTES: usize = 200;
 
 mod read;
 mod shares;
@@ -30,8 +32,8 @@ pub struct Table {
     brokers: BTreeMap<BrokerId, Topics>,
     /// Messages that expire, in the order of their expiry.
     expiring: BTreeSet<(UnixMillis, BrokerId, Key)>,
-    /// Tombstones, in the order of their arrival.
-    tombstones: VecDeque<Tombstone>,
+    /// Tombstones, numbered in the order of their arrival, from 1 on.
+    tombstones: BTreeMap<u64, Tombstone>,
     /// The latest hybrid time of all records.
     latest: Time,
     totals: Totals,
@@ -44,6 +46,8 @@ struct Topics {
     digests: Box<Digests>,
     messages: usize,
     bytes: usize,
+    /// Bytes that all records take, tombstones included.
+    memory: usize,
 }
 
 #[derive(Debug)]
@@ -52,6 +56,8 @@ struct Slot {
     source: Source,
     /// Whether the topic is queued to be written.
     queued: bool,
+    /// The number of its tombstone; 0 for a message.
+    tombstone: u64,
 }
 
 #[derive(Debug)]
@@ -119,18 +125,19 @@ pub struct RetainedFull;
 
 impl Default for Topics {
     fn default() -> Self {
-        Self { slots: BTreeMap::new(), digests: Box::new([0; BUCKETS]), messages: 0, bytes: 0 }
+        Self { slots: BTreeMap::new(), digests: Box::new([0; BUCKETS]), messages: 0, bytes: 0, memory: 0 }
     }
 }
 
 impl Topics {
     /// Adds a record to the totals and digests, or removes it.
     fn count(&mut self, totals: &mut Totals, name: &str, record: &Record, adds: bool) {
+        let bytes = name.len() + record.bytes();
+        self.memory = if adds { self.memory + RECORD_BYTES + bytes } else { self.memory - RECORD_BYTES - bytes };
         if record.message.is_none() {
             return;
         }
         let sum = &mut self.digests[bucket(name)];
-        let bytes = name.len() + record.bytes();
         if adds {
             *sum = sum.wrapping_add(weight(name, record));
             (self.messages, self.bytes) = (self.messages + 1, self.bytes + bytes);
@@ -143,7 +150,19 @@ impl Topics {
     }
 }
 
+/// Adds a tombstone, and returns its number.
+fn append(tombstones: &mut BTreeMap<u64, Tombstone>, tombstone: Tombstone) -> u64 {
+    let number = tombstones.last_key_value().map_or(1, |(last, _)| last + 1);
+    tombstones.insert(number, tombstone);
+    number
+}
+
 impl Table {
+    /// An empty table. Its namespaces share `bytes` of memory.
+    pub fn within(bytes: usize) -> Self {
+        Self { shares: Shares::new(bytes as u64), ..Self::default() }
+    }
+
     /// Stores a record if it wins over the topic's current one. True if it did.
     pub fn merge(&mut self, now: Moment, broker: BrokerId, name: &str, record: Record, source: Source) -> bool {
         self.latest = self.latest.max(record.stamp.time);
@@ -156,8 +175,11 @@ impl Table {
         };
         let (stamp, expires, gone) = (record.stamp, record.expires, record.message.is_none());
         topics.count(&mut self.totals, name, &record, true);
-        let old = topics.slots.insert(key.clone(), Slot { record, source, queued });
+        let tombstone = || Tombstone { broker, key: key.clone(), stamp, arrived: now };
+        let tombstone = if gone { append(&mut self.tombstones, tombstone()) } else { 0 };
+        let old = topics.slots.insert(key.clone(), Slot { record, source, queued, tombstone });
         if let Some(old) = old {
+            self.tombstones.remove(&old.tombstone);
             topics.count(&mut self.totals, name, &old.record, false);
             if let Some(at) = old.record.expires {
                 self.expiring.remove(&(at, broker, key.clone()));
@@ -165,10 +187,8 @@ impl Table {
         } else {
             self.totals.records += 1;
         }
-        self.shares.set(broker, topics.bytes);
-        if gone {
-            self.tombstones.push_back(Tombstone { broker, key, stamp, arrived: now });
-        } else if let Some(at) = expires {
+        self.shares.set(broker, topics.memory);
+        if let Some(at) = expires.filter(|_| !gone) {
             self.expiring.insert((at, broker, key));
         }
         true
@@ -186,7 +206,7 @@ impl Table {
         let fits = held.bytes - had.unwrap_or(0) + name.len() + bytes <= bounds.bytes
             && (had.is_some() || held.messages < bounds.messages)
             && (old.is_some() || held.records < bounds.records);
-        let more = (name.len() + bytes).saturating_sub(had.unwrap_or(0));
+        let more = old.map_or(RECORD_BYTES + name.len() + bytes, |old| bytes.saturating_sub(old.record.bytes()));
         if fits && self.shares.has_room(broker, more) { Ok(()) } else { Err(RetainedFull) }
     }
 
@@ -195,11 +215,11 @@ impl Table {
         self.shares.assign(broker, namespace);
     }
 
-    /// Whether to store a tombstone for the topic. If the broker has too many tombstones, unknown topics get none.
+    /// Whether to store a tombstone for the topic. Unknown topics get none if the broker has no room for it.
     pub fn remembers(&self, broker: BrokerId, name: &str, bounds: Bounds) -> bool {
-        self.brokers
-            .get(&broker)
-            .is_none_or(|topics| topics.slots.len() < bounds.records || topics.slots.contains_key(key(name).as_str()))
+        self.get(broker, name).is_some()
+            || self.totals_of(broker).records < bounds.records
+                && self.shares.has_room(broker, RECORD_BYTES + name.len())
     }
 
     /// Whether `record` is a message that is later than this node's record of the topic.
@@ -221,9 +241,11 @@ impl Table {
             let Some(topics) = self.brokers.get_mut(&broker) else { continue };
             let Some(mut slot) = topics.slots.remove(&key) else { continue };
             topics.count(&mut self.totals, &topic(&key), &slot.record, false);
-            self.shares.set(broker, topics.bytes);
             slot.record.message = None;
-            self.tombstones.push_back(Tombstone { broker, key: key.clone(), stamp: slot.record.stamp, arrived: now });
+            topics.count(&mut self.totals, &topic(&key), &slot.record, true);
+            self.shares.set(broker, topics.memory);
+            let tombstone = Tombstone { broker, key: key.clone(), stamp: slot.record.stamp, arrived: now };
+            slot.tombstone = append(&mut self.tombstones, tombstone);
             topics.slots.insert(key, slot);
             gone += 1;
         }
@@ -238,17 +260,17 @@ impl Table {
         let mut gone = 0;
         let written =
             |tombstone: &Tombstone| Duration::from_millis(cluster.0.saturating_sub(tombstone.stamp.time.wall().0));
-        while let Some(tombstone) = self.tombstones.front() {
+        while let Some((_, tombstone)) = self.tombstones.first_key_value() {
             let here = now.since(tombstone.arrived);
             let known = here >= limits::TOMBSTONE_LEAST && since.is_some_and(|since| tombstone.arrived < since);
             if !known && here.max(written(tombstone)) < limits::TOMBSTONE_MOST {
                 break;
             }
-            let Some(tombstone) = self.tombstones.pop_front() else { break };
+            let Some((_, tombstone)) = self.tombstones.pop_first() else { break };
             let Some(topics) = self.brokers.get_mut(&tombstone.broker) else { continue };
-            let same = |slot: &Slot| slot.record.message.is_none() && slot.record.stamp == tombstone.stamp;
-            if topics.slots.get(&tombstone.key).is_some_and(same) {
-                topics.slots.remove(&tombstone.key);
+            if let Some(slot) = topics.slots.remove(&tombstone.key) {
+                topics.count(&mut self.totals, &topic(&tombstone.key), &slot.record, false);
+                self.shares.set(tombstone.broker, topics.memory);
                 self.totals.records -= 1;
                 gone += 1;
             }
@@ -279,7 +301,7 @@ impl Table {
         self.totals.records -= topics.slots.len();
         self.totals.bytes -= topics.bytes;
         self.expiring.retain(|(_, of, _)| *of != broker);
-        self.tombstones.retain(|tombstone| tombstone.broker != broker);
+        self.tombstones.retain(|_, tombstone| tombstone.broker != broker);
         true
     }
 

@@ -14,7 +14,6 @@ use rookery_proto::ingest::CopyRequest;
 
 use super::Log;
 use super::files::{SegmentId, Stage};
-use super::quotas::OBJECT_BYTES;
 use super::state::Sealed;
 use crate::record::Segment;
 use crate::render::{Marker, Object, Place};
@@ -171,9 +170,9 @@ async fn convert<T: Send + 'static>(
         work(&segment, (segment.bytes().len() as u64) < expected)
     });
     let (result, objects) = converted.await?;
-    let mut memory = log.shared.quotas.object_bytes.permit(log.namespace);
-    // With more, one conversion could take what is left for other namespaces.
-    memory.set(objects.iter().map(|object| object.bytes.len() as u64).sum::<u64>().min(OBJECT_BYTES.namespace));
+    let quotas = &log.shared.quotas;
+    let mut memory = quotas.object_bytes.permit(log.namespace);
+    memory.set(objects.iter().map(|object| object.bytes.len() as u64).sum::<u64>().min(quotas.largest_objects));
     Ok((result, (objects, memory)))
 }
 

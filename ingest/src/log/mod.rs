@@ -70,6 +70,8 @@ pub struct Parts {
     pub folder: PathBuf,
     /// Bytes that one log may have before it is full.
     pub backlog_bytes: u64,
+    /// Most memory for bodies of requests, and as much for objects that are uploaded, bytes.
+    pub transfer_bytes: u64,
     /// The disk.
     pub disk: SharedDisk,
     /// The clock.
@@ -100,7 +102,7 @@ impl Logs {
     /// Goes on delivering what earlier runs have left on the disk. Blocks while it reads their open segments.
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
-        let quotas = Quotas::new(parts.backlog_bytes);
+        let quotas = Quotas::new(parts.backlog_bytes, parts.transfer_bytes);
         let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default() });
         let mut all = BTreeMap::new();
         let resume = |(id, found)| match Log::resume(&shared, id, found) {

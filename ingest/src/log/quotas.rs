@@ -5,8 +5,10 @@ use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 
 /// Segments that are converted at a time.
 const CONVERSIONS: Limits = Limits { node: 3, namespace: 1, ..Limits::NONE };
+/// The node converts one segment at a time for so many bytes that it has for transfers.
+const BYTES_FOR_CONVERSION: u64 = 128 << 20;
 /// Bytes of the objects that are being uploaded. The last conversion of a namespace may exceed it.
-pub const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };
+const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };
 /// Requests to destinations at a time.
 const REQUESTS: Limits = Limits { node: 1024, account: 128, ..Limits::NONE };
 /// Bytes of the bodies of requests in memory. Each ingest counts as a client.
@@ -19,6 +21,9 @@ const OVERFULL_BACKLOGS: u64 = 10;
 pub struct Quotas {
     pub conversions: Quota,
     pub object_bytes: Quota,
+    /// The objects of one conversion count for at most this. With more, they could take what is left for other
+    /// namespaces.
+    pub largest_objects: u64,
     pub requests: Quota,
     pub body_bytes: Quota,
     /// These two count the same bytes: of segments and copies, also of deleted ingests.
@@ -30,15 +35,16 @@ pub struct Quotas {
 pub struct DiskBytes([Permit; 2]);
 
 impl Quotas {
-    /// One log may have `backlog_bytes`.
-    pub fn new(backlog_bytes: u64) -> Self {
+    /// One log may have `backlog_bytes`. Bodies may take `transfer_bytes` of memory, and so may objects.
+    pub fn new(backlog_bytes: u64, transfer_bytes: u64) -> Self {
         let disk =
             |backlogs: u64| Quota::new(Limits { account: backlogs.saturating_mul(backlog_bytes), ..Limits::NONE });
         Self {
-            conversions: Quota::new(CONVERSIONS),
-            object_bytes: Quota::new(OBJECT_BYTES),
+            conversions: Quota::new(CONVERSIONS.at_most((transfer_bytes / BYTES_FOR_CONVERSION).max(1))),
+            object_bytes: Quota::new(OBJECT_BYTES.at_most(transfer_bytes)),
+            largest_objects: OBJECT_BYTES.namespace.min(transfer_bytes / 2),
             requests: Quota::new(REQUESTS),
-            body_bytes: Quota::new(BODY_BYTES),
+            body_bytes: Quota::new(BODY_BYTES.at_most(transfer_bytes)),
             full: disk(FULL_BACKLOGS),
             overfull: disk(OVERFULL_BACKLOGS),
         }
@@ -71,5 +77,25 @@ impl DiskBytes {
         let is_less = bytes < self.0[0].amount();
         self.0.iter_mut().for_each(|permit| permit.set(bytes));
         is_less
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_cluster::ids::{AccountId, NamespaceId};
+
+    use super::*;
+
+    #[test]
+    fn a_node_with_little_memory_holds_less_and_still_serves_a_second_namespace() {
+        let (quotas, mib) = (Quotas::new(1, 64 << 20), 1 << 20);
+        let [first, second] = [1, 2].map(|id| Holder::namespace(AccountId(1), NamespaceId(id)));
+        for quota in [&quotas.body_bytes, &quotas.object_bytes] {
+            let all: Vec<Permit> = std::iter::from_fn(|| quota.try_take(first, mib).ok()).collect();
+            assert_eq!(all.len(), 32);
+            assert!(quota.has_room(&second, 4 * mib));
+        }
+        let _turn = quotas.conversions.try_take(first, 1).unwrap();
+        assert!(!quotas.conversions.has_room(&second, 1));
     }
 }

@@ -112,6 +112,7 @@ impl World {
             region: "r".into(),
             folder: FOLDER.into(),
             backlog_bytes: 4096,
+            transfer_bytes: u64::MAX,
             disk: Arc::new(disk.clone()),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),

@@ -21,7 +21,7 @@ use rookery_cluster::panics::catch_in;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, timeout};
 
-use super::memory::{Open, Usage, WINDOW_BYTES};
+use super::memory::{HEAD_BYTES, Open, Usage, WINDOW_BYTES};
 use super::{Bounds, Protocol};
 use crate::api::awake::Awake;
 use crate::api::bearer::{ADDRESS, bearer};
@@ -30,8 +30,6 @@ use crate::api::{Service, grpc, rest};
 
 /// Most calls at one time on one connection.
 const STREAMS: u32 = 256;
-/// Largest head of a request over HTTP/1.1, and most bytes that are read ahead. A URL may have 64 KiB.
-const HEAD_BYTES: usize = 128 << 10;
 /// A silent connection of HTTP/2 gets a ping after this time.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -95,7 +93,7 @@ impl Site {
 
     async fn answer(self: Arc<Self>, mut open: Open, mut request: Request<Incoming>) -> Response<Body> {
         let is_old = request.version() <= Version::HTTP_11;
-        let uri = request.uri().clone();
+        let (uri, size) = (request.uri().clone(), open.read_buffer().size_for(&request));
         let answered = catch_in(async {
             self.admit(&mut open, &request)?;
             request.extensions_mut().insert(open.connection().clone());
@@ -110,7 +108,7 @@ impl Site {
             Err(error) => rest::refusal(uri.path(), error),
         };
         // Many devices send one request and then leave their connection open. HTTP/2 has no such header.
-        if is_old && open.connection().should_leave() {
+        if is_old && (open.connection().should_leave() || !open.read_buffer().may_stay(size)) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         response.map(|body| open.until_sent(body))

@@ -15,7 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::api::connections::Connection;
+use crate::read_buffer::ReadBuffer;
 
+/// Largest head of a request over HTTP/1.1, and most bytes that are read ahead. A URL may have 64 KiB.
+pub(super) const HEAD_BYTES: usize = 128 << 10;
 /// Most bytes of bodies that a client may send ahead over HTTP/2, for all its requests together.
 pub(super) const WINDOW_BYTES: usize = 1 << 20;
 /// What a request takes besides its head and its body, bytes.
@@ -28,11 +31,14 @@ pub(super) struct Usage {
     connection: Arc<Connection>,
     /// For HTTP/2: the bytes that were read since it last had no request. They may wait in the library.
     ahead: Mutex<Option<(usize, Hold)>>,
+    /// For HTTP/1.1.
+    read_buffer: ReadBuffer,
 }
 
 impl Usage {
     pub fn new(connection: Connection) -> Arc<Self> {
-        Arc::new(Self { connection: Arc::new(connection), ahead: Mutex::default() })
+        let read_buffer = ReadBuffer::new(connection.charge(), HEAD_BYTES);
+        Arc::new(Self { connection: Arc::new(connection), ahead: Mutex::default(), read_buffer })
     }
 
     pub fn connection(&self) -> &Arc<Connection> {
@@ -66,6 +72,10 @@ pub(super) struct Open {
 impl Open {
     pub fn connection(&self) -> &Arc<Connection> {
         &self.usage.connection
+    }
+
+    pub fn read_buffer(&self) -> &ReadBuffer {
+        &self.usage.read_buffer
     }
 
     /// Takes the memory for the head of `request`, and for `body` bytes.

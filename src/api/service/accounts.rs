@@ -1,12 +1,11 @@
 //! Actions on accounts.
 
 use rookery_cluster::ids::{AccountId, LogIndex};
-use rookery_cluster::metadata::{Account, CommandBody, Created, State};
+use rookery_cluster::metadata::{Account, CommandBody, Created, List, Scope, State, Within};
 
 use super::{Caller, Service, misrouted};
 use crate::api::action::{AccountAction, Action};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::api::page::Position;
 use crate::api::reply::{AccountView, Reply};
 
 /// Otherwise calls that name no account would begin to change the account of another tenant.
@@ -17,9 +16,10 @@ impl Service {
         match action {
             Action::ListAccounts => {
                 let state = caller.state;
-                let covered = state.accounts().filter(|account| caller.scope.covers(account.id));
-                let all = covered.map(|it| (Position { time: it.created_on.0, id: it.id.0, ..<_>::default() }, &**it));
-                Ok(Reply::Accounts(caller.page.of(all)?.map(view)))
+                let within =
+                    if let Scope::Account(own) = caller.scope { Within::Account(own) } else { Within::Cluster };
+                let page = caller.page.of_list(state, (List::Accounts, within), |id| state.account(AccountId(id)))?;
+                Ok(Reply::Accounts(page.map(|it| view(it))))
             }
             Action::Account(AccountAction::Create { name, max_namespaces }) => {
                 let command = CommandBody::CreateAccount { id: AccountId(self.0.rng.u128()), name, max_namespaces };

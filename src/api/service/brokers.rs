@@ -2,7 +2,8 @@
 
 use rookery_cluster::ids::{BrokerId, NamespaceId};
 use rookery_cluster::metadata::{
-    Broker, BrokerLimits, BrokerPatch, BrokerSettings, CommandBody, Created, Name, Namespace, State,
+    Broker, BrokerLimits, BrokerPatch, BrokerSettings, CommandBody, Created, List, Name, Namespace, Position, State,
+    Within,
 };
 
 use super::client_auth::check_change;
@@ -15,7 +16,6 @@ use crate::api::error::ApiError;
 use crate::api::hooks::{HookChange, ON_FAILURE};
 use crate::api::keys::keys_of;
 use crate::api::limits::{Limits, texts};
-use crate::api::page::Position;
 use crate::api::reply::{BrokerView, Reply};
 use crate::auth::{Lifetime, generate_key};
 
@@ -66,8 +66,8 @@ impl Service {
             Action::ListBrokers { namespace } => {
                 let namespace = caller.namespace(state, &namespace)?;
                 let view = |broker: &std::sync::Arc<Broker>| view(&self.0.endpoint, state, namespace, broker);
-                let all = state.brokers_of(namespace.id).map(|it| (Position::named(it.name.as_str()), it));
-                Ok(Reply::Brokers(caller.page.of(all)?.map(view)))
+                let list = (List::Brokers, Within::Namespace(namespace.id));
+                Ok(Reply::Brokers(caller.page.of_list(state, list, |id| state.broker(BrokerId(id)))?.map(view)))
             }
             Action::DescribeBroker { broker } => {
                 let (namespace, broker) = caller.broker(state, &broker)?;
@@ -75,11 +75,11 @@ impl Service {
             }
             Action::ShowRevocations { broker } => {
                 let (_, broker) = caller.broker(state, &broker)?;
-                let following = state.revocations_after(broker.id, caller.page.start()?.unwrap_or_default().name);
-                let following = following.map(|it| (Position::named(it.0), it));
-                Ok(Reply::Revocations(
-                    caller.page.of_sorted(following, state.revocation_count(broker.id)).map(revocation),
-                ))
+                let after = caller.page.start()?.unwrap_or_default().name;
+                let (following, total) =
+                    (state.revocations_after(broker.id, &after), state.revocation_count(broker.id));
+                let page = caller.page.of_sorted(following, total, |it| Position::named(it.0, 0));
+                Ok(Reply::Revocations(page.map(revocation)))
             }
             other => Err(misrouted(&other)),
         }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use rookery_cluster::handle::ClientsAsked;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::{CommandBody, Created, Hub, HubChange, MAX_KEYS_AT_ONCE, Name, Namespace, State};
+use rookery_cluster::metadata::{
+    CommandBody, Created, Hub, HubChange, List, MAX_KEYS_AT_ONCE, Name, Namespace, State, Within,
+};
 use rookery_webpubsub::events::handler_url;
 use rookery_webpubsub::names::broker_of;
 use rookery_webpubsub::token::{Key, client_path, connection_string, issue};
@@ -13,7 +15,6 @@ use super::keys::unreadable;
 use super::{Caller, Service, broker_by_id, broker_gone, clients};
 use crate::api::action::{HubAction, HubRef};
 use crate::api::error::ApiError;
-use crate::api::page::Position;
 use crate::api::reply::{HubReply, HubToken, HubView, RefusalView, Reply};
 use crate::auth::{access_key, generate_key, new_access_key, outdated_access_keys};
 use crate::hubs::{ask_for_refusals, endpoint, refusals_in};
@@ -137,12 +138,9 @@ impl Service {
     fn list_hubs(&self, caller: Caller<'_>, target: &HubRef) -> Result<Reply, ApiError> {
         let state = caller.state;
         let wanted = target.namespace.as_ref().map(|named| caller.namespace(state, named)).transpose()?;
-        let is_shown = |it: &Namespace| caller.covers(it) && wanted.is_none_or(|wanted| wanted.id == it.id);
-        let all = state.hubs().filter_map(|hub| {
-            let (home, _) = broker_by_id(state, hub.broker).ok().filter(|(home, _)| is_shown(home))?;
-            Some((Position { namespace: home.name.as_str(), ..Position::named(&hub.name) }, hub))
-        });
-        Ok(Reply::Hub(HubReply::All(caller.page.of(all)?.try_map(|hub| self.hub_view(state, hub, false))?)))
+        let within = wanted.map_or(caller.within(), |wanted| Within::Namespace(wanted.id));
+        let page = caller.page.of_list(state, (List::Hubs, within), |id| state.hub(BrokerId(id)))?;
+        Ok(Reply::Hub(HubReply::All(page.try_map(|hub| self.hub_view(state, hub, false))?)))
     }
 
     async fn refusals(&self, state: &State, broker: BrokerId) -> Reply {

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::heavy::heavy;
 use rookery_cluster::ids::{BrokerId, IngestId, NodeId};
 use rookery_cluster::metadata::{
-    CommandBody, Ingest, IngestChange, IngestPatch, IngestSettings, Name, NewIngestKey, SealingKeyId, State,
+    CommandBody, Ingest, IngestChange, IngestPatch, IngestSettings, Name, NewIngestKey, Position, SealingKeyId, State,
     StoredCredential, StoredKind, TextHash,
 };
 use rookery_ingest::log::Log;
@@ -20,10 +21,9 @@ use rookery_ingest::status::Progress;
 use super::{Caller, Service, clients};
 use crate::api::action::{BrokerRef, IngestAction, IngestFields, KeyFields};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::api::page::Position;
 use crate::api::reply::{IngestKeyView, IngestReply, Reply};
 use crate::auth::{
-    deletion, hash_of_key, is_stored_revoked, key_of, name_of_key, new_ingest_key, reseal_bucket, stored_id,
+    deletion, hash_of_key, is_stored_revoked, key_of, name_of_key, new_ingest_key, reseal_bucket, stored_id, with_id,
 };
 
 /// The ingests on this node.
@@ -41,7 +41,7 @@ pub trait IngestPort: Send + Sync {
 impl Service {
     pub(super) fn list_ingests(caller: Caller<'_>, target: &BrokerRef) -> Result<Reply, ApiError> {
         let all = caller.state.ingests_of(caller.broker(caller.state, target)?.1.id);
-        let page = caller.page.of(all.map(|it| (Position::named(it.name.as_str()), it)))?;
+        let page = caller.page.of_few(all, |it| it.name.as_str())?;
         Ok(Reply::Ingest(IngestReply::All(page.map(Arc::clone))))
     }
 
@@ -190,18 +190,26 @@ fn new_key_view(state: &State, of: &Ingest, text: String) -> Result<IngestKeyVie
 
 /// In the order of their IDs, which begin with the time and the hash.
 fn list_keys(caller: Caller<'_>, ingest: &Ingest) -> Result<Reply, ApiError> {
-    let all = caller.state.keys_of_ingest(ingest).map(|(hash, stored)| {
-        let id = hash.first_chunk().copied().map_or(0, u128::from_be_bytes);
-        (Position { time: stored.issued.0, id, ..Position::default() }, (hash, stored))
+    let state = caller.state;
+    // A position has the first half of the hash.
+    let after = caller.page.start()?.map(|at| {
+        let mut hash = [u8::MAX; size_of::<TextHash>()];
+        hash[..size_of::<u128>()].copy_from_slice(&at.id.to_be_bytes());
+        (UnixMillis(at.time), hash)
     });
-    let page = caller.page.of(all)?.map(|(hash, stored)| key_view(caller.state, hash, stored));
-    Ok(Reply::Ingest(IngestReply::Keys(page)))
+    let page =
+        caller.page.of_sorted(state.keys_of_ingest(ingest.id, after), state.key_count(ingest.id), |(hash, it)| {
+            let id = hash.first_chunk().copied().map_or(0, u128::from_be_bytes);
+            Position { time: it.issued.0, id, ..Position::default() }
+        });
+    Ok(Reply::Ingest(IngestReply::Keys(page.map(|(hash, stored)| key_view(state, hash, stored)))))
 }
 
 /// The command that deletes the key with this ID or text.
 fn key_deletion(state: &State, ingest: &Ingest, named: &str) -> Result<CommandBody, ApiError> {
-    let (by_text, mut keys) = (hash_of_key(named), state.keys_of_ingest(ingest));
-    let found = keys.find(|(hash, stored)| **hash == by_text || stored_id(hash, stored).eq_ignore_ascii_case(named));
+    let by_text = hash_of_key(named);
+    let found = state.stored(&by_text).map(|it| (&by_text, it)).or_else(|| with_id(state, ingest.broker, named));
+    let found = found.filter(|(_, it)| it.ingest() == Some(ingest.id));
     let (hash, _) = found.ok_or_else(|| ApiError::not_found("the ingest has no key with this ID or text"))?;
     Ok(CommandBody::Stored(deletion(state, ingest.broker, vec![*hash], true)))
 }

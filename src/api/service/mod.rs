@@ -41,7 +41,7 @@ use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, RequestId};
 use rookery_cluster::metadata::{
-    Administer, Broker, CommandBody, Created, Door, Level, Metadata, Namespace, Role, Scope, State, TokenGrant,
+    Administer, Broker, CommandBody, Created, Door, Level, Metadata, Namespace, Role, Scope, State, TokenGrant, Within,
 };
 use rookery_cluster::rng::SharedRng;
 
@@ -372,6 +372,15 @@ impl Caller<'_> {
     /// Whether the caller may know of the namespace.
     fn covers(self, namespace: &Namespace) -> bool {
         self.scope.covers(namespace.account) && self.grant.namespace.is_none_or(|own| own == namespace.id)
+    }
+
+    /// Whose records the caller sees in lists.
+    fn within(self) -> Within {
+        match (self.scope, self.grant.namespace) {
+            (_, Some(namespace)) => Within::Namespace(namespace),
+            (Scope::Account(account), None) => Within::Account(account),
+            (Scope::All, None) => Within::Cluster,
+        }
     }
 
     /// The account for something new.

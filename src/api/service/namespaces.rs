@@ -1,12 +1,12 @@
 //! Actions on namespaces.
 
 use rookery_cluster::ids::NamespaceId;
-use rookery_cluster::metadata::{CommandBody, Created, Namespace, State};
+use rookery_cluster::metadata::{CommandBody, Created, List, Namespace, State, Within};
 
 use super::{Caller, Service, misrouted};
 use crate::api::action::Action;
 use crate::api::error::ApiError;
-use crate::api::page::Position;
+use crate::api::page::Listed;
 use crate::api::reply::{NamespaceView, Reply};
 
 impl Service {
@@ -28,10 +28,14 @@ impl Service {
             }
             Action::ListNamespaces { account } => {
                 let state = caller.state;
-                let mine =
-                    |n: &&std::sync::Arc<Namespace>| caller.covers(n) && account.is_none_or(|asked| asked == n.account);
-                let all = state.namespaces().filter(mine).map(|it| (Position::named(it.name.as_str()), it));
-                Ok(Reply::Namespaces(caller.page.of(all)?.map(|it| view(state, it))))
+                let within = match (account, caller.within()) {
+                    (Some(asked), _) if !caller.scope.covers(asked) => return Ok(Reply::Namespaces(Listed::default())),
+                    (Some(asked), Within::Cluster) => Within::Account(asked),
+                    (_, own) => own,
+                };
+                let page =
+                    caller.page.of_list(state, (List::Namespaces, within), |id| state.namespace(NamespaceId(id)))?;
+                Ok(Reply::Namespaces(page.map(|it| view(state, it))))
             }
             Action::DescribeNamespace { namespace } => {
                 Ok(Reply::Namespace(view(caller.state, caller.namespace(caller.state, &namespace)?)))

@@ -10,7 +10,6 @@ use super::{Caller, Service, clients};
 use crate::api::action::{BrokerRef, PushAction};
 use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::filters::check_selection;
-use crate::api::page::Position;
 use crate::api::reply::{PushView, Reply};
 
 /// How long the creation of a subscription waits until a node runs it. Long enough for a failover, in case the
@@ -31,8 +30,7 @@ impl Service {
         let paused = |paused| PushPatch { paused: Some(paused), ..PushPatch::default() };
         let (name, patch) = match action {
             PushAction::List => {
-                let all = caller.state.pushes_of(broker).map(|it| (Position::named(it.name.as_str()), &**it));
-                let page = caller.page.of(all)?;
+                let page = caller.page.of_few(caller.state.pushes_of(broker).map(|it| &**it), |it| it.name.as_str())?;
                 return Ok(Reply::Pushes(page.map(self.push_viewer(caller.state, broker).await)));
             }
             PushAction::Describe(name) => return self.push_view(caller.state, broker, &name).await.map(Reply::Push),

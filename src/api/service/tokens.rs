@@ -2,12 +2,11 @@
 
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{AccountId, NamespaceId, TokenId};
-use rookery_cluster::metadata::{Administer, ApiToken, CommandBody, Created, Role, Scope, State, TokenGrant};
+use rookery_cluster::metadata::{Administer, ApiToken, CommandBody, Created, List, Role, Scope, State, TokenGrant};
 
 use super::{Caller, Service, misrouted};
 use crate::api::action::{Action, Target};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::api::page::Position;
 use crate::api::reply::{Reply, TokenView};
 use crate::api::time::rfc3339;
 use crate::auth::{Lifetime, looks_like_api_token, named_api_token, new_api_token};
@@ -21,9 +20,9 @@ impl Service {
             }
             Action::ListTokens => {
                 let state = caller.state;
-                let managed = state.tokens().filter(|token| caller.may_manage(token));
-                let all = managed.map(|it| (Position { id: it.id.0, ..Position::named(&it.name) }, it));
-                Ok(Reply::Tokens(caller.page.of(all)?.map(|it| view(state, it)), self.access_warning(caller)))
+                let page =
+                    caller.page.of_list(state, (List::Tokens, caller.within()), |id| state.token(TokenId(id)))?;
+                Ok(Reply::Tokens(page.map(|it| view(state, it)), self.access_warning(caller)))
             }
             Action::RevokeToken { token } => {
                 let now = self.0.clock.wall();

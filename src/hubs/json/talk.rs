@@ -222,7 +222,7 @@ impl Talk {
 
     /// The unacknowledged messages or the held requests have changed.
     fn weigh(&mut self) {
-        let fits = self.link.seat.keep(self.unacknowledged.bytes() + self.held_bytes);
+        let fits = self.link.seat.kept.set(self.unacknowledged.bytes() + self.held_bytes);
         self.may_hold = fits && self.held_bytes < HELD_BYTES;
         let is_full = !fits || self.unacknowledged.is_full();
         if is_full != std::mem::replace(&mut self.is_full, is_full) {

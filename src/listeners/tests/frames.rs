@@ -156,7 +156,7 @@ async fn pongs_that_nobody_reads_are_bounded() {
     within(client.write_all(&frame(CLOSE, b""))).await.unwrap();
     let mut pongs = Vec::new();
     within(client.read_to_end(&mut pongs)).await.unwrap();
-    assert!(pongs.len() > 1 << 20 && pongs.len() < 3 << 20, "{} bytes for {PINGS} pings", pongs.len());
+    assert!(pongs.len() > 4096 && pongs.len() < 16 << 10, "{} bytes for {PINGS} pings", pongs.len());
 }
 
 #[tokio::test]

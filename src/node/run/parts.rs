@@ -106,7 +106,8 @@ pub(super) fn links(
 
 /// What sends requests to URLs of tenants.
 pub(super) fn outbound(config: &Config) -> Result<Arc<Outbound>, NodeError> {
-    Outbound::start(&config.outbound, Arc::new(SystemNames::default())).map(Arc::new).map_err(NodeError::Outbound)
+    let outbound = Outbound::start(&config.outbound, Arc::new(SystemNames::default())).map_err(NodeError::Outbound)?;
+    Ok(Arc::new(outbound.within(config.limits.transfers)))
 }
 
 /// What backups are made from.

@@ -16,7 +16,7 @@ use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
 use super::reads::Reads;
 use crate::core::keys::TenantIndex;
-use crate::core::tenants::Matches;
+use crate::core::tenants::{Matches, of_session};
 use crate::core::view::Admitted;
 use crate::mqtt::codec::Connect;
 use crate::mqtt::session::{Owed, Session, Settings};
@@ -74,6 +74,8 @@ pub struct Client {
     pub(super) meter: Meter,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
+    /// The size of the will that its shard has.
+    will_bytes: u16,
 }
 
 #[derive(Debug)]
@@ -113,7 +115,18 @@ impl Client {
             parked_until: None,
             meter: Meter::default(),
             awaits_log: false,
+            will_bytes: 0,
         }
+    }
+
+    /// The same client, with a will of so many bytes.
+    pub fn with_will(self, bytes: usize) -> Self {
+        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), ..self }
+    }
+
+    /// What its session and its will count in its broker's memory. The will may wait as long as the session lasts.
+    pub fn kept_bytes(&self) -> usize {
+        of_session(self.durable.map(|_| &**self.id()), self.will_bytes.into())
     }
 
     /// This new connection's client takes over the session of `kept`.

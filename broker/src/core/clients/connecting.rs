@@ -108,14 +108,15 @@ impl Clients {
         key: ConnKey,
         worker: WorkerId,
         admitted: Admitted,
+        will_bytes: usize,
         watched: bool,
     ) -> Option<Nonce> {
         let nonce = self.new_nonce(worker);
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                conn.phase =
-                    Phase::Claiming(Box::new(Claiming { connect, admitted, nonce, since: now, listens: false }));
+                let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now, listens: false };
+                conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;
             }
             other => {
@@ -173,10 +174,10 @@ impl Clients {
     }
 
     /// The claim is granted: [`Clients::import`] or [`Clients::activate`] comes next.
-    pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted)> {
+    pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted, usize)> {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
-            Phase::Claiming(claiming) => Some((claiming.connect, claiming.admitted)),
+            Phase::Claiming(claiming) => Some((claiming.connect, claiming.admitted, claiming.will_bytes)),
             other => {
                 conn.phase = other;
                 None

@@ -72,6 +72,8 @@ pub(super) struct Claiming {
     pub connect: Box<Connect>,
     pub admitted: Admitted,
     pub nonce: Nonce,
+    /// The size of the will in the claim.
+    pub will_bytes: usize,
     pub since: Moment,
     /// Set after a long wait. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,

@@ -2,8 +2,8 @@
 
 mod account;
 mod counts;
-mod filter_bytes;
 mod groups;
+mod kept_bytes;
 mod matches;
 mod options;
 mod quota;
@@ -21,8 +21,8 @@ use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures};
-pub use self::filter_bytes::SubscriptionBudget;
 pub use self::groups::{GroupId, Member};
+pub use self::kept_bytes::{MemoryBudget, of_session};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
@@ -52,7 +52,7 @@ pub struct Tenants {
     /// Tenants with shared messages that wait for another member.
     redelivering: BTreeSet<TenantIndex>,
     quota: Box<dyn Quota>,
-    budget: Option<Arc<dyn SubscriptionBudget>>,
+    budget: Option<Arc<dyn MemoryBudget>>,
 }
 
 impl Index<TenantIndex> for Tenants {
@@ -113,7 +113,8 @@ impl Tenants {
             return;
         }
         let mut gone = self.table.remove(tenant);
-        gone.book_filters(self.budget.as_deref());
+        gone.kept_bytes.sessions = 0;
+        gone.book_kept(self.budget.as_deref());
         self.by_broker.remove(&gone.broker());
         self.last_reports.extend(gone.last_report());
         let (broker, counts) = (gone.broker(), gone.into_counts());
@@ -179,6 +180,11 @@ impl Tenants {
         tenant.set_strategy(settings.shared_strategy);
     }
 
+    /// Adds the bytes of a client's session and will.
+    pub fn count_session(&mut self, tenant: TenantIndex, bytes: usize) {
+        self.table[tenant].kept_bytes.sessions += bytes;
+    }
+
     /// Adds the queued bytes of a route.
     pub fn recount_route(&mut self, broker: BrokerId, bytes: usize) {
         if let Some(tenant) = self.find(broker) {
@@ -189,7 +195,7 @@ impl Tenants {
     /// All bytes were added: schedules reports of the changes.
     pub fn end_recount(&mut self) {
         for (index, tenant) in &mut self.table {
-            tenant.book_filters(self.budget.as_deref());
+            tenant.book_kept(self.budget.as_deref());
             if tenant.account.end_recount() {
                 self.unreported.push(index);
             }
@@ -260,8 +266,8 @@ impl Tenants {
         self.quota = quota;
     }
 
-    /// Takes the memory for subscriptions from the node's budget.
-    pub fn share_budget(&mut self, budget: Arc<dyn SubscriptionBudget>) {
+    /// Takes the memory for what tenants keep from the node's budget.
+    pub fn share_budget(&mut self, budget: Arc<dyn MemoryBudget>) {
         self.budget = Some(budget);
     }
 
@@ -270,12 +276,26 @@ impl Tenants {
     /// # Errors
     /// The label of the counter for the limit that it has reached.
     pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), &'static str> {
-        let (tenant, budget) = (&mut self.table[tenant], self.budget.as_deref());
-        tenant.book_filters(budget);
-        if budget.is_some_and(|budget| !budget.has_room(tenant.broker(), filter_bytes::of_subscription(filter))) {
+        if !self.may_keep(self.table[tenant].broker(), kept_bytes::of_subscription(filter)) {
             return Err("memory");
         }
-        if tenant.takes_shape(filter) { Ok(()) } else { Err("shapes") }
+        if self.table[tenant].takes_shape(filter) { Ok(()) } else { Err("shapes") }
+    }
+
+    /// Whether the broker's share of the node's memory has room for `more` bytes that last.
+    pub fn may_keep(&mut self, broker: BrokerId, more: usize) -> bool {
+        let Some(budget) = self.budget.as_deref().filter(|_| more > 0) else { return true };
+        if let Some(tenant) = self.find(broker) {
+            self.table[tenant].book_kept(Some(budget));
+        }
+        budget.has_room(broker, more)
+    }
+
+    /// Something else that the broker keeps on this worker has changed from `before` to `now` bytes.
+    pub fn book(&self, broker: BrokerId, before: usize, now: usize) {
+        if let Some(budget) = self.budget.as_deref().filter(|_| before != now) {
+            budget.book(broker, before, now);
+        }
     }
 
     /// Counts a new connection of `broker` on the node; `false` if there are `most` already (0: no limit).

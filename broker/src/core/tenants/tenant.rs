@@ -12,8 +12,8 @@ use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
 use super::account::Account;
-use super::filter_bytes::{self, FilterBytes};
 use super::groups::{Group, Groups};
+use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
 use crate::core::keys::{ConnKey, RouteIndex};
@@ -91,7 +91,7 @@ pub struct Tenant {
     to_figures: u64,
     pub(super) redelivery: Redelivery,
     pub(super) account: Account,
-    pub(super) filter_bytes: FilterBytes,
+    pub(super) kept_bytes: KeptBytes,
     counts: Counts,
     /// The strategy for choosing members of shared subscriptions, for messages without a publishing client.
     strategy: ShareStrategy,
@@ -119,7 +119,7 @@ impl Tenant {
             to_figures: 0,
             redelivery: Redelivery::default(),
             account: Account::default(),
-            filter_bytes: FilterBytes::default(),
+            kept_bytes: KeptBytes::default(),
             counts,
             strategy: ShareStrategy::default(),
             settings: None,
@@ -244,7 +244,7 @@ impl Tenant {
     fn subscribed(&mut self, filter: &Arc<str>, first: bool, replaced: bool, new_barrier: u64) -> Interest {
         if !replaced {
             self.subscriptions += 1;
-            self.filter_bytes.now += filter_bytes::of_subscription(filter);
+            self.kept_bytes.filters += kept_bytes::of_subscription(filter);
             self.to_figures += u64::from(filter.starts_with(SYS));
         }
         match self.untold.get(filter) {
@@ -271,7 +271,7 @@ impl Tenant {
             self.changed();
         }
         self.subscriptions -= 1;
-        self.filter_bytes.now -= filter_bytes::of_subscription(filter);
+        self.kept_bytes.filters -= kept_bytes::of_subscription(filter);
         self.to_figures -= u64::from(filter.starts_with(SYS));
         let last = !self.is_held(filter);
         if last {
@@ -339,7 +339,7 @@ impl Tenant {
         }
         let group = self.groups.add(filter.clone());
         self.index.insert(inner(filter).into(), Subscriber::Group(group), ELSEWHERE);
-        self.filter_bytes.now += filter_bytes::of_entry(filter);
+        self.kept_bytes.filters += kept_bytes::of_entry(filter);
         self.changed();
         group
     }
@@ -348,7 +348,7 @@ impl Tenant {
     fn forget_group(&mut self, group: GroupId) {
         if let Some(filter) = self.groups.remove_idle(group) {
             self.index.remove(inner(&filter), &Subscriber::Group(group));
-            self.filter_bytes.now -= filter_bytes::of_entry(&filter);
+            self.kept_bytes.filters -= kept_bytes::of_entry(&filter);
             self.changed();
         }
     }
@@ -362,7 +362,7 @@ impl Tenant {
         if self.elsewhere.takes(filter) {
             self.elsewhere.insert(filter, route);
         } else if self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE).is_none() {
-            self.filter_bytes.now += filter_bytes::of_entry(filter);
+            self.kept_bytes.filters += kept_bytes::of_entry(filter);
         }
         self.changed();
     }
@@ -388,7 +388,7 @@ impl Tenant {
         if self.elsewhere.takes(filter) {
             self.elsewhere.remove(filter, route);
         } else if self.index.remove(filter, &Subscriber::Route(route)).is_some() {
-            self.filter_bytes.now -= filter_bytes::of_entry(filter);
+            self.kept_bytes.filters -= kept_bytes::of_entry(filter);
         }
         self.changed();
     }

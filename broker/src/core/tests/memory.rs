@@ -1,6 +1,11 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
+use rookery_cluster::handle::SessionGrant;
+use rookery_cluster::ids::SessionId;
+
 use super::*;
+use crate::budgets::Budgets;
+use crate::mqtt::codec::Will;
 
 const OTHER: BrokerId = BrokerId(10);
 
@@ -75,4 +80,59 @@ fn aliases_and_the_properties_of_a_connect_are_held_for_the_connection() {
         w.packet(conn, Version::V5, &Packet::Publish(Box::new(publish)));
     }
     assert_eq!(held(&w) / 10_000, 4, "three aliases, and the last topic");
+}
+
+/// A worker whose only broker may keep about `bytes`.
+fn world_that_keeps(bytes: usize) -> (World, Arc<Budgets>) {
+    let (mut w, budgets) = (World::new(), Budgets::new(0, bytes * 8 / 3));
+    w.core.share_budget(budgets.clone());
+    (w, budgets)
+}
+
+fn connack(w: &mut World, conn: ConnKey) -> ReasonCode {
+    let [Packet::Connack(answer)] = &w.sent(conn, Version::V5)[..] else { panic!("no connack") };
+    answer.reason
+}
+
+#[test]
+fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
+    let (mut w, _) = world_that_keeps(10_500);
+    let mut visit = |n: u64, present| {
+        let mut connect = Connect { clean_start: false, ..Connect::new(Version::V5, format!("c{n}")) };
+        connect.properties.session_expiry = Some(1000);
+        let (client, (conn, nonce)) = (connect.client_id.as_str().into(), w.claiming_by(connect));
+        let session = Some(SessionGrant { id: SessionId(n), present, home: None });
+        w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(1), session }));
+        let reason = connack(&mut w, conn);
+        w.step(Input::Closed { conn });
+        w.step(Input::Tick);
+        reason
+    };
+    assert_eq!((0..100).position(|n| visit(n, false) == ReasonCode::QUOTA_EXCEEDED), Some(10));
+    assert_eq!(visit(3, true), ReasonCode::SUCCESS);
+    w.connect(Version::V5, "without a session");
+}
+
+#[test]
+fn large_wills_count_until_their_clients_are_gone() {
+    let (mut w, budgets) = world_that_keeps(200_000);
+    let mut connect = |client: &str| {
+        let (qos, retain, delay, properties) = Default::default();
+        let will = Will { topic: "w".into(), payload: vec![0; 30_000].into(), qos, retain, delay, properties };
+        let connect = Connect { will: Some(will), ..Connect::new(Version::V5, client) };
+        let conn = w.open();
+        w.packet(conn, Version::V5, &Packet::Connect(Box::new(connect)));
+        if let [Effect::Claim(claim)] = &w.step(Input::Authenticated { conn, result: Ok(World::admitted(client)) })[..]
+        {
+            w.grant(client, claim.nonce, 1);
+        }
+        (conn, connack(&mut w, conn))
+    };
+    let all = ["a", "b", "c"].map(&mut connect);
+    assert_eq!(all.map(|(_, reason)| reason), [ReasonCode::SUCCESS, ReasonCode::SUCCESS, ReasonCode::QUOTA_EXCEEDED]);
+    for (conn, _) in all {
+        w.step(Input::Closed { conn });
+    }
+    w.step(Input::Tick);
+    assert_eq!(budgets.stats().clients, 0);
 }

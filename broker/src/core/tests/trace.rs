@@ -56,15 +56,31 @@ fn it_is_known_who_would_get_a_message() {
 }
 
 #[test]
-fn a_trace_shows_nothing_to_another_broker() {
+fn other_brokers_neither_see_nor_end_a_trace() {
     let mut w = World::new();
     let (p, _) = w.connect(Version::V5, "p");
     let mine = wanted(None, None);
     w.core.trace(w.now, &mine);
     publish(&mut w, p, "t", 1);
-    let other = TraceWanted { broker: BrokerId(1), ..mine.clone() };
-    for trace in 0..50 {
-        assert_eq!(w.core.trace(w.now, &TraceWanted { trace, ..other.clone() }).steps, []);
+    for trace in 0..500 {
+        let broker = BrokerId(100 + u128::from(trace) % 100);
+        assert_eq!(w.core.trace(w.now, &TraceWanted { trace, broker, ..mine.clone() }).steps, []);
     }
     assert_eq!(w.core.trace(w.now, &mine).steps.len(), 1);
+}
+
+#[test]
+fn steps_count_in_the_memory_of_their_broker() {
+    let (mut w, budgets) = (World::new(), crate::budgets::Budgets::new(0, 8000));
+    w.core.share_budget(budgets.clone());
+    let ((p, _), all) = (w.connect(Version::V5, "p"), wanted(None, None));
+    w.core.trace(w.now, &all);
+    (1..=100).for_each(|id| publish(&mut w, p, "t", id));
+    assert!((2000..=3000).contains(&budgets.stats().clients));
+    let found = w.core.trace(w.now, &all);
+    assert!(found.missed > 0 && found.steps.len() as u64 + found.missed == 100);
+    publish(&mut w, p, "t", 101);
+    w.now = w.now + Duration::from_secs(20);
+    w.step(Input::Tick);
+    assert_eq!(budgets.stats().clients, 0);
 }

@@ -8,25 +8,24 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::administration::Administer;
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, NamespaceId, TokenId};
 use crate::level::Level;
 use crate::metadata::apply::{self, Answer, Cx};
+use crate::metadata::authors::{self, Author, Authors};
 use crate::metadata::command::CommandBody;
 use crate::metadata::maps;
 use crate::metadata::outcome::{Created, Outcome};
 use crate::metadata::state::State;
-use crate::metadata::tokens::Scope;
 
 /// Most records of one namespace. Below [`Level::TENTH`], most records of the cluster.
 pub const MAX_AUDIT_RECORDS: usize = 10_000;
-/// Most records of one account and its namespaces.
-const MAX_OF_ACCOUNT: usize = 2 * MAX_AUDIT_RECORDS;
 /// Most records of the cluster. Every node has them in memory.
-const MAX_OF_CLUSTER: usize = MAX_OF_ACCOUNT + MAX_AUDIT_RECORDS;
+const MAX_OF_CLUSTER: usize = (authors::ACCOUNT_TIMES + 1) * MAX_AUDIT_RECORDS;
 /// Longest text in a record, bytes. A longer one is cut, and ends with `...`.
 pub const MAX_AUDIT_TEXT: usize = 512;
 
@@ -146,53 +145,6 @@ pub(in crate::metadata) struct AuditLog {
     pub(in crate::metadata) authors: Authors,
 }
 
-/// The account of a tenant, and its namespace if it has only one.
-type Author = (AccountId, Option<NamespaceId>);
-
-/// Which tenant has caused which record. Records of the cluster's operators, of backups and of earlier levels have no
-/// author.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::metadata) struct Authors {
-    #[serde(deserialize_with = "maps::read")]
-    by_number: OrdMap<u64, Author>,
-    /// The numbers of each account (`None`) and of each namespace. Not stored, but rebuilt.
-    #[serde(skip)]
-    numbers: OrdMap<Author, OrdSet<u64>>,
-}
-
-impl Authors {
-    pub(in crate::metadata) fn rebuild(&mut self) {
-        self.numbers.clear();
-        self.by_number.clone().into_iter().for_each(|(number, author)| self.insert(number, author));
-    }
-
-    fn insert(&mut self, number: u64, author: Author) {
-        self.by_number.insert(number, author);
-        for key in [author, (author.0, None)] {
-            self.numbers.entry(key).or_default().insert(number);
-        }
-    }
-
-    fn remove(&mut self, number: u64) {
-        let Some(author) = self.by_number.remove(&number) else { return };
-        for key in [author, (author.0, None)] {
-            let Some(numbers) = self.numbers.get_mut(&key) else { continue };
-            numbers.remove(&number);
-            if numbers.is_empty() {
-                self.numbers.remove(&key);
-            }
-        }
-    }
-
-    /// The record that must go because the namespace or the account of `author` has too many.
-    fn surplus(&self, author: Author) -> Option<u64> {
-        [author, (author.0, None)].into_iter().find_map(|key| {
-            let most = if key.1.is_some() { MAX_AUDIT_RECORDS } else { MAX_OF_ACCOUNT };
-            self.numbers.get(&key).filter(|numbers| numbers.len() > most)?.get_min().copied()
-        })
-    }
-}
-
 impl State {
     /// The records of the audit log with a number above `after`, oldest first.
     pub fn audit_after(&self, after: u64) -> impl Iterator<Item = (u64, &Arc<AuditRecord>)> {
@@ -203,6 +155,16 @@ impl State {
     /// The number of the newest record; 0 if there never was one.
     pub fn newest_audit(&self) -> u64 {
         self.access.administration.audit.newest
+    }
+}
+
+impl CommandBody {
+    /// Who has asked for this command, if the audit log is to know.
+    pub(in crate::metadata) fn deed(&self) -> Option<&Deed> {
+        match self {
+            Self::Administer(Administer::Audited { deed, .. } | Administer::Note { deed, .. }) => Some(deed),
+            _ => None,
+        }
     }
 }
 
@@ -217,7 +179,7 @@ pub(super) fn carry_out(state: &mut State, cx: Cx, deed: &Deed, change: &Command
 pub(super) fn note(state: &mut State, cx: Cx, deed: &Deed, ended: Ended) {
     let deed = deed.clone().cut();
     let ended = if let Ended::Refused(why) = ended { Ended::refused(why) } else { ended };
-    let author = author(state, &deed).filter(|_| state.level >= Level::TENTH);
+    let author = authors::of(state, &deed);
     push(state, state.newest_audit() + 1, AuditRecord { at: cx.at, deed, ended }, author);
 }
 
@@ -228,15 +190,6 @@ pub(in crate::metadata) fn restore(state: &mut State, number: u64, record: &Audi
     }
 }
 
-fn author(state: &State, deed: &Deed) -> Option<Author> {
-    match deed.origin.token.and_then(|id| state.token(id)).map(|token| (token.scope, token.id)) {
-        Some((Scope::All, _)) => None,
-        Some((Scope::Account(account), token)) => Some((account, state.grant(token).namespace)),
-        // The key of an ingest, or a token that has revoked itself.
-        None => Some((deed.account?, deed.namespace)),
-    }
-}
-
 fn push(state: &mut State, number: u64, record: AuditRecord, author: Option<Author>) {
     let most = if state.level < Level::TENTH { MAX_AUDIT_RECORDS } else { MAX_OF_CLUSTER };
     let log = &mut state.access.administration.audit;
@@ -244,7 +197,7 @@ fn push(state: &mut State, number: u64, record: AuditRecord, author: Option<Auth
     log.newest = number;
     author.into_iter().for_each(|author| log.authors.insert(number, author));
     let oldest = || log.records.get_min().map(|(number, _)| *number).filter(|_| log.records.len() > most);
-    if let Some(dropped) = author.and_then(|author| log.authors.surplus(author)).or_else(oldest) {
+    if let Some(dropped) = author.and_then(|author| log.authors.surplus(author, MAX_AUDIT_RECORDS)).or_else(oldest) {
         log.records.remove(&dropped);
         log.authors.remove(dropped);
     }

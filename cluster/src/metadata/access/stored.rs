@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::apply::{Answer, Cx};
 use super::super::brokers;
-use super::super::ingests::{Ingest, KeyScopes};
+use super::super::ingests::KeyScopes;
 use super::super::journal::Change;
 use super::super::limits::MAX_CLIENT_ID_BYTES;
 use super::super::outcome::{Outcome, Refused};
@@ -117,40 +117,32 @@ pub(in crate::metadata) struct Stored {
     all: OrdMap<TextHash, StoredCredential>,
     /// The hashes of each broker's credentials. Not stored, but rebuilt when a snapshot is read.
     by_broker: OrdMap<BrokerId, OrdSet<TextHash>>,
-    /// The hashes by the fingerprints of their [`Owner`]s. Rebuilt in the same way.
-    by_owner: OrdSet<(u64, TextHash)>,
+    /// The hashes by the [`fingerprint`] of their client. Rebuilt in the same way.
+    by_client: OrdSet<(u64, TextHash)>,
+    /// The keys of each ingest, the oldest first. Rebuilt in the same way.
+    by_ingest: OrdMap<IngestId, OrdSet<(UnixMillis, TextHash)>>,
     /// The last new grant. Devices often get theirs one by one, with the same rights: then they share this memory.
     last: Option<Arc<Grant>>,
 }
 
-/// Whose credentials are looked up together.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Owner<'a> {
-    Client(BrokerId, &'a str),
-    Ingest(IngestId),
-}
-
-impl Owner<'_> {
-    /// Takes less memory than the client ID. Look-ups compare the owner too, so no result depends on this value.
-    fn fingerprint(self) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        self.hash(&mut hasher);
-        hasher.finish()
-    }
+/// Takes less memory than the client ID. Look-ups compare the client too, so no result depends on this value.
+fn fingerprint(broker: BrokerId, client: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (broker, client).hash(&mut hasher);
+    hasher.finish()
 }
 
 impl StoredCredential {
-    fn owners(&self) -> impl Iterator<Item = Owner<'_>> {
-        let ingest = match self.grant.kind {
+    /// The ingest whose key this is.
+    pub fn ingest(&self) -> Option<IngestId> {
+        match self.grant.kind {
             StoredKind::Password => None,
-            StoredKind::IngestKey { ingest, .. } => Some(Owner::Ingest(ingest)),
-        };
-        [Owner::Client(self.grant.broker, &self.client)].into_iter().chain(ingest)
+            StoredKind::IngestKey { ingest, .. } => Some(ingest),
+        }
     }
 
-    /// Its entries in [`Stored::by_owner`].
-    fn entries(&self, hash: TextHash) -> impl Iterator<Item = (u64, TextHash)> {
-        self.owners().map(move |owner| (owner.fingerprint(), hash))
+    fn fingerprint(&self) -> u64 {
+        fingerprint(self.grant.broker, &self.client)
     }
 }
 
@@ -172,11 +164,15 @@ impl From<Groups> for Stored {
             }
         }
         let mut by_broker = OrdMap::<BrokerId, OrdSet<TextHash>>::new();
+        let mut by_ingest = OrdMap::<IngestId, OrdSet<_>>::new();
         for (hash, it) in &all {
             by_broker.entry(it.grant.broker).or_default().insert(*hash);
+            if let Some(ingest) = it.ingest() {
+                by_ingest.entry(ingest).or_default().insert((it.issued, *hash));
+            }
         }
-        let by_owner = all.iter().flat_map(|(hash, it)| it.entries(*hash)).collect();
-        Self { all: all.into_iter().collect(), by_broker, by_owner, last: None }
+        let by_client = all.iter().map(|(hash, it)| (it.fingerprint(), *hash)).collect();
+        Self { all: all.into_iter().collect(), by_broker, by_client, by_ingest, last: None }
     }
 }
 
@@ -200,7 +196,10 @@ impl Stored {
     fn insert(&mut self, grant: &Arc<Grant>, new: &NewStored) {
         let NewStored { hash, client, issued } = new.clone();
         let credential = StoredCredential { client, issued, grant: grant.clone() };
-        self.by_owner.extend(credential.entries(hash));
+        self.by_client.insert((credential.fingerprint(), hash));
+        if let Some(ingest) = credential.ingest() {
+            self.by_ingest.entry(ingest).or_default().insert((issued, hash));
+        }
         self.all.insert(hash, credential);
         self.by_broker.entry(grant.broker).or_default().insert(hash);
     }
@@ -208,19 +207,26 @@ impl Stored {
     /// Removes a credential from all but `by_broker`.
     fn discard(&mut self, hash: &TextHash) {
         let Some(credential) = self.all.remove(hash) else { return };
-        credential.entries(*hash).for_each(|entry| _ = self.by_owner.remove(&entry));
+        self.by_client.remove(&(credential.fingerprint(), *hash));
+        if let Some(ingest) = credential.ingest()
+            && let Some(keys) = self.by_ingest.get_mut(&ingest)
+            && keys.remove(&(credential.issued, *hash)).is_some()
+            && keys.is_empty()
+        {
+            self.by_ingest.remove(&ingest);
+        }
     }
 
     fn of<'a>(
         &'a self,
-        owner: Owner<'_>,
+        (broker, client): (BrokerId, &str),
         after: Option<TextHash>,
     ) -> impl Iterator<Item = (&'a TextHash, &'a StoredCredential)> {
-        let print = owner.fingerprint();
+        let print = fingerprint(broker, client);
         let from = after.map_or(Bound::Included((print, [0; 32])), |hash| Bound::Excluded((print, hash)));
-        let entries = self.by_owner.range((from, Bound::Included((print, [0xff; 32]))));
+        let entries = self.by_client.range((from, Bound::Included((print, [0xff; 32]))));
         let found = entries.filter_map(|(_, hash)| Some((hash, self.all.get(hash)?)));
-        found.filter(move |(_, it)| it.owners().any(|its| its == owner))
+        found.filter(move |(_, it)| (it.grant.broker, &*it.client) == (broker, client))
     }
 
     /// `grant`, in the memory of the last one if that is the same.
@@ -301,12 +307,25 @@ impl State {
         client: &str,
         after: Option<TextHash>,
     ) -> impl Iterator<Item = (&'a TextHash, &'a StoredCredential)> {
-        self.access.stored.of(Owner::Client(broker, client), after)
+        self.access.stored.of((broker, client), after)
     }
 
-    /// The keys of an ingest, in the order of the hashes. They are among the stored credentials of its broker.
-    pub fn keys_of_ingest(&self, ingest: &Ingest) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
-        self.access.stored.of(Owner::Ingest(ingest.id), None)
+    /// The keys of an ingest after a time and a hash, the oldest first. They are among the stored credentials of its
+    /// broker.
+    pub fn keys_of_ingest(
+        &self,
+        ingest: IngestId,
+        after: Option<(UnixMillis, TextHash)>,
+    ) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
+        let Stored { all, by_ingest, .. } = &self.access.stored;
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let following = by_ingest.get(&ingest).into_iter().flat_map(move |keys| keys.range(range));
+        following.filter_map(|(_, hash)| Some((hash, all.get(hash)?)))
+    }
+
+    /// How many keys an ingest has.
+    pub fn key_count(&self, ingest: IngestId) -> usize {
+        self.access.stored.by_ingest.get(&ingest).map_or(0, OrdSet::len)
     }
 
     /// The stored credentials whose hash begins with these 64 bits: hardly ever more than one.
@@ -399,35 +418,4 @@ pub(in crate::metadata) fn restore(state: &mut State, cx: Cx, grant: &Grant, cre
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_index_of_owners_follows_each_change_and_a_snapshot() {
-        let (mut stored, ingest) = (Stored::default(), IngestId(7));
-        let key = StoredKind::IngestKey { ingest, scopes: KeyScopes::of(&[]) };
-        let password = StoredKind::Password;
-        for (n, broker, client, kind) in [
-            (0, 1, "a", password),
-            (1, 1, "b", password),
-            (2, 2, "a", password),
-            (3, 1, "k", key),
-            (255, 1, "a", password),
-        ] {
-            let grant = Grant { broker: BrokerId(broker), kind, expires: None, publish: vec![], subscribe: vec![] };
-            stored.insert(&Arc::new(grant), &NewStored { hash: [n; 32], client: client.into(), issued: UnixMillis(0) });
-        }
-        assert_eq!(Stored::from(Groups::from(stored.clone())).by_owner, stored.by_owner);
-        let of = |stored: &Stored, owner, after| stored.of(owner, after).map(|(hash, _)| hash[0]).collect::<Vec<_>>();
-        let a = Owner::Client(BrokerId(1), "a");
-        assert_eq!(of(&stored, a, None), [0, 255]);
-        assert_eq!(of(&stored, a, Some([0; 32])), [255]);
-        assert_eq!(of(&stored, a, Some([255; 32])), [0; 0]);
-        assert_eq!(of(&stored, Owner::Ingest(ingest), None), [3]);
-        stored.remove(BrokerId(2), &[255; 32]);
-        stored.remove(BrokerId(1), &[0; 32]);
-        assert_eq!(of(&stored, a, None), [255]);
-        stored.forget(BrokerId(1));
-        assert_eq!(stored.by_owner.len(), 1);
-    }
-}
+mod tests;

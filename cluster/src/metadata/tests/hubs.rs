@@ -47,3 +47,24 @@ fn a_new_encryption_does_not_bring_a_replaced_key_back() {
     log.done(CommandBody::Hub(HubChange::Reseal { keys: vec![(broker, key(1, "A")), (broker, key(2, "B"))] }));
     assert_eq!(log.state.hub(broker).unwrap().keys, [key(3, "c"), key(2, "B")]);
 }
+
+#[test]
+fn the_list_of_hubs_follows_the_names_of_their_namespaces() {
+    let mut log = with_hub();
+    log.created(create_namespace(2, "m"));
+    log.created(create(3, "a"));
+    let CommandBody::Hub(HubChange::Create { hub, name: own, keys, .. }) = create(4, "z") else { unreachable!() };
+    log.created(CommandBody::Hub(HubChange::Create { hub, namespace: NamespaceId(2), name: own, keys }));
+    let ids = |log: &Log, within, after: Option<&Position>| {
+        let (rows, total) = log.state.list(List::Hubs, within, after.cloned());
+        (rows.map(|at| at.id).collect::<Vec<_>>(), total)
+    };
+    for (text, order) in [("a", [2, 3, 4]), ("x", [4, 2, 3])] {
+        log.done(CommandBody::Names(NameChange::RenameNamespace { id: NamespaceId(1), name: name(text) }));
+        assert_eq!(ids(&log, Within::Cluster, None), (order.into(), 3));
+    }
+    let first = log.state.list(List::Hubs, Within::Cluster, None).0.next().cloned();
+    log.done(CommandBody::DeleteBroker { id: BrokerId(4) });
+    assert_eq!(ids(&log, Within::Account(ACCOUNT), first.as_ref()), (vec![2, 3], 2));
+    assert_eq!(ids(&log, Within::Namespace(NamespaceId(2)), None), (vec![], 0));
+}

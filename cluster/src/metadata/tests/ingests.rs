@@ -65,6 +65,6 @@ fn snapshots_and_backups_have_ingests() {
     }
     for state in [State::from_snapshot(&log.state.snapshot()).unwrap(), restored.state] {
         assert_eq!(state.ingest(ID), log.state.ingest(ID));
-        assert_eq!(state.keys_of_ingest(state.ingest(ID).unwrap()).count(), 1);
+        assert_eq!(state.keys_of_ingest(ID, None).count(), 1);
     }
 }

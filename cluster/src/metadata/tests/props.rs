@@ -83,6 +83,7 @@ fn check_indexes(state: &State) {
     assert_eq!(state.index.namespaces, restored.index.namespaces);
     assert_eq!(state.index.brokers, restored.index.brokers);
     assert_eq!(state.index.kids, restored.index.kids);
+    assert_eq!(state.index.lists, restored.index.lists);
     assert_eq!(state.index.live, restored.index.live);
 }
 

@@ -144,3 +144,17 @@ fn a_tenant_replaces_its_own_audit_records() {
     assert_eq!(kept(&log.state), [1, MAX_AUDIT_RECORDS - 5, 0, MAX_AUDIT_RECORDS + 5]);
     assert_eq!(kept(&restored(&log)), kept(&log.state));
 }
+
+#[test]
+fn a_tenant_cannot_push_out_the_requests_of_others() {
+    let mut log = two_namespaces(Level::TENTH);
+    log.created(token(1, Scope::Account(ACCOUNT), Some(1)));
+    let origin = Origin { token: Some(TokenId(1)), ..Origin::default() };
+    let deed = Deed { origin, ..Deed::default() };
+    let note = CommandBody::Administer(Administer::Note { deed, ended: Ended::Done });
+    let [others, own] = [log.index, log.index + 1].map(|index| RequestId(index.into()));
+    log.done(note.clone());
+    log.state = State::from_snapshot(&log.state.snapshot()).unwrap();
+    (0..crate::limits::REQUEST_MEMORY / 4).for_each(|_| log.done(note.clone()));
+    assert_eq!([others, own].map(|id| log.state.outcome_of(id).is_some()), [true, false]);
+}

@@ -62,12 +62,14 @@ pub struct StoreConfig {
     pub by_hand: bool,
     /// A file is rewritten if it is larger than this, and has twice as many bytes as are needed.
     pub compact_least: u64,
+    /// The memory that the namespaces share, bytes.
+    pub memory: usize,
 }
 
 impl StoreConfig {
     /// The settings of a node.
     pub fn new(clock: SharedClock, rng: SharedRng) -> Self {
-        Self { clock, rng, by_hand: false, compact_least: 8 << 20 }
+        Self { clock, rng, by_hand: false, compact_least: 8 << 20, memory: crate::limits::RETAINED_NODE_BYTES }
     }
 }
 

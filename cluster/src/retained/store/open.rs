@@ -50,7 +50,7 @@ pub(super) fn open(dir: &Path, disk: &SharedDisk, config: &StoreConfig) -> Resul
     })?;
     let number = newest(dir, &**disk).map_err(io)?;
     let mut opened = Opened {
-        table: Table::default(),
+        table: Table::within(config.memory),
         file: Files { lock, number: number.unwrap_or(0), current: None },
         sound: false,
         caught_up: None,

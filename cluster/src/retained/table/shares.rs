@@ -20,7 +20,7 @@ impl Default for Shares {
 }
 
 impl Shares {
-    fn new(node: u64) -> Self {
+    pub fn new(node: u64) -> Self {
         Self { ledger: Ledger::new(Limits { node, ..Limits::NONE }), brokers: BTreeMap::new() }
     }
 
@@ -30,15 +30,10 @@ impl Shares {
         self.ledger.add(holder, *bytes);
     }
 
-    /// The messages of `broker` have `bytes` now.
+    /// The records of `broker` take `bytes` now.
     pub fn set(&mut self, broker: BrokerId, bytes: usize) {
         let (holder, held) = self.brokers.entry(broker).or_insert((Holder::NODE, 0));
-        let before = std::mem::replace(held, bytes as u64);
-        if *held < before {
-            self.ledger.subtract(holder, before - *held);
-        } else {
-            self.ledger.add(holder, *held - before);
-        }
+        self.ledger.resize(holder, std::mem::replace(held, bytes as u64), bytes as u64);
     }
 
     pub fn remove(&mut self, broker: BrokerId) {
@@ -56,15 +51,17 @@ impl Shares {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Moment;
+    use crate::clock::{Moment, UnixMillis};
     use crate::ids::{AccountId, NamespaceId};
+    use crate::limits::TOMBSTONE_MOST;
+    use crate::retained::table::RECORD_BYTES;
     use crate::retained::tests::{put, stamp};
-    use crate::retained::{Bounds, Source, Table};
+    use crate::retained::{Bounds, Record, Source, Table};
 
     #[test]
     fn the_brokers_of_one_namespace_leave_room_for_another() {
-        let (mut table, bounds) = (Table { shares: Shares::new(800), ..Table::default() }, Bounds::of(0, 100));
-        // Each message takes 10 bytes.
+        let (mut table, bounds) = (Table::within(80 * (10 + RECORD_BYTES)), Bounds::of(0, 100));
+        // Each message has 10 bytes.
         let fill = |table: &mut Table, broker, namespace| {
             let (broker, record) = (BrokerId(broker), put(stamp(0, 1), "12345678"));
             table.assign(broker, Holder::namespace(AccountId(1), NamespaceId(namespace)));
@@ -79,5 +76,29 @@ mod tests {
         assert_eq!(table.room(BrokerId(0), "10", 8, bounds), Ok(()), "it replaces a message");
         (0..2).for_each(|broker| _ = table.remove(BrokerId(broker)));
         assert_eq!(fill(&mut table, 11, 1), 10);
+    }
+
+    fn delete(table: &mut Table, topic: &str, time: u64) -> bool {
+        let tombstone = Record { message: None, ..put(stamp(time, 1), "") };
+        table.remembers(BrokerId(1), topic, Bounds::default())
+            && table.merge(Moment::default(), BrokerId(1), topic, tombstone, Source::Published)
+    }
+
+    #[test]
+    fn tombstones_count_until_they_are_forgotten() {
+        let mut table = Table::within(20 * (1000 + RECORD_BYTES));
+        table.assign(BrokerId(1), Holder::namespace(AccountId(1), NamespaceId(1)));
+        let fill = |table: &mut Table| (0..100).take_while(|n| delete(table, &format!("{n:1000}"), 0)).count();
+        assert_eq!(fill(&mut table), 10);
+        assert!(table.room(BrokerId(1), "a", 1, Bounds::default()).is_err());
+        assert_eq!(table.forget_tombstones(None, Moment(TOMBSTONE_MOST), UnixMillis(0)), 10);
+        assert_eq!(fill(&mut table), 10);
+    }
+
+    #[test]
+    fn a_topic_that_is_deleted_again_and_again_has_one_tombstone() {
+        let mut table = Table::default();
+        assert!((0..100).all(|time| delete(&mut table, "a", time)));
+        assert_eq!(table.tombstones.len(), 1);
     }
 }

@@ -43,7 +43,7 @@ impl Talk {
         self.link.seat.leave();
         self.unacknowledged = Unacknowledged::default();
         self.held.clear();
-        self.link.seat.keep(0);
+        self.link.seat.kept.set(0);
         self.link.seat.hubs.records.count(Counter::Ended, end.cause);
         if self.is_json() && end.cause != "client" {
             self.say(json::disconnected(&end.reason));

@@ -5,7 +5,7 @@ use rookery_cluster::topics::ShareStrategy;
 use super::Tenant;
 use crate::core::stats::DropReason;
 use crate::core::tenants::account::{MemoryLimit, Usage};
-use crate::core::tenants::{Counts, Figures, SubscriptionBudget};
+use crate::core::tenants::{Counts, Figures, MemoryBudget};
 
 impl Tenant {
     /// A client is served, or a session is prepared for keeping.
@@ -86,8 +86,8 @@ impl Tenant {
         self.counts
     }
 
-    pub(in crate::core::tenants) fn book_filters(&mut self, budget: Option<&dyn SubscriptionBudget>) {
-        self.filter_bytes.book(self.broker, budget);
+    pub(in crate::core::tenants) fn book_kept(&mut self, budget: Option<&dyn MemoryBudget>) {
+        self.kept_bytes.book(self.broker, budget);
     }
 
     pub(in crate::core::tenants) fn remembered_bytes(&self) -> usize {
@@ -100,6 +100,7 @@ impl Tenant {
     }
 
     pub(in crate::core::tenants) fn begin_recount(&mut self) {
+        self.kept_bytes.sessions = 0;
         self.account.begin_recount(self.redelivery.bytes());
     }
 

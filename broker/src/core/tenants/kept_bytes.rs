@@ -1,0 +1,63 @@
+//! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
+
+use rookery_cluster::ids::BrokerId;
+
+/// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
+const SUBSCRIPTION_BYTES: usize = 160;
+/// How often a node may have the text of a subscription, a client ID or a will: in the worker, in the session's shard, and on its way to them
+/// or to other nodes.
+const COPIES: usize = 3;
+/// What an entry of the index takes besides its text, bytes.
+const ENTRY_BYTES: usize = 64;
+/// What the index takes for each `+` before the last level, bytes.
+const WILDCARD_BYTES: usize = 32;
+/// What a session that outlives its connection takes besides its client ID, bytes: in the worker and in its shard.
+const SESSION_BYTES: usize = 1 << 10;
+/// So much of a will is covered by the limit of connections, bytes.
+const FREE_WILL_BYTES: usize = 1 << 10;
+
+/// The node's budget for what tenants keep, which all workers share. Calls are short.
+pub trait MemoryBudget: Send + Sync + std::fmt::Debug {
+    /// What the broker keeps on one worker has changed from `before` to `now` bytes.
+    fn book(&self, broker: BrokerId, before: usize, now: usize);
+    /// Whether the broker may keep `more` bytes.
+    fn has_room(&self, broker: BrokerId, more: usize) -> bool;
+}
+
+/// The memory for a client's subscription of `filter`.
+pub(super) fn of_subscription(filter: &str) -> usize {
+    SUBSCRIPTION_BYTES + COPIES * filter.len() + of_wildcards(filter)
+}
+
+/// The memory for a client's session, if that outlives its connection, and for its will of `will` bytes.
+pub fn of_session(kept: Option<&str>, will: usize) -> usize {
+    kept.map_or(0, |client| SESSION_BYTES + COPIES * client.len()) + COPIES * will.saturating_sub(FREE_WILL_BYTES)
+}
+
+/// The memory for the text of another worker's or node's filter, or of a shared subscription.
+pub(super) fn of_entry(filter: &str) -> usize {
+    ENTRY_BYTES + filter.len() + of_wildcards(filter)
+}
+
+fn of_wildcards(filter: &str) -> usize {
+    WILDCARD_BYTES * filter.split_inclusive('/').filter(|level| *level == "+/").count()
+}
+
+/// The bytes that one tenant keeps.
+#[derive(Debug, Default)]
+pub(super) struct KeptBytes {
+    pub filters: usize,
+    /// Of sessions and wills. They are added up again at each tick.
+    pub sessions: usize,
+    booked: usize,
+}
+
+impl KeptBytes {
+    /// Brings the budget up to date.
+    pub fn book(&mut self, broker: BrokerId, budget: Option<&dyn MemoryBudget>) {
+        let now = self.filters + self.sessions;
+        if let Some(budget) = budget.filter(|_| now != self.booked) {
+            budget.book(broker, std::mem::replace(&mut self.booked, now), now);
+        }
+    }
+}
