@@ -19,9 +19,9 @@ use rookery_cluster::limits::MAX_PACKET_BYTES;
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;
-use super::publish::publish_in;
+use super::publish::{can_refuse, publish_in};
 use super::{Core, DropReason, Effect, View};
-use crate::mqtt::codec::{PublishRef, ReasonCode, Version};
+use crate::mqtt::codec::{PublishRef, ReasonCode};
 use crate::mqtt::session::{Ending, Message};
 
 /// A message that waits for the answer of its broker's hook.
@@ -149,8 +149,8 @@ impl Core {
             Author::Client { conn, ack: Some(ack) } => {
                 let key = self.clients.successor(conn);
                 let Some(client) = self.clients.publisher(key) else { return };
-                // MQTT 3.1.1 acknowledges without a reason, and the client would not repeat the message.
-                if client.session().version == Version::V311 && why != DROPPED {
+                // After an acknowledgement without the reason, the client would not repeat the message.
+                if !can_refuse(client, why) && why != DROPPED {
                     client.session_mut().abandon(ack);
                     self.end(key, why, out);
                 } else {

@@ -123,16 +123,6 @@ impl Core {
     }
 
     /// Whether a retained publish has to wait, because its time could be older than that of an acknowledged one (R15).
-    pub(super) fn retains_too_early(&mut self, key: ConnKey, keepers: Option<&Keepers>) -> bool {
-        let early = keepers.is_some_and(Keepers::suffice) && !self.retention.in_step;
-        if early {
-            let store = self.routes.to(Holder::Store);
-            self.clients.block(key, store);
-        }
-        early
-    }
-
-    /// Whether a will has to wait for the same reason.
     pub(super) fn is_behind_store(&self) -> bool {
         self.retention.by.is_some() && !self.retention.in_step
     }

@@ -20,7 +20,7 @@ use super::routes::Appended;
 use super::routes::directions::Directions;
 use super::tenants::{GroupId, Member, Receiver};
 use super::{ConnKey, Core, DropReason, Via};
-use crate::mqtt::codec::{PublishRef, QoS};
+use crate::mqtt::codec::QoS;
 use crate::mqtt::session::{Capacity, Message};
 
 /// How often a message may be forwarded because its members have left the worker where it arrives. The bound ends
@@ -122,17 +122,16 @@ impl Selection {
         Self { choice, scope: Locality::Cluster, hops: 0, qos: message.qos, bytes: message.size(), except: None }
     }
 
-    /// For a message that a client of this worker publishes.
+    /// For a message that is published for `client` on this worker.
     #[inline]
-    pub fn of(strategy: ShareStrategy, client: &str, topic: &str, publish: &PublishRef<'_>) -> Self {
+    pub fn of(strategy: ShareStrategy, client: &str, message: &Message<'_>) -> Self {
         let key = match strategy {
             ShareStrategy::HashClient => name_hash(client),
-            ShareStrategy::HashTopic => name_hash(topic),
+            ShareStrategy::HashTopic => name_hash(message.topic),
             ShareStrategy::Local | ShareStrategy::RoundRobin => 0,
         };
-        let bytes = topic.len() + publish.properties.forwardable.len() + publish.payload.len();
         let choice = Choice { strategy, key };
-        Self { choice, scope: Locality::Cluster, hops: 0, qos: publish.qos, bytes, except: None }
+        Self { choice, scope: Locality::Cluster, hops: 0, qos: message.qos, bytes: message.size(), except: None }
     }
 
     /// For a message that was on its way to `gone`, whose incarnation is over.

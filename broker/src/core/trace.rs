@@ -9,9 +9,11 @@ use rookery_cluster::handle::{ClientsFound, Holder, TraceWanted, TracedStep};
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::matches;
 
-use super::keys::{RouteIndex, TenantIndex};
+use super::keys::TenantIndex;
+use super::tenants::Matches;
 use super::{ConnKey, Core};
 use crate::mqtt::codec::{PacketId, QoS};
+use crate::mqtt::session::Message;
 
 /// Traces of one broker at one time. A further one ends the oldest.
 const TRACES_OF_BROKER: usize = 4;
@@ -152,12 +154,12 @@ impl Core {
         &mut self,
         tenant: TenantIndex,
         client: &str,
-        message: (&str, u64),
-        (qos, clients, groups): (QoS, usize, usize),
-        routes: &[RouteIndex],
+        message: &Message<'_>,
+        matches: &Matches,
     ) {
+        let (qos, clients, groups) = (message.qos, matches.receivers.len(), matches.groups.len());
         let mut detail = format!("QoS {}; subscribers: {clients} here", qos as u8);
-        for route in routes {
+        for route in &matches.routes {
             let _ = match self.routes.holder(*route) {
                 Holder::Worker(worker) => write!(detail, ", some at worker {worker} of this node"),
                 Holder::Peer(node) => write!(detail, ", some at node {node}"),
@@ -167,7 +169,7 @@ impl Core {
         if groups > 0 {
             let _ = write!(detail, "; {groups} shared subscriptions");
         }
-        self.note_step(tenant, client, message, "published", &detail);
+        self.note_step(tenant, client, (message.topic, message.mark.value()), "published", &detail);
     }
 
     /// Who would get a message with this topic from this worker now.

@@ -13,14 +13,11 @@ use rookery_cluster::ids::BrokerId;
 use self::seen::SeenWills;
 use super::clients::Clients;
 use super::hook::Asked;
-use super::keys::TenantIndex;
-use super::publish::{Source, publish_in};
+use super::publish::{Origin, Source, publish_in};
 use super::retain::Publisher;
-use super::share::Selection;
 use super::tenants::Receiver;
 use super::{ConnKey, Core, DropReason, Effect, HookTopics};
-use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{Ending, Message, WillMark};
+use crate::mqtt::session::{Message, WillMark};
 
 /// Wills that this worker is publishing, and the names of delivered wills.
 #[derive(Debug, Default)]
@@ -56,6 +53,7 @@ impl Wills {
 
     /// The receivers of a message. A `will` or client event is not delivered to clients that have had it before (R16),
     /// nor a will to its own client on a subscription with No Local (MQTT-3.8.3-3).
+    #[inline]
     pub fn receivers<'a>(
         &mut self,
         now: Moment,
@@ -121,7 +119,7 @@ impl Core {
             return out.push(Effect::WillPublished { token });
         };
         if publish.retain && self.is_behind_store() {
-            // Too early, see `retains_too_early`. The shard's driver will post the will again.
+            // Its time could be wrong, see `is_behind_store`. The shard's driver will post the will again.
             return out.push(Effect::WillRefused { token });
         }
         if let Some(time) = self.retained_time().filter(|_| publish.retain && will.time.is_none()) {
@@ -135,44 +133,23 @@ impl Core {
                 false => out.push(Effect::WillRefused { token }),
             };
         }
-        let tenant = self.tenants.of(broker);
+        let (tenant, number) = (self.tenants.of(broker), self.wills.last.wrapping_add(1));
         let mut message = Message::new(publish.topic, &publish);
-        let own = Publisher::of(&will.client);
-        message.will = Some(WillMark { name: will.name, client: Some(own.hash()) });
-        let keepers = self.keepers(message.retain);
+        message.will = Some(WillMark { name: will.name, client: Some(Publisher::of(&will.client).hash()) });
+        let (from, strategy) = ((Source::Will(number), tenant), self.tenants[tenant].strategy());
+        let mut origin = Origin::client(from, &will.client, strategy, &message, self.traces.are_on());
+        origin.time = will.time;
         let matches = self.tenants[tenant].matches(publish.topic);
-        let mut routes = matches.routes.iter().chain(keepers.iter().flat_map(|keepers| keepers.routes()));
-        if publish.qos != QoS::AtMostOnce && routes.any(|&to| self.routes.is_stuck(to, now)) {
-            return self.refuse_will(token, tenant, out);
-        }
-        let retained = keepers.as_ref().map(|to| self.retained(tenant, to, Some(own), &message, will.time));
-        let retained = match retained.transpose() {
-            Ok(retained) => retained.flatten(),
-            // The will is delivered but not retained, which is counted.
-            Err(Ending { reason: ReasonCode::QUOTA_EXCEEDED, .. }) => None,
-            Err(_) => return self.refuse_will(token, tenant, out),
-        };
-        message.mark = self.next_mark(publish.qos);
-        let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
-        self.deliver(now, tenant, &receivers, None, &mut message);
-        let selection = Selection::again(self.tenants[tenant].strategy(), &message);
-        let members = self.choose_members(now, tenant, &matches.groups, selection);
-        self.deliver_to_members(now, tenant, &members, &mut message);
-        let retained = keepers.as_ref().zip(retained);
-        let needed = retained.as_ref().map_or(0, |(keepers, it)| if it.durable { keepers.needed() } else { 0 });
-        self.wills.last = self.wills.last.wrapping_add(1);
-        let number = self.wills.last;
-        let source = Source::Will(number);
-        let waiting = self.forward(now, source, tenant, &matches.routes, &members, &message, retained.as_ref());
+        let plan = self.plan(now, &origin, matches, &message).ok();
+        let published = plan.and_then(|plan| self.commit(now, &origin, &plan, &mut message).ok());
+        self.tenants.drop_idle(tenant);
+        let Some(published) = published else { return out.push(Effect::WillRefused { token }) };
         self.stats.wills_published += 1;
-        self.tenants.drop_idle(tenant);
-        self.wills.pending.insert(number, PendingWill { token, waiting, needed });
+        self.wills.last = number;
+        self.wills
+            .pending
+            .insert(number, PendingWill { token, waiting: published.waiting, needed: published.needed() });
         self.wills.settle_if_done(number);
-    }
-
-    fn refuse_will(&mut self, token: u64, tenant: TenantIndex, out: &mut Vec<Effect>) {
-        self.tenants.drop_idle(tenant);
-        out.push(Effect::WillRefused { token });
     }
 }
 

@@ -13,7 +13,7 @@ use rookery_cluster::retained::Time;
 use rookery_cluster::topics::ShareStrategy;
 
 use super::HookMessage;
-use crate::core::keys::RouteIndex;
+use crate::core::routes::Blocked;
 use crate::core::{ConnKey, Effect};
 use crate::mqtt::codec::{QoS, ReasonCode};
 
@@ -49,15 +49,6 @@ pub struct Held {
     pub time: Option<Time>,
     /// The ingest whose log gets it.
     pub ingest: Option<IngestId>,
-}
-
-/// Why a message that may be published has to wait.
-#[derive(Clone, Copy, Debug)]
-pub enum Blocked {
-    /// This route's queue is full.
-    Route(RouteIndex),
-    /// Its time could be older than that of an acknowledged retained message (R15).
-    Store,
 }
 
 #[derive(Debug, Default)]

@@ -1,16 +1,13 @@
 //! Publishes messages that need no hook's answer any more, as soon as there is credit.
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Holder;
 use rookery_cluster::ids::BrokerId;
 
-use super::held::Blocked;
 use super::{Asked, Author, Held, INVALID};
-use crate::core::publish::{Source, publish_in};
-use crate::core::retain::Publisher;
-use crate::core::share::Selection;
+use crate::core::publish::{Obstacle, Origin, STUCK, Source, publish_in};
+use crate::core::routes::Blocked;
 use crate::core::{Core, Effect};
-use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::{Ending, Message};
 
 /// The message's Message Expiry Interval has passed.
@@ -61,48 +58,28 @@ impl Core {
             return Err(EXPIRED);
         }
         let tenant = self.tenants.of(held.broker);
-        let matches = self.tenants[tenant].matches(publish.topic);
-        let selection = Selection::of(held.strategy, &held.client, publish.topic, &publish);
-        let members = self.choose_members(now, tenant, &matches.groups, selection);
-        let routes = members.with_routes(&matches.routes);
-        let keepers = self.keepers(publish.retain);
-        if keepers.as_ref().is_some_and(|keepers| keepers.suffice()) && self.is_behind_store() {
-            self.routes.to(Holder::Store);
-            return Ok(Some(Blocked::Store));
-        }
-        let to_keepers = keepers.as_ref().map_or(&[][..], |keepers| keepers.routes());
-        let mut all = routes.iter().chain(to_keepers);
-        if let Some(&route) = all.clone().find(|&&to| self.routes.is_crowded(to, held.broker, now)) {
-            self.routes.pause(route);
-            return Ok(Some(Blocked::Route(route)));
-        }
-        if publish.qos != QoS::AtMostOnce && all.any(|&to| self.routes.is_stuck(to, now)) {
-            let why = "a node that must receive this message is not accepting messages";
-            return Err(Ending::with(ReasonCode::UNSPECIFIED_ERROR, why));
-        }
         let mut message = Message::new(publish.topic, &publish);
-        (message.mark, message.expiry) = (self.next_mark(publish.qos), expiry);
-        let by = publish.retain.then(|| Publisher::of(&held.client));
-        let retained = keepers.as_ref().map(|to| self.retained(tenant, to, by, &message, held.time));
-        let retained = retained.transpose()?.flatten();
-        // The client may have another connection by now. Its subscriptions with No Local do not get the message.
-        let owner = (held.broker, held.client.clone());
-        let own = self.clients.serving(&owner).or_else(|| self.clients.parked_key(owner.0, &owner.1));
-        self.deliver(now, tenant, &matches.receivers, own, &mut message);
-        self.deliver_to_members(now, tenant, &members, &mut message);
+        message.expiry = expiry;
         let source = match held.author {
             Author::Client { conn, ack } => Source::Held { conn, ack: ack.unwrap_or_default() },
             Author::Program { ticket } => Source::Program(ticket),
         };
-        let retained = keepers.as_ref().zip(retained);
-        let waiting = self.forward(now, source, tenant, &matches.routes, &members, &message, retained.as_ref());
-        if self.traces.are_on() {
-            let seen = (publish.qos, matches.receivers.len(), matches.groups.len());
-            self.note_published(tenant, &held.client, (publish.topic, message.mark.value()), seen, &matches.routes);
-        }
-        let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && members.is_empty();
-        let reason = if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS };
-        let confirmations = retained.filter(|_| waiting > 0).map(|(keepers, retained)| (keepers.needed(), retained));
+        let mut origin = Origin::client((source, tenant), &held.client, held.strategy, &message, self.traces.are_on());
+        // The client may have another connection by now.
+        let owner = (held.broker, held.client.clone());
+        origin.session = self.clients.serving(&owner).or_else(|| self.clients.parked_key(owner.0, &owner.1));
+        origin.time = held.time;
+        let matches = self.tenants[tenant].matches(publish.topic);
+        let plan = match self.plan(now, &origin, matches, &message) {
+            Ok(plan) => plan,
+            Err(Obstacle::Wait(blocked)) => {
+                self.wait_for(blocked);
+                return Ok(Some(blocked));
+            }
+            Err(Obstacle::Stuck) => return Err(STUCK),
+        };
+        let published = self.commit(now, &origin, &plan, &mut message)?;
+        let (reason, waiting) = (published.reason, published.waiting);
         let logs = match (held.ingest, held.author) {
             (Some(ingest), Author::Client { conn, ack }) => {
                 self.ingests.append(ingest, publish.topic, publish.payload, ack.map(|ack| (conn, ack)))
@@ -114,15 +91,14 @@ impl Core {
                 let key = self.clients.successor(conn);
                 if let Some(client) = self.clients.publisher(key) {
                     client.session_mut().settle(ack, reason, waiting + logs, now);
-                    if let Some((needed, retained)) = confirmations {
+                    if let Some((needed, retained)) = published.confirmations {
                         client.need_confirmations(ack, needed, retained);
                     }
                 }
                 self.clients.send_due_acks(key);
             }
             Author::Program { ticket } => {
-                let needed = confirmations.map_or(0, |(needed, _)| needed);
-                out.extend(self.held.await_acceptance(now, ticket, (reason, publish.qos), waiting, needed));
+                out.extend(self.held.await_acceptance(now, ticket, (reason, publish.qos), waiting, published.needed()));
             }
             Author::Client { ack: None, .. } => {}
         }

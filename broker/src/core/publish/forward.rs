@@ -6,13 +6,12 @@ use std::sync::Arc;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, Retained};
 
+use super::pipeline::Plan;
 use super::{ConnKey, Core, DropReason, Source};
 use crate::core::Effect;
 use crate::core::dropped::Missed;
-use crate::core::keys::{RouteIndex, TenantIndex};
-use crate::core::retain::Keepers;
+use crate::core::keys::TenantIndex;
 use crate::core::routes::Waiter;
-use crate::core::share::Chosen;
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Message;
 
@@ -31,20 +30,19 @@ impl Core {
         }
     }
 
-    /// Forwards a message to ordinary subscribers on `routes`, to the chosen `members` of shared subscriptions and, if
-    /// it is `retained`, to the nodes that must keep it. Returns how many acceptances its acknowledgement waits for.
-    #[expect(clippy::too_many_arguments, reason = "one message, and where it goes")]
-    pub(in crate::core) fn forward(
+    /// Forwards a message to the subscribers of `plan` and, if it is `retained`, to the nodes that must keep it. Returns
+    /// how many acceptances its acknowledgement waits for.
+    pub(super) fn forward(
         &mut self,
         now: Moment,
         source: Source,
         tenant: TenantIndex,
-        routes: &[RouteIndex],
-        members: &Chosen,
+        Plan { matches, members, keepers }: &Plan,
         message: &Message<'_>,
-        retained: Option<&(&Keepers, Arc<Retained>)>,
+        retained: Option<&Arc<Retained>>,
     ) -> u16 {
-        let ordinary = retained.map_or(Cow::Borrowed(routes), |(keepers, _)| keepers.with(routes));
+        let retained = keepers.as_ref().zip(retained);
+        let ordinary = retained.map_or(Cow::Borrowed(&*matches.routes), |(keepers, _)| keepers.with(&matches.routes));
         let routes = members.with_routes(&ordinary);
         let waiter = self.waiter_for(now, source, !routes.is_empty());
         let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));

@@ -3,10 +3,9 @@
 
 use rookery_cluster::clock::Moment;
 
-use super::{Core, Source};
+use super::{Core, Origin};
 use crate::core::dropped::Notice;
 use crate::core::keys::{RouteIndex, TenantIndex};
-use crate::core::share::Selection;
 use crate::mqtt::codec::Forwardable;
 use crate::mqtt::session::Message;
 
@@ -19,23 +18,11 @@ impl Core {
         tenant: TenantIndex,
         message: &mut Message<'_>,
     ) -> Option<Vec<RouteIndex>> {
-        let broker = self.tenants[tenant].broker();
+        let origin = Origin::node(tenant, self.tenants[tenant].strategy(), message);
         let matches = self.tenants[tenant].matches(message.topic);
-        let selection = Selection::again(self.tenants[tenant].strategy(), message);
-        let members = self.choose_members(now, tenant, &matches.groups, selection);
-        let routes = members.with_routes(&matches.routes).into_owned();
-        // The shard has few events under way, so they need not wait behind the broker's publishers.
-        let is_full =
-            |to| self.routes.is_stuck(to, now) || message.will.is_none() && self.routes.is_crowded(to, broker, now);
-        if routes.iter().copied().any(is_full) {
-            return None;
-        }
-        message.mark = self.next_mark(message.qos);
-        let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
-        self.deliver(now, tenant, &receivers, None, message);
-        self.deliver_to_members(now, tenant, &members, message);
-        self.forward(now, Source::Node, tenant, &matches.routes, &members, message, None);
-        Some(routes)
+        let plan = self.plan(now, &origin, matches, message).ok()?;
+        self.commit(now, &origin, &plan, message).ok()?;
+        Some(plan.routes().into_owned())
     }
 
     /// Publishes the reports of the messages that were dropped in this turn.

@@ -21,6 +21,15 @@ use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
 use super::keys::RouteIndex;
 
+/// Why a message has to wait before it is published.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    /// This route's queue is full.
+    Route(RouteIndex),
+    /// Its time could be older than that of an acknowledged retained message (R15).
+    Store,
+}
+
 /// All routes of a worker: one to each other worker and node, and one to the store.
 #[derive(Debug, Default)]
 pub struct Routes {

@@ -281,3 +281,25 @@ fn p11_the_report_of_a_message_that_the_hook_dropped_has_only_its_topic() {
     let said = [("rookery-publisher", "p"), ("rookery-omitted-bytes", "2")].map(|(a, b)| (a.to_owned(), b.to_owned()));
     assert_eq!((&report.payload[..], &report.properties.user_properties[..]), (&[][..], &said[..]));
 }
+
+#[test]
+fn a_route_that_is_stuck_refuses_every_kind_of_message_in_the_same_way() {
+    let mut w = World::new();
+    w.peer_wants("#");
+    let (s, (filler, _)) = (w.subscribed("s", "t/#", QoS::AtMostOnce), w.connect(Version::V5, "filler"));
+    w.publish(filler, "x", None);
+    let Some(Effect::Send { to, batch }) = w.flush().pop() else { panic!("nothing is sent") };
+    w.step(Input::NoCredit { to, batch });
+    w.now = w.now + PUBLISH_TIMEOUT;
+    let [direct, held] = ["direct", "held"].map(|client| w.publisher(Version::V5, client));
+    w.post(direct, Version::V5, "other", QoS::AtLeastOnce, 1);
+    w.post(held, Version::V5, "t/1", QoS::AtLeastOnce, 1);
+    let verdicts = w.questions().iter().map(|it| (it.token, Verdict::Publish(None))).collect();
+    w.step(Input::Hooked(verdicts));
+    for conn in [direct, held] {
+        assert_eq!(w.sent(conn, Version::V5), [disconnect(ReasonCode::SERVER_BUSY)]);
+    }
+    w.settings = Arc::default();
+    assert_eq!(fire(&mut w, 7, &will(QoS::AtLeastOnce, false)), [Effect::WillRefused { token: 7 }]);
+    assert_eq!(w.sent(s, Version::V5), []);
+}

@@ -84,3 +84,11 @@ fn steps_count_in_the_memory_of_their_broker() {
     w.step(Input::Tick);
     assert_eq!(budgets.stats().clients, 0);
 }
+
+#[test]
+fn a_will_is_traced_like_any_message_of_its_client() {
+    let (mut w, of_client) = (World::new(), wanted(Some("w"), None));
+    w.core.trace(w.now, &of_client);
+    super::wills::fire(&mut w, 1, &super::wills::will(QoS::AtMostOnce, false));
+    assert_eq!(words(&w.core.trace(w.now, &of_client).steps), [("t", "published", "w")]);
+}

@@ -1,0 +1,213 @@
+//! The way of every message that is published on this worker: that of a client or a program, one that a hook has seen, a
+//! will, or one of the node itself.
+//!
+//! [`Core::plan`] finds where a message goes, and whether it can go there now. It delivers nothing, so a message that has
+//! to wait is simply planned again. [`Core::commit`] then retains, delivers and forwards it.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{Holder, Retained};
+use rookery_cluster::ids::ClientId;
+use rookery_cluster::retained::Time;
+use rookery_cluster::topics::ShareStrategy;
+
+use crate::core::keys::{RouteIndex, TenantIndex};
+use crate::core::retain::{Keepers, Publisher};
+use crate::core::routes::Blocked;
+use crate::core::share::{Chosen, Selection};
+use crate::core::tenants::Matches;
+use crate::core::{ConnKey, Core};
+use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::session::{Ending, Message};
+
+/// A route has accepted nothing for too long. Nobody got the message, so its publisher may send it again. No
+/// acknowledgement can carry this code: it ends a client's connection (R9).
+pub(in crate::core) const STUCK: Ending =
+    Ending::with(ReasonCode::SERVER_BUSY, "a node that must receive this message is not accepting messages");
+
+/// Who waits until a message is accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Source {
+    /// The client of this connection.
+    Client(ConnKey),
+    /// A client whose message was held for the hook. `ack`: the number of its acknowledgement.
+    Held { conn: ConnKey, ack: u64 },
+    /// A program without a connection, by its ticket.
+    Program(u64),
+    /// A will, by its number in `Wills`. Its shard waits until all workers and nodes have accepted it, also at QoS 0.
+    /// Only then may the client's next connection publish.
+    Will(u32),
+    /// The node itself. Nobody waits for the single message.
+    Node,
+}
+
+/// What the pipeline needs to know of a message's publisher.
+#[derive(Debug)]
+pub(in crate::core) struct Origin {
+    source: Source,
+    tenant: TenantIndex,
+    selection: Selection,
+    /// Set if the message is to be retained.
+    publisher: Option<Publisher>,
+    /// Set while messages are traced.
+    traced: Option<ClientId>,
+    /// The publisher's session on this worker. Its subscriptions with No Local do not get the message.
+    pub session: Option<ConnKey>,
+    /// The time of a retained message, if it was fixed when the message arrived.
+    pub time: Option<Time>,
+}
+
+impl Origin {
+    /// A message of `client`. `is_traced`: whether any message is traced now.
+    #[inline]
+    pub fn client(
+        (source, tenant): (Source, TenantIndex),
+        client: &ClientId,
+        strategy: ShareStrategy,
+        message: &Message<'_>,
+        is_traced: bool,
+    ) -> Self {
+        Self {
+            source,
+            tenant,
+            selection: Selection::of(strategy, client, message),
+            publisher: message.retain.then(|| Publisher::of(client)),
+            traced: is_traced.then(|| client.clone()),
+            session: if let Source::Client(key) = source { Some(key) } else { None },
+            time: None,
+        }
+    }
+
+    /// A message of the node itself.
+    pub fn node(tenant: TenantIndex, strategy: ShareStrategy, message: &Message<'_>) -> Self {
+        let selection = Selection::again(strategy, message);
+        Self { source: Source::Node, tenant, selection, publisher: None, traced: None, session: None, time: None }
+    }
+}
+
+/// Where a message goes.
+#[derive(Debug)]
+pub(in crate::core) struct Plan {
+    pub(super) matches: Rc<Matches>,
+    pub(super) members: Chosen,
+    pub(super) keepers: Option<Keepers>,
+}
+
+impl Plan {
+    /// The routes to subscribers.
+    pub fn routes(&self) -> Cow<'_, [RouteIndex]> {
+        self.members.with_routes(&self.matches.routes)
+    }
+}
+
+/// Why a message is not published now. Nobody has got it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::core) enum Obstacle {
+    /// It can be published later.
+    Wait(Blocked),
+    /// See [`STUCK`].
+    Stuck,
+}
+
+/// A message that was published.
+#[derive(Debug)]
+pub(in crate::core) struct Published {
+    /// The code of its acknowledgement.
+    pub reason: ReasonCode,
+    /// How many workers, nodes and stores have yet to accept it.
+    pub waiting: u16,
+    /// Its retained form, and how many other nodes must confirm that they keep it (P9).
+    pub confirmations: Option<(u16, Arc<Retained>)>,
+}
+
+impl Published {
+    /// How many other nodes must confirm the message.
+    pub fn needed(&self) -> u16 {
+        self.confirmations.as_ref().map_or(0, |(needed, _)| *needed)
+    }
+}
+
+impl Core {
+    /// Finds where a message goes. `matches` are those of its topic.
+    #[inline]
+    pub(in crate::core) fn plan(
+        &mut self,
+        now: Moment,
+        origin: &Origin,
+        matches: Rc<Matches>,
+        message: &Message<'_>,
+    ) -> Result<Plan, Obstacle> {
+        let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
+        let plan = Plan { matches, members, keepers: self.keepers(message.retain) };
+        if plan.keepers.as_ref().is_some_and(Keepers::suffice) && self.is_behind_store() {
+            return Err(Obstacle::Wait(Blocked::Store));
+        }
+        let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
+        let mut all = routes.iter().chain(plan.keepers.iter().flat_map(Keepers::routes)).copied();
+        // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
+        if message.will.is_none()
+            && let Some(route) = all.clone().find(|&to| self.routes.is_crowded(to, broker, now))
+        {
+            return Err(Obstacle::Wait(Blocked::Route(route)));
+        }
+        // Must be found before anything is delivered. Otherwise the repeated message would be delivered twice.
+        let may_miss_some = message.qos == QoS::AtMostOnce && origin.source != Source::Node;
+        if !may_miss_some && all.any(|to| self.routes.is_stuck(to, now)) {
+            return Err(Obstacle::Stuck);
+        }
+        drop(routes);
+        Ok(plan)
+    }
+
+    /// A publisher waits. Returns the route that lets it continue.
+    pub(in crate::core) fn wait_for(&mut self, blocked: Blocked) -> RouteIndex {
+        match blocked {
+            Blocked::Route(route) => {
+                self.routes.pause(route);
+                route
+            }
+            Blocked::Store => self.routes.to(Holder::Store),
+        }
+    }
+
+    /// Publishes a message as it was planned in this step.
+    ///
+    /// # Errors
+    /// It cannot be retained. Nobody has got it.
+    #[inline]
+    pub(in crate::core) fn commit(
+        &mut self,
+        now: Moment,
+        origin: &Origin,
+        plan: &Plan,
+        message: &mut Message<'_>,
+    ) -> Result<Published, Ending> {
+        let (tenant, Plan { matches, members, keepers }) = (origin.tenant, plan);
+        let retained =
+            match keepers.as_ref().map(|to| self.retained(tenant, to, origin.publisher, message, origin.time)) {
+                None => None,
+                Some(Ok(retained)) => retained,
+                // Nobody could be told, so a will is delivered but not retained. That is counted.
+                Some(Err(Ending { reason: ReasonCode::QUOTA_EXCEEDED, .. })) if message.will.is_some() => None,
+                Some(Err(why)) => return Err(why),
+            };
+        message.mark = self.next_mark(message.qos);
+        let broker = self.tenants[tenant].broker();
+        let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
+        self.deliver(now, tenant, &receivers, origin.session, message);
+        self.deliver_to_members(now, tenant, members, message);
+        let waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
+        if self.traces.are_on() {
+            self.note_published(tenant, origin.traced.as_deref().unwrap_or_default(), message, matches);
+        }
+        let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && members.is_empty();
+        Ok(Published {
+            reason: if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS },
+            waiting,
+            confirmations: keepers.as_ref().map(Keepers::needed).zip(retained.filter(|it| it.durable)),
+        })
+    }
+}
