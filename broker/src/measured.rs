@@ -8,7 +8,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, BufMut as _, BytesMut};
+use bytes::BufMut as _;
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -20,6 +20,8 @@ pub const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
 /// Most bytes of control frames that wait in the library. If there are more, only the last ping is answered
 /// (RFC 6455 §5.5.3).
 pub const CONTROL_BYTES: usize = 1 << 10;
+/// A buffer for output is kept for the next messages if it has at most so many bytes.
+pub const KEPT_BYTES: usize = 4 << 10;
 
 /// The bits of a frame's header (RFC 6455 §5.2).
 const FINAL: u8 = 0x80;
@@ -92,8 +94,9 @@ fn payload_length(header: &[u8]) -> Option<u64> {
 pub struct Measured<S> {
     stream: S,
     frames: Frames,
-    /// Frames that the stream has not taken yet.
-    output: BytesMut,
+    /// Frames to be written, and how many of their bytes the stream has taken.
+    output: Vec<u8>,
+    written: usize,
     /// The memory of `output`, once it has had to wait.
     waiting: usize,
     /// Bytes of the library that were added to `output`, and that it still has too.
@@ -109,7 +112,7 @@ impl<S> Measured<S> {
     /// `stream` is at the beginning of a frame.
     pub fn new(stream: S, charge: &Charge) -> Self {
         let (frames, output) = Default::default();
-        Self { stream, frames, output, waiting: 0, control: 0, is_closed: false, beside: 0, hold: charge.hold() }
+        Self { stream, frames, output, written: 0, waiting: 0, control: 0, is_closed: false, beside: 0, hold: charge.hold() }
     }
 
     /// The stream.
@@ -129,6 +132,11 @@ impl<S> Measured<S> {
     pub fn hold_beside(&mut self, bytes: usize) -> Result<(), NoMemory> {
         self.beside = bytes;
         self.settle()
+    }
+
+    /// Makes room for messages of so many bytes, with their headers.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.output.reserve(bytes);
     }
 
     /// Adds a message to the output, which `poll_flush` writes. Returns the bytes of the output.
@@ -161,19 +169,22 @@ impl<S> Measured<S> {
 impl<S: AsyncWrite + Unpin> Measured<S> {
     /// Writes all output. It counts only if it has to wait, so a burst to clients that read takes nothing of the budget.
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let memory = self.output.capacity();
-        while !self.output.is_empty() {
-            match Pin::new(&mut self.stream).poll_write(cx, &self.output)? {
+        while self.written < self.output.len() {
+            match Pin::new(&mut self.stream).poll_write(cx, &self.output[self.written..])? {
                 Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(written) => self.output.advance(written),
+                Poll::Ready(written) => self.written += written,
                 Poll::Pending => {
-                    self.waiting = self.waiting.max(memory);
+                    self.waiting = self.output.capacity();
                     self.settle()?;
                     return Poll::Pending;
                 }
             }
         }
-        self.output = BytesMut::new();
+        self.written = 0;
+        if self.output.capacity() > KEPT_BYTES {
+            self.output = Vec::new();
+        }
+        self.output.clear();
         if std::mem::take(&mut self.waiting) > 0 {
             // It holds less than before.
             let _ = self.settle();

@@ -12,7 +12,7 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rookery_broker::budgets::{Charge, NoMemory};
-use rookery_broker::measured::{CONTROL_BYTES, Measured};
+use rookery_broker::measured::{CONTROL_BYTES, KEPT_BYTES, Measured};
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep, timeout};
@@ -151,11 +151,20 @@ impl Socket {
             if self.queue.is_empty() && self.packets.is_empty() {
                 return Poll::Ready(Ok(()));
             }
+            stream.reserve(self.queued.min(WRITE_BYTES));
             let mut bytes = 0;
-            while bytes < WRITE_BYTES && !(self.queue.is_empty() && self.packets.is_empty()) {
-                let frame = self.queue.pop_front().inspect(|frame| self.queued -= frame.len() + FRAME_BYTES);
-                let frame = frame.unwrap_or_else(|| Message::Binary(std::mem::take(&mut self.packets).freeze()));
+            while bytes < WRITE_BYTES
+                && let Some(frame) = self.queue.pop_front()
+            {
+                self.queued -= frame.len() + FRAME_BYTES;
                 bytes = stream.push(frame.is_text(), &frame.into_data())?;
+            }
+            if self.queue.is_empty() && !self.packets.is_empty() {
+                stream.push(false, &self.packets)?;
+                self.packets.clear();
+                if self.packets.capacity() > KEPT_BYTES {
+                    self.packets = BytesMut::new();
+                }
             }
             (self.unflushed, self.stall) = (true, None);
         }
