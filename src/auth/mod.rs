@@ -9,7 +9,6 @@ mod cache;
 mod certificates;
 mod duration;
 mod expiration;
-mod genuine;
 mod hubs;
 mod ingest_keys;
 mod issue;

@@ -1,22 +1,18 @@
-//! EdDSA for the crate `jsonwebtoken`: ring signs, and `genuine` verifies. Every other algorithm is refused, so a token
+//! EdDSA for the crate `jsonwebtoken`: ring signs, and ed25519-dalek verifies. Every other algorithm is refused, so a token
 //! cannot trick the check into using one.
 
-use std::sync::{LazyLock, Once};
+use std::sync::Once;
 
+use ed25519_dalek::{Signature, VerifyingKey};
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey};
 use ring::signature::Ed25519KeyPair;
 use signature::{Error, Signer, Verifier};
 
-use super::genuine::Keys;
-
 struct EdSigner(Ed25519KeyPair);
 
-struct EdVerifier([u8; 32]);
-
-/// The recently used public keys, shared by all verifiers.
-static KEYS: LazyLock<Keys> = LazyLock::new(Keys::default);
+struct EdVerifier(VerifyingKey);
 
 static PROVIDER: CryptoProvider =
     CryptoProvider { signer_factory: signer, verifier_factory: verifier, key_utils: KeyUtils::new_unimplemented() };
@@ -40,14 +36,15 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     if *algorithm != Algorithm::EdDSA || key.family() != AlgorithmFamily::Ed {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
-    let key = key.try_get_as_bytes()?.try_into().map_err(|_| ErrorKind::InvalidEddsaKey)?;
+    let key = VerifyingKey::try_from(key.try_get_as_bytes()?).map_err(|_| ErrorKind::InvalidEddsaKey)?;
     Ok(Box::new(EdVerifier(key)))
 }
 
 impl Verifier<Vec<u8>> for EdVerifier {
     fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
-        let signature = signature.as_slice().try_into().map_err(|_| Error::new())?;
-        KEYS.verify(&self.0, message, signature).then_some(()).ok_or_else(Error::new)
+        let signature = Signature::from_slice(signature).map_err(|_| Error::new())?;
+        // ed25519-dalek has another version of the crate `signature` than jsonwebtoken.
+        ed25519_dalek::Verifier::verify(&self.0, message, &signature).map_err(|_| Error::new())
     }
 }
 
