@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::demo::{self, Demo};
 use super::lock::Lock;
+use super::ports::PortClaims;
 use super::reserved::Reserved;
 use super::{
     CREDENTIALS, DevError, DevInfo, DevNode, DevOptions, LOOPBACK, Layout, MAX_NODES, MORE_CREDENTIALS, print, settle,
@@ -44,7 +45,8 @@ pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<
     }
     let layout = Layout::open(&options.data_dir)?;
     let _lock = Lock::take(&layout)?;
-    let mut nodes = Nodes { layout, reserved: Reserved::default(), children: Vec::new() };
+    let mut nodes =
+        Nodes { layout, claims: PortClaims::default(), reserved: Reserved::default(), children: Vec::new() };
     tokio::pin!(stop);
     let ended = tokio::select! {
         () = &mut stop => Ok(()),
@@ -56,6 +58,7 @@ pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<
 
 struct Nodes {
     layout: Layout,
+    claims: PortClaims,
     reserved: Reserved,
     children: Vec<(u64, Child)>,
 }
@@ -63,7 +66,7 @@ struct Nodes {
 impl Nodes {
     /// Starts all nodes, prints how to use them, and waits until they end.
     async fn up(&mut self, options: &DevOptions) -> Result<(), DevError> {
-        let nodes = setup::prepare(&self.layout, options).await?;
+        let nodes = setup::prepare(&self.layout, options, &mut self.claims).await?;
         for id in 1..=nodes {
             self.reserved.keep(id, self.layout.config(id)?.addresses().into_iter().map(|(_, at)| at));
         }

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster::run;
 pub use layout::Layout;
-pub use ports::Ports;
+pub use ports::{PortClaims, Ports};
 
 /// Most nodes that `dev` starts. The ports of a sixth node would exceed 65,535.
 pub const MAX_NODES: u64 = 5;

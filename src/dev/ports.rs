@@ -1,9 +1,11 @@
 //! Chooses the ports of a node.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self as unix, UnixDatagram};
 
 use rookery_cluster::rng::{Rng as _, SystemRng};
 use serde::{Deserialize, Serialize};
@@ -34,21 +36,58 @@ const TRIES: u32 = 1000;
 const STANDARD: Ports =
     Ports { mqtt: 1883, mqtts: 8883, ws: 8083, wss: 8884, cluster: 7946, grpc: 7947, rest: 7949, http: 7948 };
 
+/// The ports that this process has chosen. No other `rookery dev` chooses them as long as this exists, although they are
+/// free until their node starts, and again while it is down.
+#[derive(Debug, Default)]
+pub struct PortClaims(BTreeMap<u16, Option<UnixDatagram>>);
+
+impl PortClaims {
+    /// Claims `port`. Returns whether nobody had claimed it before.
+    pub fn claim(&mut self, port: u16) -> bool {
+        if self.0.contains_key(&port) {
+            return false;
+        }
+        // Like a port, a name in the abstract namespace belongs to the network namespace, and ends with its process.
+        let name = unix::SocketAddr::from_abstract_name(format!("rookery-dev-port-{port}"));
+        let socket = name.and_then(|name| UnixDatagram::bind_addr(&name));
+        let is_taken = socket.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
+        self.0.insert(port, socket.ok());
+        !is_taken
+    }
+
+    /// Claims any free port.
+    ///
+    /// # Errors
+    /// No port is free.
+    pub fn any(&mut self) -> io::Result<u16> {
+        let outgoing = first_outgoing();
+        let mut tries = (0..TRIES).map(|_| LOWEST + (SystemRng.u128() % u128::from(outgoing - LOWEST)) as u16);
+        let none = || io::Error::new(io::ErrorKind::AddrInUse, format!("no port from {LOWEST} to {outgoing} is free"));
+        tries.find(|port| self.claim(*port) && is_free(*port)).ok_or_else(none)
+    }
+
+    /// Claims the port that node `id` has in place of `standard`, the one of the first node.
+    fn pick(&mut self, id: u64, choice: PortChoice, standard: u16) -> io::Result<u16> {
+        let wanted = standard + if id == 1 { 0 } else { 10_000 * id as u16 };
+        if choice == PortChoice::Standard && self.claim(wanted) && is_free(wanted) { Ok(wanted) } else { self.any() }
+    }
+}
+
 impl Ports {
     /// Chooses a port for the REST API of node `id`, whose other ports are chosen already.
     ///
     /// # Errors
     /// No port is free.
-    pub fn choose_rest(id: u64, choice: PortChoice, taken: &mut BTreeSet<u16>) -> io::Result<u16> {
-        pick(id, choice, taken, STANDARD.rest)
+    pub fn choose_rest(id: u64, choice: PortChoice, claims: &mut PortClaims) -> io::Result<u16> {
+        claims.pick(id, choice, STANDARD.rest)
     }
 
-    /// Chooses ports for node `id` that are free now and not in `taken`, and adds them to `taken`.
+    /// Chooses and claims free ports for node `id`.
     ///
     /// # Errors
     /// No port is free.
-    pub fn choose(id: u64, choice: PortChoice, taken: &mut BTreeSet<u16>) -> io::Result<Self> {
-        let mut pick = |standard| pick(id, choice, taken, standard);
+    pub fn choose(id: u64, choice: PortChoice, claims: &mut PortClaims) -> io::Result<Self> {
+        let mut pick = |standard| claims.pick(id, choice, standard);
         Ok(Self {
             mqtt: pick(STANDARD.mqtt)?,
             mqtts: pick(STANDARD.mqtts)?,
@@ -60,22 +99,6 @@ impl Ports {
             http: pick(STANDARD.http)?,
         })
     }
-}
-
-/// The port that node `id` has in place of `standard`, the one of the first node.
-fn pick(id: u64, choice: PortChoice, taken: &mut BTreeSet<u16>, standard: u16) -> io::Result<u16> {
-    let wanted = standard + if id == 1 { 0 } else { 10_000 * id as u16 };
-    if choice == PortChoice::Standard && is_free(wanted) && taken.insert(wanted) {
-        return Ok(wanted);
-    }
-    let outgoing = first_outgoing();
-    for _ in 0..TRIES {
-        let found = LOWEST + (SystemRng.u128() % u128::from(outgoing - LOWEST)) as u16;
-        if is_free(found) && taken.insert(found) {
-            return Ok(found);
-        }
-    }
-    Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no port from {LOWEST} to {outgoing} is free")))
 }
 
 /// The first port that the system gives to outgoing connections. One of those could take the port of a node that is about
@@ -101,12 +124,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ports_of_all_nodes_differ_and_a_taken_one_is_replaced() {
-        let mut taken = BTreeSet::from([STANDARD.mqtt]);
-        let all: Vec<Ports> = (1..=super::super::MAX_NODES)
-            .map(|id| Ports::choose(id, PortChoice::Standard, &mut taken).expect("free ports"))
-            .collect();
-        assert_ne!(all[0].mqtt, STANDARD.mqtt);
-        assert_eq!(taken.len(), 1 + 8 * all.len());
+    fn two_clusters_that_start_together_get_different_ports() {
+        let mut claims = [(); 2].map(|()| PortClaims::default());
+        let mut all = std::collections::BTreeSet::new();
+        for id in 1..=super::super::MAX_NODES {
+            for claims in &mut claims {
+                let Ports { mqtt, mqtts, ws, wss, cluster, grpc, rest, http } =
+                    Ports::choose(id, PortChoice::Standard, claims).expect("free ports");
+                assert!([mqtt, mqtts, ws, wss, cluster, grpc, rest, http].into_iter().all(|port| all.insert(port)));
+            }
+        }
     }
 }

@@ -1,7 +1,6 @@
 //! Prepares the folder before any node starts: finds or writes the nodes' settings, and checks that their ports are
 //! free.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
@@ -11,7 +10,7 @@ use rookery_cluster::join::NodeFiles;
 use tokio::time::{sleep, timeout};
 use toml::de::{DeTable, DeValue};
 
-use super::{DEFAULT_NODES, DevError, DevOptions, Layout, MAX_NODES, PortChoice, Ports};
+use super::{DEFAULT_NODES, DevError, DevOptions, Layout, MAX_NODES, PortChoice, PortClaims, Ports};
 use crate::config::Unavailable;
 
 /// Time limit for the nodes of a killed `rookery dev` to end.
@@ -22,16 +21,17 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 ///
 /// # Errors
 /// The folder has another number of nodes, or a node's data is missing, or a port is in use. No node was started.
-pub async fn prepare(layout: &Layout, options: &DevOptions) -> Result<u64, DevError> {
+pub async fn prepare(layout: &Layout, options: &DevOptions, claims: &mut PortClaims) -> Result<u64, DevError> {
     let found = layout.nodes();
     let nodes = options.nodes.unwrap_or(if found == 0 { DEFAULT_NODES } else { found });
     let mut members = Vec::new();
-    let mut taken = BTreeSet::new();
+    for id in (1..=MAX_NODES).filter(|id| layout.config_file(*id).exists()) {
+        layout.config(id)?.addresses().into_iter().for_each(|(_, at)| _ = claims.claim(at.port()));
+    }
     for id in 1..=MAX_NODES {
         if layout.config_file(id).exists() {
             adopt(layout, id)?;
-            add_rest(layout, id, options.ports)?;
-            taken.extend(layout.config(id)?.addresses().into_iter().map(|(_, at)| at.port()));
+            add_rest(layout, id, options.ports, claims)?;
             if is_member(layout, id)? {
                 members.push(id);
             }
@@ -50,7 +50,7 @@ pub async fn prepare(layout: &Layout, options: &DevOptions) -> Result<u64, DevEr
         fs::remove_file(&path).map_err(DevError::io(&path))?;
     }
     for id in (1..=nodes).filter(|id| !layout.config_file(*id).exists()) {
-        let ports = Ports::choose(id, options.ports, &mut taken).map_err(DevError::io(&layout.config_file(id)))?;
+        let ports = Ports::choose(id, options.ports, claims).map_err(DevError::io(&layout.config_file(id)))?;
         layout.write_config(id, &ports)?;
     }
     former_nodes_end(layout).await;
@@ -99,15 +99,11 @@ fn adopt(layout: &Layout, id: u64) -> Result<(), DevError> {
 }
 
 /// Gives a node a REST API if its settings do not say whether it has one: they were written by an earlier release.
-fn add_rest(layout: &Layout, id: u64, choice: PortChoice) -> Result<(), DevError> {
+fn add_rest(layout: &Layout, id: u64, choice: PortChoice, claims: &mut PortClaims) -> Result<(), DevError> {
     let path = layout.config_file(id);
     let text = fs::read_to_string(&path).map_err(DevError::io(&path))?;
     let Some(at) = place_for_rest(&text) else { return Ok(()) };
-    let mut taken = BTreeSet::new();
-    for id in (1..=MAX_NODES).filter(|id| layout.config_file(*id).exists()) {
-        taken.extend(layout.config(id)?.addresses().into_iter().map(|(_, at)| at.port()));
-    }
-    let port = Ports::choose_rest(id, choice, &mut taken).map_err(DevError::io(&path))?;
+    let port = Ports::choose_rest(id, choice, claims).map_err(DevError::io(&path))?;
     layout.rewrite_config(id, &format!("{}rest = \"127.0.0.1:{port}\"\n{}", &text[..at], &text[at..]))
 }
 
@@ -194,16 +190,16 @@ mod tests {
         let _ = fs::remove_dir_all(&base);
         let (old, new) = (base.join("old"), base.join("a new name"));
         let layout = Layout::open(&old).unwrap();
-        assert_eq!(prepare(&layout, &options(Some(2), &old)).await.unwrap(), 2);
+        assert_eq!(prepare(&layout, &options(Some(2), &old), &mut PortClaims::default()).await.unwrap(), 2);
         let ports = layout.config(2).unwrap().addresses();
         fs::rename(&old, &new).unwrap();
         let layout = Layout::open(&new).unwrap();
-        assert_eq!(prepare(&layout, &options(None, &new)).await.unwrap(), 2);
+        assert_eq!(prepare(&layout, &options(None, &new), &mut PortClaims::default()).await.unwrap(), 2);
         let config = layout.config(2).unwrap();
         assert_eq!((config.node.data_dir.clone(), config.addresses()), (layout.node(2), ports));
         assert!(!old.exists(), "nothing is made at the old place");
         let _taken = std::net::TcpListener::bind(config.listeners.mqtt[0]).unwrap();
-        let error = prepare(&layout, &options(None, &new)).await.unwrap_err().to_string();
+        let error = prepare(&layout, &options(None, &new), &mut PortClaims::default()).await.unwrap_err().to_string();
         let port = config.listeners.mqtt[0].port();
         assert!(error.contains(&format!("port {port} is in use (listeners.mqtt)")), "{error}");
         assert!(error.contains("node-2.toml"), "{error}");

@@ -1,5 +1,6 @@
 //! Helpers for all tests of this folder: clusters, other programs, and waiting with a time limit.
 
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
@@ -7,6 +8,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use rookery::client::{Client, ClientError, Event};
+use rookery::dev::PortClaims;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::{DEADLINE, until};
@@ -46,6 +48,12 @@ impl DerefMut for Running {
 pub fn folder() -> PathBuf {
     let number = FOLDERS.fetch_add(1, Ordering::Relaxed);
     Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("real-{}-{number}", std::process::id()))
+}
+
+/// An address on loopback for a node that starts later. Neither another test nor an outgoing connection takes its port.
+pub fn free_address() -> SocketAddr {
+    static CLAIMS: LazyLock<std::sync::Mutex<PortClaims>> = LazyLock::new(Default::default);
+    ([127, 0, 0, 1], CLAIMS.lock().expect("no holder panics").any().expect("a free port")).into()
 }
 
 /// Three nodes.

@@ -1,12 +1,11 @@
 //! All nodes are stopped and restarted: first properly, then killed at the same moment. Everything is as before.
 
 use std::fs;
-use std::net::TcpListener;
 
 use rookery_broker::mqtt::codec::QoS;
 use rookery_jepsen::cluster::until;
 
-use crate::harness::{connect, credentials, next_message, refusal, three};
+use crate::harness::{connect, credentials, free_address, next_message, refusal, three};
 
 #[tokio::test]
 async fn t32_after_a_restart_of_everything_all_is_as_it_was() {
@@ -43,13 +42,9 @@ async fn t32_after_a_restart_of_everything_all_is_as_it_was() {
 async fn t32_a_node_may_come_back_at_another_address() {
     let mut cluster = three().await;
     let [client, other] = credentials(&cluster).try_into().expect("dev issues two credentials");
-    // The port is reserved while the node still uses its own ports. Otherwise a port that the node releases could be
-    // chosen.
-    let held = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let free = held.local_addr().expect("bound");
+    let free = free_address();
     cluster.kill(3).await.expect("dies");
     set_cluster_section(&cluster, 3, &format!("listen = \"0.0.0.0:{0}\"\nadvertise = \"localhost:{0}\"", free.port()));
-    drop(held);
     cluster.restart(3).await.expect("comes back");
     for node in [1, 3] {
         let found = async || {
@@ -76,8 +71,7 @@ async fn t32_nodes_find_each_other_though_several_have_moved() {
     let [client, _] = credentials(&cluster).try_into().expect("dev issues two credentials");
     // The second time, the first node knows the third one's new address only since it served last.
     for moved in [&[2, 3][..], &[1, 2], &[1, 2, 3]] {
-        let held: Vec<_> = moved.iter().map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
-        let free: Vec<_> = held.iter().map(|port| port.local_addr().expect("bound")).collect();
+        let free: Vec<_> = moved.iter().map(|_| free_address()).collect();
         for node in cluster.nodes() {
             cluster.kill(node).await.expect("dies");
         }
@@ -87,7 +81,6 @@ async fn t32_nodes_find_each_other_though_several_have_moved() {
             let seeds = if moved.len() == 3 { format!("\nseeds = [\"{}\"]", free[0]) } else { String::new() };
             set_cluster_section(&cluster, *node, &format!("listen = \"{at}\"{seeds}"));
         }
-        drop(held);
         cluster.start_again().await.expect("the nodes find each other");
         connect(&cluster, 3, &client).await;
     }

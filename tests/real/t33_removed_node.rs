@@ -3,7 +3,6 @@
 //! processes.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Output;
 
@@ -12,7 +11,7 @@ use rookery_jepsen::Cluster;
 use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 
-use crate::harness::{PROGRAM, connect, credentials, ended, run, three};
+use crate::harness::{PROGRAM, connect, credentials, ended, free_address, run, three};
 
 /// The exit code of a node that is no longer part of its cluster.
 const GONE: i32 = 5;
@@ -57,13 +56,12 @@ async fn t33_a_copy_of_a_node_does_not_take_turns_with_it() {
     cluster.kill(3).await.expect("dies");
     let (data, copy) = (cluster.folder().join("node-3"), cluster.folder().join("copy"));
     output_of("cp", &["-r", data.to_str().expect("text"), copy.to_str().expect("text")]).await;
-    let free = || TcpListener::bind("127.0.0.1:0").expect("binds").local_addr().expect("bound");
     let settings = format!(
         "[node]\nname = \"node-3\"\ndata_dir = {:?}\n[cluster]\nlisten = \"{}\"\n[listeners]\nmqtts = \"off\"\n\
          wss = \"off\"\n[api]\ngrpc = \"{}\"\nhttp = \"off\"\n",
         copy.display().to_string(),
-        free(),
-        free()
+        free_address(),
+        free_address()
     );
     let file = cluster.folder().join("copy.toml");
     fs::write(&file, settings).expect("writes");

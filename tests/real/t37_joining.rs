@@ -12,8 +12,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
-use crate::harness::{PROGRAM, connect, credentials, get, run, start, three};
-use crate::t41_bad_start::free;
+use crate::harness::{PROGRAM, connect, credentials, free_address, get, run, start, three};
 
 /// A node that has joined and runs.
 struct Joined {
@@ -31,12 +30,12 @@ async fn asked(cluster: &Cluster, command: &str) -> Value {
 
 /// Lets node `id` join, and starts it. It listens at `listen`, and the others look for it at `advertise`.
 async fn join(cluster: &Cluster, id: u64, listen: SocketAddr, advertise: SocketAddr) -> Joined {
-    let (mqtt, http, file) = (free(), free(), cluster.folder().join(format!("joined-{id}.toml")));
+    let (mqtt, http, file) = (free_address(), free_address(), cluster.folder().join(format!("joined-{id}.toml")));
     let settings = format!(
         "[node]\nname = \"node-{id}\"\ndata_dir = {:?}\n[cluster]\nlisten = \"{listen}\"\nadvertise = \"{advertise}\"\n\
          [listeners]\nmqtt = \"{mqtt}\"\nmqtts = \"off\"\nwss = \"off\"\n[api]\ngrpc = \"{}\"\nhttp = \"{http}\"\n",
         cluster.folder().join(format!("joined-{id}")).display().to_string(),
-        free(),
+        free_address(),
     );
     fs::write(&file, settings).expect("is written");
     let (members, token) = (asked(cluster, "members").await, asked(cluster, "join-token").await);
@@ -70,7 +69,7 @@ async fn t37_a_grown_cluster_serves_every_client_id_at_every_node_or_says_which_
     let cluster = three().await;
     let mut joined = Vec::new();
     for id in [4, 5] {
-        let listen = free();
+        let listen = free_address();
         joined.push(join(&cluster, id, listen, listen).await);
     }
     for node in &joined {
@@ -128,8 +127,8 @@ async fn t37_a_node_that_the_others_do_not_reach_gets_no_vote_and_no_lease() {
     // Bound, so that no other test gets the port, but nothing listens.
     let closed = [2, 3].map(|id| {
         let socket = TcpSocket::new_v4().expect("a socket");
-        socket.bind(free()).expect("binds");
-        (id, socket.local_addr().expect("is bound"), socket, free())
+        socket.bind(free_address()).expect("binds");
+        (id, socket.local_addr().expect("is bound"), socket, free_address())
     });
     let mut joined = Vec::new();
     for (id, at, _, listen) in &closed {
@@ -158,7 +157,7 @@ async fn t37_a_node_that_the_others_do_not_reach_gets_no_vote_and_no_lease() {
     status_says(&cluster, "warnings", "a cluster of two nodes").await;
     until("its log says it", async || cluster.log(2).contains("but not by UDP")).await.expect("in time");
 
-    let (open, listen) = (TcpListener::bind(free()).await.expect("binds"), free());
+    let (open, listen) = (TcpListener::bind(free_address()).await.expect("binds"), free_address());
     let at = open.local_addr().expect("is bound");
     firewall.spawn(forward(open, listen));
     let warnings = join(&cluster, 4, listen, at).await.warnings;

@@ -1,15 +1,13 @@
 //! A command that cannot start says why in one line, fails, and changes nothing.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::Mutex;
 
 use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 
-use crate::harness::{PROGRAM, folder, get, output, run};
+use crate::harness::{PROGRAM, folder, free_address, get, output, run};
 
 async fn complaint(arguments: &[&str]) -> String {
     let output = run(Command::new(PROGRAM).args(arguments)).await;
@@ -38,25 +36,14 @@ async fn t41_a_mistake_in_the_settings_is_one_line_that_names_it() {
     fs::remove_dir_all(&folder).unwrap();
 }
 
-/// A free port, and another one at each call: the system may name the same one twice while it is unused.
-pub fn free() -> SocketAddr {
-    static GIVEN: Mutex<BTreeSet<SocketAddr>> = Mutex::new(BTreeSet::new());
-    loop {
-        let port = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port");
-        if GIVEN.lock().expect("no holder panics").insert(port) {
-            return port;
-        }
-    }
-}
-
 /// Writes the settings of a node with its data in `folder`. Returns the settings file.
 pub fn settings(folder: &Path, mqtt: &str, http: &str) -> String {
     let settings = format!(
         "[node]\ndata_dir = {:?}\n[cluster]\nlisten = \"{}\"\n[listeners]\nmqtt = \"{mqtt}\"\nmqtts = \"off\"\n\
          ws = \"off\"\nwss = \"off\"\n[api]\ngrpc = \"{}\"\nhttp = \"{http}\"\n[log]\nlevel = \"off\"\n",
         folder.join("data").display().to_string(),
-        free(),
-        free(),
+        free_address(),
+        free_address(),
     );
     let file = folder.join("rookery.toml").display().to_string();
     fs::write(&file, settings).expect("is written");
@@ -93,7 +80,7 @@ async fn t41_config_check_finds_what_would_keep_a_node_from_serving() {
     let address = taken.local_addr().unwrap();
     let file = folder.join("rookery.toml").display().to_string();
     let write = |mqtt: SocketAddr, more: &str| {
-        let [listen, grpc] = [free(), free()];
+        let [listen, grpc] = [free_address(), free_address()];
         let text = format!(
             "\u{FEFF}[cluster]\nlisten = \"{listen}\"\n[api]\ngrpc = \"{grpc}\"\nhttp = \"off\"\n[listeners]\n\
              mqtt = \"{mqtt}\"\nmqtts = \"off\"\nwss = \"off\"\n{more}"
@@ -104,10 +91,10 @@ async fn t41_config_check_finds_what_would_keep_a_node_from_serving() {
     let said = complaint(&["config", "check", &file]).await;
     assert!(said.contains(&format!("port {} is in use (listeners.mqtt)", address.port())), "{said}");
     let pem = folder.join("none.pem").display().to_string();
-    write(free(), &format!("tls_cert = {pem:?}\ntls_key = {pem:?}\n"));
+    write(free_address(), &format!("tls_cert = {pem:?}\ntls_key = {pem:?}\n"));
     let said = complaint(&["config", "check", &file]).await;
     assert!(said.contains("none.pem: No such file"), "{said}");
-    let at = free();
+    let at = free_address();
     write(at, "");
     let said = output(Command::new(PROGRAM).args(["config", "check", &file])).await;
     assert!(said.starts_with(&format!("{file}: good\n")), "{said}");
@@ -121,8 +108,8 @@ async fn t41_config_check_finds_what_would_keep_a_node_from_serving() {
 async fn t41_a_cluster_starts_however_long_after_it_was_founded() {
     let folder = folder();
     fs::create_dir_all(&folder).unwrap();
-    let http = free();
-    let file = founded(&folder, &free().to_string(), &http.to_string()).await;
+    let http = free_address();
+    let file = founded(&folder, &free_address().to_string(), &http.to_string()).await;
     let founding = folder.join("data/founding.json");
     let text = fs::read_to_string(&founding).unwrap();
     let (before, after) = text.split_once("\"join_expires\":").unwrap();
@@ -146,8 +133,8 @@ async fn t41_a_cluster_starts_however_long_after_it_was_founded() {
 async fn t41_a_node_serves_although_its_log_cannot_be_written() {
     let folder = folder();
     fs::create_dir_all(&folder).unwrap();
-    let http = free();
-    let file = founded(&folder, &free().to_string(), &http.to_string()).await;
+    let http = free_address();
+    let file = founded(&folder, &free_address().to_string(), &http.to_string()).await;
     let full = fs::File::options().write(true).open("/dev/full").unwrap();
     let mut serve = Command::new(PROGRAM);
     serve.args(["serve", "--config", &file]).env("ROOKERY_LOG_LEVEL", "info").stderr(full).kill_on_drop(true);

@@ -12,9 +12,9 @@ use rookery_jepsen::cluster::until;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::harness::{PROGRAM, connect, credentials, folder, next_message, output, run, three};
+use crate::harness::{PROGRAM, connect, credentials, folder, free_address, next_message, output, run, three};
 use crate::t22_sessions::{session, settled};
-use crate::t41_bad_start::{free, settings};
+use crate::t41_bad_start::settings;
 
 /// Queues a message for a session on node `id`, and retains another one.
 async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), other: &(String, String)) {
@@ -49,7 +49,7 @@ async fn t43_a_new_cluster_goes_on_with_a_backup() {
     assert!(cluster.cli(3, &["cluster", "backup", &file]).await.is_err(), "no file is replaced");
     cluster.stop().await.expect("stops");
 
-    let mqtt = free();
+    let mqtt = free_address();
     let config = settings(&folder, &mqtt.to_string(), "off");
     let restore = |file: &str| {
         let mut command = Command::new(PROGRAM);
@@ -88,7 +88,7 @@ async fn an_interrupted_recovery_goes_on(folder: &Path, backup: &Path) {
     let data = folder.join("data");
     fs::create_dir_all(data.join("retained")).expect("is made");
     fs::copy(backup, data.join("recovery.backup")).expect("is copied");
-    let config = settings(folder, &free().to_string(), "off");
+    let config = settings(folder, &free_address().to_string(), "off");
     for command in [&["serve"][..], &["cluster", "init"]] {
         let refused = run(Command::new(PROGRAM).args(command).args(["--config", &config])).await;
         assert!(said(&refused).contains("was interrupted: run `rookery cluster recover"), "{refused:?}");

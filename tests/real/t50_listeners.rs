@@ -21,15 +21,14 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::harness::{credentials, output, start};
+use crate::harness::{credentials, free_address, output, start};
 use crate::t40_bad_packets::connect;
 
 /// Not a broker's host name, so the node uses the certificate files.
 const NAME: &str = "mqtt.example";
 
 fn free_port(ip: &str) -> SocketAddr {
-    let listener = std::net::TcpListener::bind((ip, 0)).expect("an address of this machine");
-    listener.local_addr().expect("it is bound")
+    SocketAddr::new(ip.parse().expect("an address"), free_address().port())
 }
 
 /// Stops the only node, changes the text of its settings, and restarts it.
