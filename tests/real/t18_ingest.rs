@@ -42,13 +42,13 @@ fn is_delivered(status: &Value) -> bool {
     status["state"] == "running" && status["backlog_bytes"] == 0 && status["copied_bytes"] == 0
 }
 
-fn http() -> reqwest::Client {
+pub fn http() -> reqwest::Client {
     rookery_cluster::pki::install_crypto();
     reqwest::Client::builder().no_proxy().tls_certs_only([]).build().expect("a client")
 }
 
 /// The status of the answer; 0 if there is none.
-async fn post(at: &str, key: &str, body: impl Into<reqwest::Body>) -> u16 {
+pub async fn post(at: &str, key: &str, body: impl Into<reqwest::Body>) -> u16 {
     let request = http().post(format!("http://{at}/ingest")).header("x-api-key", key).body(body);
     request.send().await.map_or(0, |answer| answer.status().as_u16())
 }

@@ -1,4 +1,4 @@
-//! Scripts and programs written for commit `1f4b8af` find all that they use: commands, flags, settings, and the
+//! Scripts and programs written for an earlier release find all that they use: commands, flags, settings, and the
 //! administration API.
 
 use std::collections::BTreeSet;
@@ -10,8 +10,12 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
 use super::Cli;
 
-/// What there was in `1f4b8af`. Metrics and the fields of `dev --output json` need a running node: `t44` checks them.
-const RELEASED: &str = include_str!("../../../tests/real/released/surface.json");
+/// What each release had. Metrics, routes and the fields of `dev --output json` need a running node, so tests/real checks
+/// them.
+const RELEASED: [&str; 2] = [
+    include_str!("../../../tests/real/released/0.0.1/surface.json"),
+    include_str!("../../../tests/real/released/0.1.0/surface.json"),
+];
 
 #[test]
 fn nothing_that_was_released_is_gone() {
@@ -24,9 +28,12 @@ fn nothing_that_was_released_is_gone() {
     today.extend(keys.map(|key| format!("setting {key}")));
     add_api(&mut today);
 
-    let mut gone: Vec<String> = serde_json::from_str(RELEASED).unwrap();
-    gone.retain(|name| !name.starts_with("metric ") && !name.starts_with("dev ") && !today.contains(name));
-    assert!(gone.is_empty(), "gone since 1f4b8af: {gone:#?}");
+    let mut gone: Vec<String> =
+        RELEASED.iter().flat_map(|names| serde_json::from_str::<Vec<_>>(names).unwrap()).collect();
+    gone.retain(|name| {
+        !["metric ", "route ", "dev "].iter().any(|kind| name.starts_with(kind)) && !today.contains(name)
+    });
+    assert!(gone.is_empty(), "gone since a release: {gone:#?}");
 }
 
 fn add_command(found: &mut BTreeSet<String>, name: &str, command: &Command) {
@@ -46,7 +53,7 @@ fn add_command(found: &mut BTreeSet<String>, name: &str, command: &Command) {
 
 fn add_api(found: &mut BTreeSet<String>) {
     let files = FileDescriptorSet::decode(rookery_proto::DESCRIPTORS).unwrap().file;
-    for file in files.iter().filter(|file| file.package() == "rookery.admin.v1") {
+    for file in files.iter().filter(|file| ["rookery.admin.v1", "rookery.ingest.v1"].contains(&file.package())) {
         for service in &file.service {
             found.insert(format!("proto {}", service.name()));
             found.extend(service.method.iter().map(|method| {
