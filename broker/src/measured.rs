@@ -112,7 +112,17 @@ impl<S> Measured<S> {
     /// `stream` is at the beginning of a frame.
     pub fn new(stream: S, charge: &Charge) -> Self {
         let (frames, output) = Default::default();
-        Self { stream, frames, output, written: 0, waiting: 0, control: 0, is_closed: false, beside: 0, hold: charge.hold() }
+        Self {
+            stream,
+            frames,
+            output,
+            written: 0,
+            waiting: 0,
+            control: 0,
+            is_closed: false,
+            beside: 0,
+            hold: charge.hold(),
+        }
     }
 
     /// The stream.

@@ -73,3 +73,29 @@ pub fn read_all(file: &dyn DiskFile) -> io::Result<Vec<u8>> {
     file.read_at(0, &mut out)?;
     Ok(out)
 }
+
+/// Appends `parts` to `file`, whose path is `temporary`, and renames it to `path` in the same folder. A crash leaves the
+/// old file at `path` or the whole new one. When this returns, the new one is durable.
+///
+/// # Errors
+/// Those of the disk. The temporary file is removed then, because the disk may be full.
+pub fn replace(disk: &dyn Disk, file: &dyn DiskFile, temporary: &Path, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
+    let written = parts.iter().try_for_each(|part| file.append(part)).and_then(|()| file.sync_data());
+    written.and_then(|()| disk.rename(temporary, path)).inspect_err(|_| _ = disk.remove(temporary))?;
+    disk.sync_dir(folder_of(path))
+}
+
+/// The folder that has the file `path`.
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Replaces the file at `path` on the machine's disk, as [`replace`] does. The file and new folders are for their owner
+/// alone.
+pub fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
+    SystemDisk.create_dir_all(folder_of(path))?;
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let temporary = Path::new(&temporary);
+    replace(&SystemDisk, &*SystemDisk.create(temporary)?, temporary, path, &[content])
+}

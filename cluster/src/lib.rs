@@ -3,6 +3,7 @@
 //!
 //! Rooms marked PURE take inputs and return outputs; they touch no socket, clock, disk, thread or lock.
 
+pub mod backoff;
 pub mod backup;
 pub mod claims;
 pub mod clock;
@@ -29,6 +30,7 @@ pub mod panics;
 pub mod pki;
 pub mod placement;
 pub mod quota;
+pub mod rate;
 pub mod retained;
 pub mod rng;
 pub mod saved;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
-
-use super::rate::Rate;
+use rookery_cluster::rate::Rate;
 
 /// How fast wrong tokens from one address are refused. If a call would have to wait longer than `wait`, it is refused at once,
 /// and the node does not ask the cluster about its token.

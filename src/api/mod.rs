@@ -20,7 +20,6 @@ mod keys;
 mod limits;
 mod logins;
 mod page;
-mod rate;
 mod refused;
 mod reply;
 mod rest;

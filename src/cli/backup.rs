@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use rookery_cluster::backup::{About, BackupError, MAX_PART_BYTES, Reader, Writer};
 use rookery_cluster::clock::{Clock as _, SystemClock, UnixMillis};
+use rookery_cluster::disk::{SystemDisk, replace};
 use rookery_cluster::ids::ClusterId;
 use rookery_cluster::rng::{Rng as _, SystemRng};
 use rookery_proto::admin::cluster_client::ClusterClient;
@@ -161,8 +162,8 @@ fn write(options: &ApiOptions, path: &Path) -> Result<Written, Failure> {
     // The process ID keeps two processes from writing to the same file.
     part.push(format!(".{}{INCOMPLETE}", std::process::id()));
     let part = PathBuf::from(part);
-    let written = fetch(options, &part, failed).and_then(|written| {
-        fs::rename(&part, path).and_then(|()| sync_folder(path)).map_err(|error| failed(error.into()))?;
+    let written = fetch(options, &part, failed).and_then(|(written, file)| {
+        replace(&SystemDisk, &file, &part, path, &[]).map_err(|error| failed(error.into()))?;
         Ok(written)
     });
     if written.is_err() {
@@ -172,7 +173,11 @@ fn write(options: &ApiOptions, path: &Path) -> Result<Written, Failure> {
     written
 }
 
-fn fetch(options: &ApiOptions, part: &Path, failed: impl Fn(BackupError) -> Failure) -> Result<Written, Failure> {
+fn fetch(
+    options: &ApiOptions,
+    part: &Path,
+    failed: impl Fn(BackupError) -> Failure,
+) -> Result<(Written, File), Failure> {
     let mut seal = [0; 32];
     SystemRng.fill(&mut seal);
     let at = SystemClock.wall();
@@ -194,8 +199,8 @@ fn fetch(options: &ApiOptions, part: &Path, failed: impl Fn(BackupError) -> Fail
         reply = further_part(options, &seal, &reply.next)?;
     }
     let file = writer.finish().map_err(&failed)?.into_inner().map_err(|error| failed(error.into_error().into()))?;
-    let bytes = file.sync_all().and_then(|()| Ok(file.metadata()?.len())).map_err(|error| failed(error.into()))?;
-    Ok(Written { cluster, bytes, absent })
+    let bytes = file.metadata().map_err(|error| failed(error.into()))?.len();
+    Ok((Written { cluster, bytes, absent }, file))
 }
 
 /// [`next_part`] for all parts but the first. Waits for some time if the cluster does not answer, because a node may be
@@ -220,11 +225,6 @@ fn next_part(options: &ApiOptions, seal: &[u8; 32], after: Vec<u8>) -> Result<Ba
         let message = message.clone();
         async move { ClusterClient::new(via).max_decoding_message_size(MAX_PART_BYTES).backup(message).await }
     })
-}
-
-fn sync_folder(file: &Path) -> io::Result<()> {
-    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use rookery_broker::mqtt::codec::Publish;
+use rookery_cluster::backoff::Backoff;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use serde_json::json;
 
@@ -20,11 +21,9 @@ use crate::client::{Client, ClientError, Event, Options};
 use crate::plain::{plain, plain_json};
 use crate::telemetry::tell;
 
-/// Pause before the first attempt to reconnect. Each further pause is twice as long.
-const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// The longest pause.
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
-/// After a connection that lasted this long, the next pause is [`FIRST_PAUSE`] again.
+/// Pauses before attempts to reconnect.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+/// After a connection that lasted this long, the pauses start over.
 const GOOD: Duration = Duration::from_secs(60);
 
 /// Subscribe, and print the messages that arrive.
@@ -75,23 +74,23 @@ pub(super) fn subscribe(command: &SubCommand) -> Result<(), Failure> {
 /// Prints messages until there are enough. `client` is the present connection, if there is one.
 async fn follow(client: &mut Option<Client>, command: &SubCommand, mut options: Options) -> Result<(), Failure> {
     let mut left = command.count;
-    let mut pause = FIRST_PAUSE;
+    let mut failures = 0;
     let mut connected = connect(command, &options, "subscribed").await.map_err(|error| explain(error, &options))?;
     loop {
         let since = SystemClock.now();
         let Err(mut error) = receive(client.insert(connected), command, &mut left).await else { return Ok(()) };
         *client = None;
         if SystemClock.now().since(since) >= GOOD {
-            pause = FIRST_PAUSE;
+            failures = 0;
         }
         connected = loop {
             if command.no_reconnect || !passes(&error) {
                 return Err(explain(error, &options));
             }
+            let pause = BACKOFF.fail(&mut failures);
             let seconds = pause.as_secs();
             tell(&format!("rookery: {}; reconnecting in {seconds} s", plain(&error.to_string())));
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
             options.url = command.connection.after(options.url);
             match connect(command, &options, "subscribed again").await {
                 Ok(connected) => break connected,

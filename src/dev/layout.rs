@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use rookery_cluster::join::write_atomic;
+use rookery_cluster::disk::write_atomic;
 
 use super::{DevError, DevInfo, LOOPBACK, MAX_NODES, Ports};
 use crate::config::{Config, Flags};

@@ -13,8 +13,9 @@ use std::time::Duration;
 
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::{Consensus, ProposeError};
+use rookery_cluster::disk::write_atomic;
 use rookery_cluster::ids::{AccountId, GroupId, NodeId, RequestId};
-use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, reach, write_atomic};
+use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, reach};
 use rookery_cluster::limits::PROPOSE_TIMEOUT;
 use rookery_cluster::metadata::{CommandBody, DEFAULT_MAX_NAMESPACES, Level, Metadata, Outcome, Scope};
 use rookery_cluster::net::TokioNet;

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
+use rookery_cluster::disk::write_atomic;
 use rookery_cluster::ids::Incarnation;
-use rookery_cluster::join::write_atomic;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;

@@ -6,7 +6,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::join::{NodeFiles, write_atomic};
+use rookery_cluster::disk::write_atomic;
+use rookery_cluster::join::NodeFiles;
 use rookery_cluster::rng::Rng;
 
 use super::NodeError;

@@ -5,6 +5,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rookery_cluster::backoff::Backoff;
 use rookery_cluster::clock::Moment;
 
 use crate::hooks::queue::{BATCH_BYTES, BATCH_MESSAGES};
@@ -13,15 +14,8 @@ use crate::hooks::queue::{BATCH_BYTES, BATCH_MESSAGES};
 pub const HELD_MESSAGES: usize = 2 * BATCH_MESSAGES;
 /// The same in bytes. The last message may exceed it.
 const HELD_BYTES: usize = 2 * BATCH_BYTES;
-/// The retry delay after a first failure. Each further failure doubles it.
-const FIRST_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// The longest retry delay.
-const LONGEST_RETRY_DELAY: Duration = Duration::from_secs(60);
-
-/// The retry delay after `failures` failures in a row.
-pub fn retry_delay(failures: u32) -> Duration {
-    FIRST_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(LONGEST_RETRY_DELAY)
-}
+/// Delays before a request is repeated.
+pub const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
 
 /// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,7 +146,7 @@ impl<T> Backlog<T> {
         batch.failures = batch.failures.saturating_add(1);
         match why {
             _ if attempts.is_none_or(|attempts| batch.failures < attempts) => {
-                batch.due = now + retry_delay(batch.failures)
+                batch.due = now + RETRY_DELAYS.after(batch.failures)
             }
             Failure::Unavailable => batch.dead = batch.size,
             _ if several => batch.apart = true,
@@ -170,7 +164,7 @@ impl<T> Backlog<T> {
 
     /// The broker cannot take the dead letters now. They stay, and the URL gets another chance after the retry delay.
     pub fn keep_dead_letters(&mut self, now: Moment) {
-        (self.batch.dead, self.batch.due) = (0, now + retry_delay(self.batch.failures));
+        (self.batch.dead, self.batch.due) = (0, now + RETRY_DELAYS.after(self.batch.failures));
     }
 
     /// The subscription was changed: the messages have all their attempts again, and the first one is now.

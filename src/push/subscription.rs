@@ -9,7 +9,7 @@ use rookery_broker::core::{Admitted, Settings};
 use rookery_cluster::metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 use rookery_cluster::topics::Acl;
 
-use super::backlog::{HELD_MESSAGES, retry_delay};
+use super::backlog::{HELD_MESSAGES, RETRY_DELAYS};
 use super::delivery::Delivery;
 use super::stats::Listed;
 use super::{Parts, place};
@@ -54,7 +54,7 @@ async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
                 tracing::warn!(%broker, %subscription, error = why, "this node cannot run a push subscription; it tries again");
             }
             listed.status.lock().progress.error = Some((parts.clock.wall(), why));
-            tokio::time::sleep(retry_delay(failures).min(RECONNECT_DELAY)).await;
+            tokio::time::sleep(RETRY_DELAYS.after(failures).min(RECONNECT_DELAY)).await;
         }
     }
 }
@@ -79,7 +79,7 @@ async fn end_session(parts: &Parts, push: &Push) {
         if parts.messages.end_session(&by).await.is_ok() {
             return;
         }
-        tokio::time::sleep(retry_delay(failures).min(RECONNECT_DELAY)).await;
+        tokio::time::sleep(RETRY_DELAYS.after(failures).min(RECONNECT_DELAY)).await;
     }
     let client = push.client_id();
     tracing::warn!(%client, "this node could not end the session of a deleted push subscription; if `rookery client list` shows it, kick it with --session");

@@ -66,6 +66,7 @@ pub const CIRCLES: &[(&str, &str, &str)] = &[(
     "the lease driver asks through the port that control declares; control's server answers with the lease's verdict",
 )];
 
+const BACKOFF: &str = "cluster/src/backoff";
 const BACKUP: &str = "cluster/src/backup";
 const CLAIMS_PROTOCOL: &str = "cluster/src/claims/protocol";
 const CLOCK: &str = "cluster/src/clock";
@@ -95,6 +96,7 @@ const PANICS: &str = "cluster/src/panics";
 const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
 const QUOTA: &str = "cluster/src/quota";
+const RATE: &str = "cluster/src/rate";
 const RARE: &str = "broker/src/rare";
 const RETAINED: &str = "cluster/src/retained";
 const RETAINED_STORE: &str = "cluster/src/retained/store";
@@ -126,6 +128,8 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/lib", &[], &[]),
     pure(IDS, &[], &[]),
     pure(LEVEL, &[], &[]),
+    pure(BACKOFF, &[], &[]),
+    pure(RATE, &[], &[CLOCK]),
     pure(LIMITS, &[], &[IDS]),
     driver(CONSENSUS, &["futures_util"], &[IDS]),
     pure(HANDLE, &[], &[CLOCK, IDS, RETAINED]),
@@ -144,7 +148,7 @@ pub const MODULES: &[Module] = &[
         &[CLOCK, CONDITIONS, CONSENSUS, DISTANCE, IDS, LIMITS, NAMES, NET_BOOK, NET_WAYS, PKI],
     ),
     pure(NET_BOOK, &[], &[CLOCK, IDS]),
-    pure(NET_WAYS, &[], &[CLOCK, IDS]),
+    pure(NET_WAYS, &[], &[BACKOFF, CLOCK, IDS]),
     driver(PKI, &["parking_lot", "rcgen", "ring", "rustls", "x509_parser"], &[CLOCK, IDS, RNG]),
     // cluster: the state machines and tables
     pure(DISTANCE, &[], &[CLOCK, IDS]),
@@ -182,6 +186,7 @@ pub const MODULES: &[Module] = &[
         "cluster/src/forward",
         &["futures_util", "parking_lot", "tokio", "tonic"],
         &[
+            BACKOFF,
             CLOCK,
             "cluster/src/forward/inbox",
             "cluster/src/forward/outbox",
@@ -199,7 +204,7 @@ pub const MODULES: &[Module] = &[
     driver(
         CONTROL,
         &["futures_util", "parking_lot", "postcard", "tokio", "tonic"],
-        &[CLOCK, CONSENSUS, HANDLE, IDS, LEASES, LEVEL, LIMITS, METADATA, NET, PROTO, SESSIONS],
+        &[BACKOFF, CLOCK, CONSENSUS, HANDLE, IDS, LEASES, LEVEL, LIMITS, METADATA, NET, PROTO, SESSIONS],
     ),
     driver(
         LEASES,
@@ -214,7 +219,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "cluster/src/placement",
         &["futures_util", "tokio"],
-        &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, "cluster/src/placement/plan"],
+        &[BACKOFF, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, "cluster/src/placement/plan"],
     ),
     driver(
         "cluster/src/join",
@@ -230,7 +235,7 @@ pub const MODULES: &[Module] = &[
             "tonic",
             "tower",
         ],
-        &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
+        &[DISK, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
     ),
     // The only crate that uses openraft.
     pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS]),
@@ -254,7 +259,7 @@ pub const MODULES: &[Module] = &[
     pure("broker/src/mqtt", &[], &[]),
     pure(CODEC, &[], &[]),
     pure(RARE, &[], &[]),
-    pure("broker/src/mqtt/session", &["postcard"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC, RARE]),
+    pure("broker/src/mqtt/session", &["postcard"], &[RATE, CLOCK, IDS, LIMITS, TOPICS, CODEC, RARE]),
     // The owners of a worker's state. They do not know the handlers in `core`, which call them. Nor do they know each
     // other, except that `clients` uses the matches of `tenants`.
     pure(KEYS, &[], &[]),
@@ -317,17 +322,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/auth",
-        &[
-            "base64",
-            "curve25519_dalek",
-            "ed25519_dalek",
-            "jsonwebtoken",
-            "parking_lot",
-            "ring",
-            "serde_json",
-            "signature",
-            "ulid",
-        ],
+        &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
         &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS],
     ),
     driver(
@@ -383,7 +378,7 @@ pub const MODULES: &[Module] = &[
         ],
     ),
     pure("src/push/place", &[], &[IDS, TOPICS]),
-    pure("src/push/backlog", &[], &[CLOCK, "src/hooks/queue"]),
+    pure("src/push/backlog", &[], &[BACKOFF, CLOCK, "src/hooks/queue"]),
     pure("src/push/letters", &["base64"], &[CLOCK, CODEC, "src/hooks/batch"]),
     driver(
         "src/push",
@@ -416,12 +411,12 @@ pub const MODULES: &[Module] = &[
     driver(
         INGEST_STORE,
         &["async_trait", "futures_util", "http", "http_body_util", "object_store", "tokio"],
-        &[METADATA, INGEST],
+        &[DISK, METADATA, INGEST],
     ),
     driver(
         INGEST_LOG,
         &["futures_util", "parking_lot", "postcard", "tokio"],
-        &[QUOTA, CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
+        &[BACKOFF, QUOTA, CLOCK, DISK, IDS, METADATA, NAMES, PROTO, RNG, INGEST, INGEST_STORE],
     ),
     // Azure Web PubSub.
     pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[]),
@@ -480,6 +475,7 @@ pub const MODULES: &[Module] = &[
         "src/api",
         &["futures_util", "parking_lot", "ring", "rustls", "time", "tokio"],
         &[
+            RATE,
             INGEST,
             INGEST_LOG,
             INGEST_STORE,
@@ -605,7 +601,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/dev",
         &["clap", "rustix", "serde_json", "socket2", "tokio", "toml", "tonic"],
-        &[CLOCK, "cluster/src/join", PKI, RNG, PROTO, "src/api", "src/config", "src/node", "src/telemetry"],
+        &[DISK, CLOCK, "cluster/src/join", PKI, RNG, PROTO, "src/api", "src/config", "src/node", "src/telemetry"],
     ),
     driver(
         "src/cli",
@@ -626,6 +622,8 @@ pub const MODULES: &[Module] = &[
             "tonic",
         ],
         &[
+            BACKOFF,
+            DISK,
             BACKUP,
             CLOCK,
             IDS,

@@ -5,12 +5,13 @@
 //! is written to a second file, synced, and renamed over the old one. So there is a complete snapshot at any time.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
+use rookery_cluster::disk::{SystemDisk, replace};
 use rookery_cluster::ids::GroupId;
 
 use crate::codec;
@@ -75,20 +76,7 @@ impl SnapshotFile {
         let head = encode_head(self.group, meta, state.len());
         let tail = crc32c::crc32c_append(crc32c::crc32c(&head), state);
         let new = beside(&self.path);
-        let written = File::create(&new).and_then(|mut file| {
-            file.write_all(&head)?;
-            file.write_all(state)?;
-            file.write_all(&tail.to_le_bytes())?;
-            file.sync_all()
-        });
-        if let Err(error) = written.and_then(|()| fs::rename(&new, &*self.path)) {
-            // The disk may be full: a half is of no use to anybody.
-            let _ = fs::remove_file(&new);
-            return Err(error);
-        }
-        if let Some(dir) = self.path.parent() {
-            File::open(dir)?.sync_all()?;
-        }
+        replace(&SystemDisk, &File::create(&new)?, &new, &self.path, &[&head, state, &tail.to_le_bytes()])?;
         *saved = meta.last_log_id;
         Ok(())
     }

@@ -7,12 +7,12 @@ use futures_util::future::join_all;
 
 use super::ports::until;
 use super::{SharedControl, SharedMeta};
+use crate::backoff::Backoff;
 use crate::ids::{BrokerId, NodeLife};
 use crate::limits::SUBACK_BARRIER;
 
-/// Pause after an attempt that failed at once. It doubles with each attempt.
-const PAUSE: Duration = Duration::from_millis(50);
-const PAUSE_MOST: Duration = Duration::from_millis(800);
+/// Pauses after attempts that failed at once.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
 
 /// Number of subscribers to each of `filters` on all other nodes. `own` is the incarnation that asks, and must have
 /// counted its own subscribers before. An incarnation that ends meanwhile counts as 0. `None` if a live node does not
@@ -39,13 +39,12 @@ async fn one(
     broker: BrokerId,
     filters: &Arc<[Arc<str>]>,
 ) -> Vec<u32> {
-    let mut pause = PAUSE;
+    let (backoff, mut failures) = (BACKOFF.with_jitter(own.node.0), 0);
     while !meta.has_ended(life) {
         if let Ok(counts) = control.subscribers(life.node, own, broker, filters.clone()).await {
             return counts;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MOST);
+        tokio::time::sleep(backoff.fail(&mut failures)).await;
     }
     Vec::new()
 }

@@ -19,6 +19,7 @@ use super::interest_driver::{self, InterestState, Serving};
 use super::retained::{self, Retained};
 use super::stats::Counters;
 use super::{ForwardConfig, ForwardStats, interest_out, wire};
+use crate::backoff::Backoff;
 use crate::clock::SharedClock;
 use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
 use crate::ids::{Incarnation, NodeId, NodeLife, WorkerId};
@@ -26,14 +27,13 @@ use crate::interest::Input;
 use crate::limits;
 use crate::net::{PeerIdentity, Purpose, SharedPeers};
 
-/// First pause before a stream is opened again. A process needs about this long to start listening.
-pub(super) const BACKOFF_FIRST: Duration = Duration::from_millis(50);
-/// Longest pause, after doubling. Far shorter than the timeouts of barriers and publishes.
-pub(super) const BACKOFF_MOST: Duration = Duration::from_millis(1000);
+/// Pauses before a stream is opened again. A process needs about the first one to start listening. The longest is far
+/// shorter than the timeouts of barriers and publishes.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Time limit for the answer to a call.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
-const _: () = assert!(BACKOFF_MOST.as_millis() + ANSWER_TIMEOUT.as_millis() < limits::SUBACK_BARRIER.as_millis());
+const _: () = assert!(BACKOFF.longest().as_millis() + ANSWER_TIMEOUT.as_millis() < limits::SUBACK_BARRIER.as_millis());
 
 pub(super) struct Inner {
     pub(super) own: NodeLife,
@@ -261,20 +261,24 @@ impl Inner {
         tasks
     }
 
+    /// The pauses of this node between attempts to reach a peer.
+    pub(super) fn backoff(&self) -> Backoff {
+        BACKOFF.with_jitter(self.own.node.0)
+    }
+
     /// Repeats `attempt` for ever, with pauses. The pauses start over after an attempt that was `answered`.
     pub(super) async fn again<F>(&self, peer: NodeLife, purpose: Purpose, mut attempt: impl FnMut() -> F)
     where
         F: Future<Output = Ended>,
     {
-        let mut pause = BACKOFF_FIRST;
+        let mut failures = 0;
         loop {
             let Ended { answered, why } = attempt().await;
             if answered {
-                pause = BACKOFF_FIRST;
+                failures = 0;
             }
             self.after(peer, purpose, &why);
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF_MOST);
+            tokio::time::sleep(self.backoff().fail(&mut failures)).await;
         }
     }
 

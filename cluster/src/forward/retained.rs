@@ -16,7 +16,7 @@ use rookery_proto::forward as proto;
 use tokio::sync::Notify;
 use tonic::{Request, Status};
 
-use super::driver::{ANSWER_TIMEOUT, BACKOFF_FIRST, BACKOFF_MOST, Inner};
+use super::driver::{ANSWER_TIMEOUT, Inner};
 use super::wire;
 use crate::clock::{Moment, UnixMillis};
 use crate::handle::{ClusterEvent, ForwardedBatch, Replicas, Run};
@@ -184,7 +184,7 @@ impl Inner {
 pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
     let Some(retained) = &inner.retained else { return };
     inner.until_heard_by(peer).await;
-    let mut pause = BACKOFF_FIRST;
+    let mut failures = 0;
     loop {
         let again = retained.again.notified();
         tokio::pin!(again);
@@ -194,13 +194,12 @@ pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
             Ok(copied) => {
                 retained.replication.lock().on_copied(peer.node, began, copied);
                 inner.check_retained();
-                pause = BACKOFF_FIRST;
+                failures = 0;
                 let _ = tokio::time::timeout(limits::RETAINED_COMPARE_EVERY, again).await;
             }
             Err(why) => {
                 tracing::debug!(%peer, error = %why, "could not compare retained messages");
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF_MOST);
+                tokio::time::sleep(inner.backoff().fail(&mut failures)).await;
             }
         }
     }

@@ -11,9 +11,8 @@
 //! Files have mode 0600, directories 0700. Each file is replaced atomically.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -21,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::JoinError;
 use crate::clock::{SharedClock, UnixMillis};
+use crate::disk::write_atomic;
 use crate::ids::{ClusterId, NodeId};
 use crate::pki::{ClusterCa, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, PkiError};
 use crate::rng::Rng;
@@ -244,20 +244,6 @@ impl std::fmt::Debug for NodeFiles {
             .field("name", name)
             .finish_non_exhaustive()
     }
-}
-
-/// Atomically replaces the file at `path` by one with `content` and mode 0600. The file is durable when this returns.
-/// Creates missing directories with mode 0700.
-pub fn write_atomic(path: &Path, content: &[u8]) -> io::Result<()> {
-    let parent = path.parent().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "not a file's path"))?;
-    DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(parent)?.sync_all()
 }
 
 fn parse<T: for<'a> Deserialize<'a>>(name: &str, text: &str) -> io::Result<T> {

@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 
 pub use addresses::{AddressExchange, address_service};
 pub use client::{Joining, join, standing};
-pub use files::{NodeFiles, write_atomic};
+pub use files::NodeFiles;
 pub use renew::{AskForCertificate, keep_renewed};
 pub use server::join_service;
 pub use token::{BadToken, JoinToken, secret_hash};

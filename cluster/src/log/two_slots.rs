@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::disk::{Disk, DiskFile, read_all};
+use crate::disk::{self, Disk, DiskFile, read_all};
 
 /// Size of a slot. Each slot is a disk block of its own. So a write to one slot cannot damage the other.
 pub(super) const SLOT: usize = 4096;
@@ -29,11 +29,7 @@ impl TwoSlots {
         let fresh = path.with_extension("new");
         let file = disk.create(&fresh)?;
         content.resize(SLOT * 2, 0);
-        file.write_at(0, &content)?;
-        file.sync_data()?;
-        disk.rename(&fresh, path)?;
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        disk.sync_dir(folder.unwrap_or(Path::new(".")))?;
+        disk::replace(disk, &*file, &fresh, path, &[&content])?;
         Ok(TwoSlots(file))
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::clock::Moment;
 use crate::ids::NodeId;
 
@@ -16,9 +17,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 const STEADY: Duration = Duration::from_secs(5);
 const STEADY_MOST: Duration = Duration::from_secs(300);
 const RELAPSE: Duration = Duration::from_secs(60);
-/// Pause after a check that changed nothing. For a peer that is down it doubles each time, up to [`PAUSE_MOST`].
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MOST: Duration = Duration::from_secs(10);
+/// Pauses after checks that changed nothing. They grow for a peer that is down.
+const PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(10));
 
 /// How connections to a peer are made.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +71,8 @@ struct Link {
     suspected: bool,
     /// No check for a late answer begins before this.
     rest: Moment,
-    pause: Duration,
+    /// Checks in a row that changed nothing.
+    in_vain: u32,
     /// While connections are relayed: since when every try has found the direct link to work.
     works_since: Option<Moment>,
     steady: Duration,
@@ -105,8 +106,8 @@ impl Ways {
         if link.running || link.suspected {
             return false;
         }
-        if now.since(link.rest) > PAUSE_MOST {
-            link.pause = Duration::ZERO;
+        if now.since(link.rest) > PAUSES.longest() {
+            link.in_vain = 0;
         }
         let at = now.max(link.rest);
         link.suspected = true;
@@ -187,20 +188,19 @@ impl Link {
         }
         self.way = Way::Through(relay);
         self.works_since = None;
-        self.pause = Duration::ZERO;
+        self.in_vain = 0;
         self.due = Some(now + TRY_AGAIN);
         Some(Turn::Relayed(relay))
     }
 
     /// It may break at any time, so the next late answer is looked into soon.
     fn works(&mut self, now: Moment) {
-        self.pause = Duration::ZERO;
+        self.in_vain = 0;
         self.rest(now);
     }
 
     fn rest(&mut self, now: Moment) {
-        self.pause = (self.pause * 2).clamp(PAUSE, PAUSE_MOST);
-        self.rest = now + self.pause;
+        self.rest = now + PAUSES.fail(&mut self.in_vain);
     }
 }
 
@@ -299,11 +299,11 @@ mod tests {
         for _ in 0..10 {
             setup.suspect();
             assert_eq!(setup.check(|_| DEAD), Some((Check::Everything, None)));
-            assert!(setup.now.since(last) >= PAUSE);
+            assert!(setup.now.since(last) >= PAUSES.after(1));
             last = setup.now;
         }
         setup.suspect();
-        assert_eq!(setup.ways.next(), Some(setup.now + PAUSE_MOST));
+        assert_eq!(setup.ways.next(), Some(setup.now + PAUSES.longest()));
         assert!(setup.ways.is_lost(PEER));
         setup.ways.reached(PEER);
         assert!(!setup.ways.is_lost(PEER));

@@ -8,6 +8,7 @@ use tracing::{info, warn};
 
 use super::plan::{self, Candidate, Members};
 use super::{leaving, level};
+use crate::backoff::Backoff;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::{GroupStatus, ProposeError, SharedConsensus};
 use crate::ids::{GroupId, NodeId};
@@ -20,10 +21,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(1000);
 const CHANGES_AT_ONCE: usize = 4;
 /// Time limit for one membership change, including the catching up.
 const CHANGE_LIMIT: Duration = Duration::from_secs(60);
-/// Pause after a failed change. It doubles with each failure, up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// The longest pause after a change that failed.
-const BACKOFF_MAX: Duration = Duration::from_secs(30);
+/// Pauses after changes that failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 /// Shortest time between two transfers of a group's leadership. A node that is often down must not make it move back
 /// and forth.
 const TRANSFER_EVERY: Duration = Duration::from_secs(15);
@@ -69,7 +68,7 @@ struct Controller {
 
 struct Pause {
     until: Moment,
-    length: Duration,
+    failures: u32,
 }
 
 /// A change of members that is under way.
@@ -210,9 +209,10 @@ impl Controller {
         match result {
             Ok(()) => drop(self.pauses.remove(&group)),
             Err(why) => {
-                let length = self.pauses.get(&group).map_or(BACKOFF_MIN, |p| (p.length * 2).min(BACKOFF_MAX));
+                let failures = self.pauses.get(&group).map_or(1, |pause| pause.failures.saturating_add(1));
+                let length = BACKOFF.after(failures);
                 warn!(%group, %why, retry_after = ?length, "could not change a group's members");
-                self.pauses.insert(group, Pause { until: self.clock.now() + length, length });
+                self.pauses.insert(group, Pause { until: self.clock.now() + length, failures });
             }
         }
     }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 pub use self::format::SavedBy;
 use self::format::{COUNT, HEADER, Next, PREFIX, header, put, put_end, read, read_count, read_header, read_prefix};
-use crate::disk::{DiskFile, SharedDisk};
+use crate::disk::{self, DiskFile, SharedDisk};
 use crate::handle::SavedSession;
 
 const NAME: &str = "saved-sessions";
@@ -70,15 +70,12 @@ impl Saving {
     /// # Errors
     /// When the disk refused something: then there is no file either.
     pub fn finish(&self) -> io::Result<u64> {
-        let Written { bytes, sessions, failed } = std::mem::take(&mut *self.written.lock());
+        let Written { sessions, failed, .. } = std::mem::take(&mut *self.written.lock());
         let fresh = fresh(&self.data);
         let finish = || {
             let mut end = Vec::new();
             put_end(&mut end, sessions);
-            self.file.write_at(bytes, &end)?;
-            self.file.sync_data()?;
-            self.disk.rename(&fresh, &self.data.join(NAME))?;
-            self.disk.sync_dir(&self.data)
+            disk::replace(&*self.disk, &*self.file, &fresh, &self.data.join(NAME), &[&end])
         };
         let result = match failed {
             Some(error) => Err(error),

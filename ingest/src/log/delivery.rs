@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{self, BoxFuture, join_all};
 use futures_util::{StreamExt as _, stream};
+use rookery_cluster::backoff::Backoff;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Destination, Ingest};
 use rookery_cluster::quota::Permit;
@@ -26,9 +27,8 @@ const SEGMENTS: usize = 4;
 const SEGMENTS_BYTES: u64 = 16 << 20;
 /// Objects of one segment that are uploaded at a time.
 const OBJECTS: usize = 4;
-/// The pause after the first failure. It doubles up to [`LONGEST_PAUSE`].
-const FIRST_PAUSE: Duration = Duration::from_millis(250);
-const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// Pauses after deliveries that failed.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
 
 /// Objects, with the memory that they take.
 type Charged = (Vec<Object>, Permit);
@@ -45,7 +45,7 @@ struct Uploaded {
 
 /// Delivers until the log is closed and empty.
 pub async fn run(log: Arc<Log>) {
-    let (mut opened, mut pause) = (None, FIRST_PAUSE);
+    let (mut opened, mut failures) = (None, 0);
     loop {
         let (batch, is_done) = log.update(|state| (next_batch(state.sealed.iter()), state.is_done()));
         if is_done {
@@ -60,11 +60,10 @@ pub async fn run(log: Arc<Log>) {
             });
             // The node's credentials may have changed.
             opened = None;
-            let spread = pause.mul_f64(0.5 + (log.shared.parts.rng.u64() % 512) as f64 / 1024.0);
-            let _ = tokio::time::timeout(spread, log.changed.notified()).await;
-            pause = LONGEST_PAUSE.min(pause * 2);
+            let pause = BACKOFF.with_jitter(log.shared.parts.rng.u64()).fail(&mut failures);
+            let _ = tokio::time::timeout(pause, log.changed.notified()).await;
         } else {
-            pause = FIRST_PAUSE;
+            failures = 0;
         }
     }
     let ended = log.clone();

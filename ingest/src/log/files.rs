@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::disk::{DiskFile, SharedDisk, read_all};
+use rookery_cluster::disk::{self, DiskFile, SharedDisk, read_all};
 use rookery_cluster::ids::{IngestId, NodeId};
 use rookery_cluster::metadata::Ingest;
 use rookery_proto::ingest::SegmentName;
@@ -124,11 +124,9 @@ impl Files {
         self.disk.create_dir_all(&self.folder)?;
         self.folder.parent().map_or(Ok(()), |data| self.disk.sync_dir(data))?;
         let partial = self.folder.join(format!("{}.partial", ingest.id));
-        let file = self.disk.create(&partial)?;
-        file.write_at(0, &postcard::to_extend(ingest, vec![PLAN_VERSION]).map_err(io::Error::other)?)?;
-        file.sync_data()?;
-        self.disk.rename(&partial, &self.plan_path(ingest.id, ingest.modified_on))?;
-        self.disk.sync_dir(&self.folder)
+        let plan = postcard::to_extend(ingest, vec![PLAN_VERSION]).map_err(io::Error::other)?;
+        let (file, path) = (self.disk.create(&partial)?, self.plan_path(ingest.id, ingest.modified_on));
+        disk::replace(&*self.disk, &*file, &partial, &path, &[&plan])
     }
 
     pub fn read_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<Ingest> {

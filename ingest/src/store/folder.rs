@@ -1,10 +1,11 @@
 //! A folder as a destination. Its files get the permissions that the umask leaves, because other programs read them.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
+use rookery_cluster::disk::{SystemDisk, replace};
 
 use super::Store;
 use crate::render::Object;
@@ -36,11 +37,8 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create(folder)?;
     // Always the same name, so that the next try replaces what a crash has left.
     let partial = folder.join(format!(".{}.partial", name.display()));
-    let mut file = File::create(&partial)?;
-    file.write_all(bytes)?;
-    file.sync_data()?;
-    fs::rename(&partial, path)?;
-    File::open(folder)?.sync_all()
+    // With the usual permissions, because other programs read these files.
+    replace(&SystemDisk, &File::create(&partial)?, &partial, path, &[bytes])
 }
 
 /// Creates a folder and its parents durably.

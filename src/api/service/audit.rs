@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::NamespaceId;
 use rookery_cluster::metadata::{Administer, AuditRecord, CommandBody, Created, Deed, Ended, Scope};
+use rookery_cluster::rate::Rate;
 
 use super::{Caller, Service};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::api::rate::Rate;
 use crate::api::reply::{AuditPage, AuditView, Reply};
 
 /// How many refused calls of one tenant a node writes to the audit log. Each of them costs the cluster a write, and

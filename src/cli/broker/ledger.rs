@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use rookery_cluster::rng::{Rng as _, SystemRng};
 use rookery_proto::admin::{Credential, IssueRequest};
 
+use rookery_cluster::disk::{Disk as _, SystemDisk, folder_of};
+
 use super::csv::{header, to_csv, written};
 use crate::auth::Clients;
 use crate::cli::Failure;
@@ -71,7 +73,7 @@ impl Ledger {
         let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path);
         let mut file = opened.map_err(refuse)?;
         let written = go_on(&mut file, ascii).map_err(refuse)?;
-        sync_folder(path).map_err(refuse)?;
+        SystemDisk.sync_dir(folder_of(path)).map_err(refuse)?;
         Ok(Self { file, path: path.to_owned(), written, first, new })
     }
 
@@ -118,7 +120,7 @@ impl Ledger {
     /// The file beside it could not be deleted.
     pub(super) fn finish(self) -> Result<(), Failure> {
         let beside = beside(&self.path);
-        let deleted = fs::remove_file(&beside).and_then(|()| sync_folder(&self.path));
+        let deleted = fs::remove_file(&beside).and_then(|()| SystemDisk.sync_dir(folder_of(&self.path)));
         deleted.map_err(|error| {
             Failure::refused(format!("{}: {error}", beside.display()))
                 .hint(format!("{} is complete; delete the other file", self.path.display()))
@@ -157,11 +159,6 @@ fn go_on(file: &mut File, ascii: bool) -> io::Result<usize> {
     }
     file.sync_all()?;
     Ok(clients.len())
-}
-
-fn sync_folder(path: &Path) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(folder)?.sync_all()
 }
 
 #[cfg(test)]

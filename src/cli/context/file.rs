@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
+use rookery_cluster::disk::{SystemDisk, folder_of, replace};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::Failure;
@@ -123,22 +124,12 @@ impl Contexts {
     }
 
     fn write(&self, file: &Path, text: &str) -> io::Result<()> {
-        let folder = file.parent().unwrap_or(Path::new("."));
+        let folder = folder_of(file);
         DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
         let new = folder.join(format!(".contexts.toml.{}", std::process::id()));
-        let written = || {
-            let _ = fs::remove_file(&new);
-            let mut out = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-            out.write_all(HEAD.as_bytes())?;
-            out.write_all(text.as_bytes())?;
-            out.sync_all()?;
-            fs::rename(&new, file)
-        };
-        let ended = written();
-        if ended.is_err() {
-            let _ = fs::remove_file(&new);
-        }
-        ended
+        let _ = fs::remove_file(&new);
+        let out = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
+        replace(&SystemDisk, &out, &new, file, &[HEAD.as_bytes(), text.as_bytes()])
     }
 
     /// The names, for an error.

@@ -110,8 +110,8 @@ fn a_dead_letter_that_the_broker_refuses_is_offered_to_the_server_again() {
     (0..2).for_each(|_| backlog.failed(Moment::default(), Failure::Refused, Some(2)));
     assert_eq!(backlog.next(NOW), Next::DeadLetter(1));
     backlog.keep_dead_letters(NOW);
-    assert_eq!(backlog.next(NOW), Next::Wait(NOW + retry_delay(2)));
-    assert_eq!(backlog.next(NOW + retry_delay(2)), Next::Send(1));
+    assert_eq!(backlog.next(NOW), Next::Wait(NOW + RETRY_DELAYS.after(2)));
+    assert_eq!(backlog.next(NOW + RETRY_DELAYS.after(2)), Next::Send(1));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn dead_letters_behind_one_that_is_kept_are_not_published_again() {
     (0..2).for_each(|_| backlog.failed(Moment::default(), Failure::Unavailable, Some(2)));
     assert_eq!(backlog.done_with(&[true, false, true, false, true]), [0, 2, 4]);
     backlog.keep_dead_letters(NOW);
-    assert_eq!(backlog.next(NOW + retry_delay(2)), Next::Send(2));
+    assert_eq!(backlog.next(NOW + RETRY_DELAYS.after(2)), Next::Send(2));
     assert_eq!(backlog.done(2), [1, 3]);
 }
 

@@ -14,7 +14,7 @@ use super::group::{Location, Segments};
 use super::mark::{Mark, mark_path};
 use super::replay::segment_path;
 use super::{Item, Segment, SegmentLogConfig, Shared, State};
-use crate::disk::{DiskFile, SharedDisk};
+use crate::disk::{self, DiskFile, SharedDisk};
 use crate::ids::GroupId;
 use crate::log::Durable;
 
@@ -371,10 +371,7 @@ fn create(
     let path = segment_path(dir, header.segment);
     let unfinished = path.with_extension("seg.new");
     let file = disk.create(&unfinished)?;
-    file.write_at(0, &bytes)?;
-    file.sync_data()?;
-    disk.rename(&unfinished, &path)?;
-    disk.sync_dir(dir)?;
+    disk::replace(disk, &*file, &unfinished, &path, &[&bytes])?;
     Ok((file, bytes.len() as u64))
 }
 

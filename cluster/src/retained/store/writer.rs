@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use super::format::{ENTRY_OVERHEAD, Entry, put_batch, put_header, put_record};
 use super::open::{Current, Files, newest, path};
 use super::{Durable, Item, Shared, StoreConfig};
-use crate::disk::{DiskLock, SharedDisk};
+use crate::disk::{self, DiskLock, SharedDisk};
 use crate::ids::BrokerId;
 use crate::retained::Pages;
 
@@ -207,9 +207,7 @@ impl Writer {
         if self.shared.complete.load(Ordering::Acquire) || self.shared.sound.load(Ordering::Acquire) {
             append(&self.shared, &mut rewrite.new, &[Item::CaughtUp], false)?;
         }
-        rewrite.new.file.sync_data()?;
-        self.disk.rename(&rewrite.temporary, &path(&self.dir, self.number))?;
-        self.disk.sync_dir(&self.dir)?;
+        disk::replace(&*self.disk, &*rewrite.new.file, &rewrite.temporary, &path(&self.dir, self.number), &[])?;
         let Some(rewrite) = self.rewrite.take() else { return Ok(()) };
         self.current = Some(rewrite.new);
         self.owed = Owed::default();
