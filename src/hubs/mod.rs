@@ -1,4 +1,4 @@
-//! Serves the clients and the REST API of Azure Web PubSub. docs/design/0017-hubs.md says how, and why.
+//! Serves the clients and the REST API of Azure Web PubSub. docs/internals/hubs.md says how, and why.
 //!
 //! Each client has a task here, and that task is an MQTT 5 client of a worker. So limits, hooks, claims and routing hold
 //! for it as for any client. The task adds what MQTT does not have: users, roles, events, and orders of the REST API.

@@ -12,7 +12,7 @@ use crate::t22_sessions::will;
 
 /// Puts the programs into `folder`. The page's verifier stands for the package that the Worker imports.
 async fn install(folder: &Path) {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/hooks.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/hooks.md");
     let page = fs::read_to_string(page).expect("the page");
     let programs = page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next());
     let [verify, hook] = programs.collect::<Vec<_>>()[..] else { panic!("the page has other programs now") };

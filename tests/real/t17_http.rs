@@ -33,7 +33,7 @@ async fn answer(lamp: &mut Client) {
 async fn t17_the_examples_for_http_run_on_different_nodes() {
     let cluster = three().await;
     let [(_, token), lamp] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
-    let page = examples("docs/reference/http.md");
+    let page = examples("docs/guides/http.md");
     let (publish, rest) = page.split_once("curl --no-buffer").expect("an example that subscribes");
     let (subscribe, ask) = rest.split_once('\n').expect("an example that asks");
 

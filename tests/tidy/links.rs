@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{File, files, report, root};
 
 /// Where promises (P1, P2, ...) and rules (R1, R2, ...) are defined.
-const DEFINED: &[(char, &str)] = &[('P', "docs/guarantees.md"), ('R', "docs/design/protocol.md")];
+const DEFINED: &[(char, &str)] = &[('P', "docs/concepts/guarantees.md"), ('R', "docs/internals/protocol.md")];
 
 /// The lines of a page that are no code.
 fn prose(text: &str) -> impl Iterator<Item = &str> {

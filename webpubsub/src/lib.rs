@@ -1,5 +1,5 @@
 //! The protocols of Azure Web PubSub: tokens and roles, the JSON subprotocols, CloudEvents, and the REST API with its
-//! filters. PURE. It knows neither MQTT nor the cluster. docs/reference/hubs.md describes what users see.
+//! filters. PURE. It knows neither MQTT nor the cluster. docs/guides/hubs.md describes what users see.
 
 pub mod data;
 pub mod events;

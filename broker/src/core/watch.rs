@@ -63,7 +63,7 @@ fn encoded(object: &Value) -> Bytes {
 /// The reason of a connection whose node lost its lease.
 pub(super) const NODE_LOST: &str = "node_lost";
 
-/// The word for programs. docs/reference/events.md lists them.
+/// The word for programs. docs/guides/events.md lists them.
 fn reason(cause: Cause) -> &'static str {
     match cause {
         Cause::Client(_) => "client_disconnected",

@@ -2,7 +2,7 @@
 //!
 //! sled stores the rows. Durability does not rely on sled: one thread makes everything that was queued durable with one
 //! flush and one fdatasync, raises the high-water mark, and then calls the callers back in order.
-//! `docs/design/0002-metadata-log.md` gives the reasons for each step.
+//! `docs/internals/metadata-log.md` gives the reasons for each step.
 
 mod files;
 pub mod fuzz;

@@ -140,7 +140,7 @@ fn five_nodes_find_each_other_and_their_cards_despite_loss() {
     assert!(world.cards_complete());
 }
 
-/// docs/design/scale.md computes with these figures.
+/// docs/internals/scale.md computes with these figures.
 #[test]
 fn each_of_100_nodes_sends_few_datagrams() {
     let mut world = World::new(1, 0.0, 100);

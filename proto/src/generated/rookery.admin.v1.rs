@@ -703,7 +703,7 @@ pub struct ApiToken {
     /// ID of the only account that it covers; empty: all accounts, and nodes and API tokens too.
     #[prost(string, tag = "5")]
     pub account: ::prost::alloc::string::String,
-    /// What it may do with what it covers: `admin`, `user` or `viewer` (docs/reference/access.md).
+    /// What it may do with what it covers: `admin`, `user` or `viewer` (docs/guides/access.md).
     #[prost(string, tag = "6")]
     pub role: ::prost::alloc::string::String,
     /// Name of the only namespace that it covers; empty: all that `account` says.

@@ -1,4 +1,4 @@
-//! 100 nodes: the counts of messages that docs/design/scale.md computes with. Raft's own messages are not simulated.
+//! 100 nodes: the counts of messages that docs/internals/scale.md computes with. Raft's own messages are not simulated.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The topic and the payload of a client event. docs/reference/events.md describes them.
+//! The topic and the payload of a client event. docs/guides/events.md describes them.
 
 use std::fmt::Write as _;
 

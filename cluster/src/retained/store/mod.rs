@@ -1,5 +1,5 @@
 //! A table of retained messages that is also stored on disk, in an append-only file with one writer.
-//! `docs/design/0008-retained.md` has the reasons.
+//! `docs/internals/retained.md` has the reasons.
 //!
 //! Rules:
 //! 1. All reads use memory. The file is read once, at the start.
