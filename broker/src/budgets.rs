@@ -33,7 +33,7 @@ pub const HTTP_BYTES: usize = 12 << 10;
 /// Whose share the memory of a connection with a credential is taken from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Payer {
-    /// A client of this broker, of its hub or of one of its ingests.
+    /// A client of this broker, including the clients of the broker's hub and ingests.
     Broker(BrokerId),
     /// An administrator of this account.
     Account(AccountId),

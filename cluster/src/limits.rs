@@ -178,7 +178,7 @@ pub const RETAINED_MESSAGES: usize = 200_000;
 pub const RETAINED_BYTES: usize = 256 << 20;
 /// Bytes of all brokers' retained messages, unless `limits.retained_mib` says otherwise: every node keeps them in memory.
 pub const RETAINED_NODE_BYTES: usize = 2 << 30;
-/// A peer of version 1f4b8af refuses a retained message whose time is ahead of its wall clock, and its stream waits
+/// A peer of version 0.0.1 refuses a retained message whose time is ahead of its wall clock, and its stream waits
 /// until that time. While such a peer is live, a node whose hybrid time is ahead by more than this accepts no retained
 /// publish.
 pub const CLOCK_AHEAD_MOST: Duration = PUBLISH_TIMEOUT;

@@ -37,7 +37,7 @@ pub(super) enum HubCommand {
         /// Admit clients without a token. They have no role unless a connect handler gives them one.
         #[arg(long)]
         anonymous: bool,
-        /// Take the keys of this hub of the namespace, so that one connection string serves both.
+        /// Use the keys of HUB, a hub in the same namespace. One connection string then serves both hubs.
         #[arg(long, value_name = "HUB")]
         keys_from: Option<String>,
     },

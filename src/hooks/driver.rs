@@ -1,5 +1,5 @@
-//! Sends the requests of all hooks. One task keeps the queues; each request has a task of its own. So a hook that hangs
-//! delays only the messages of its own broker, and several delay only those of their own namespace.
+//! Sends the requests of all hooks. One task keeps the queues; each request has a task of its own. A hanging hook
+//! therefore delays only its broker's messages. Several hanging hooks delay only the brokers of their namespace.
 
 use std::collections::HashMap;
 use std::sync::Arc;

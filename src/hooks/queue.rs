@@ -1,7 +1,7 @@
 //! The messages that wait for one broker's hook. Decides which of them make up a request, and when it begins. PURE.
 //!
-//! - A publisher has one request at a time, so its messages keep their order. Several publishers have several requests
-//!   at a time, so a hook that is far away still gets many messages.
+//! - Each publisher has at most one request in flight, which keeps the publisher's messages in order. Several
+//!   publishers have several requests at a time, so a hook that is far away still gets many messages.
 //! - If no request is on its way, a message goes out at once. Otherwise messages gather for [`PAUSE`]: then a fast hook
 //!   gets few large requests instead of many small ones.
 //! - A hook that hangs or cannot be reached gets fewer requests.

@@ -76,8 +76,8 @@ impl KeySets {
         }
     }
 
-    /// Fetches all sets regularly, while this node leads the metadata. Each namespace has a task, which fetches its
-    /// sets one after the other. So URLs that do not answer delay only their own namespace.
+    /// Fetches all sets regularly, while this node leads the metadata. Each namespace has a task that fetches the
+    /// namespace's sets in sequence. So URLs that do not answer delay only their own namespace.
     pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
         // At most one task for each namespace. They end when this future is dropped.
         let mut tasks = JoinSet::new();

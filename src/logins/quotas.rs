@@ -1,5 +1,5 @@
-//! Bounds the clients that wait for servers outside the cluster. So a server that hangs delays only the clients of its
-//! own broker, and many delay only those of their own namespace.
+//! Bounds the clients that wait for servers outside the cluster. A hanging server therefore delays only its broker's
+//! clients. Many hanging servers delay only the brokers of their namespace.
 
 use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 

@@ -1,5 +1,5 @@
-//! Connects hubs with this node: starts their threads, gives them connections and the way to other nodes, and shows
-//! their metrics.
+//! Connects hubs with this node: starts the hub threads, passes them client connections and a channel to peers, and
+//! exports the hub metrics.
 
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::listeners::{Visit, Visits};
 use crate::messages::Messages;
 use crate::telemetry::Page;
 
-/// The hubs of this node, while it serves. They know the node's services, so these must not own them.
+/// The hubs of this node, while it serves. The reference is weak because the hubs hold the node's services.
 #[derive(Default)]
 pub(super) struct NodeHubs(OnceLock<Weak<Hubs>>);
 

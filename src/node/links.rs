@@ -40,7 +40,7 @@ pub struct Links {
 /// What the tasks of [`Links`] have found.
 #[derive(Default)]
 pub struct Found {
-    /// Why another node did not reach this one, when it was last asked.
+    /// Why a peer could not connect to this node at the last check.
     complaint: Option<String>,
     silent: Silent,
 }

@@ -27,7 +27,7 @@ pub(super) struct Lives {
 
 impl Lives {
     /// Reads the file. `applied` is the newest life in the folder's metadata. It may be newer than the file's, because
-    /// version 1f4b8af does not write the file.
+    /// version 0.0.1 does not write the file.
     ///
     /// # Errors
     /// The file cannot be read, or a newer program wrote it.
@@ -51,7 +51,7 @@ impl Lives {
         Ok(Lives { path, newest: Mutex::new(newest) })
     }
 
-    /// The newest life that was asked for. `None` if there is no file: version 1f4b8af used the folder last, or the
+    /// The newest life that was asked for. `None` if there is no file: version 0.0.1 used the folder last, or the
     /// operator deleted the file to continue with an older copy.
     pub(super) fn newest(&self) -> Option<Incarnation> {
         *self.newest.lock()

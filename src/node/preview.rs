@@ -69,7 +69,7 @@ fn open_all(folder: &Path, depth: u32) -> Result<(), (PathBuf, io::Error)> {
             depth.checked_sub(1).map_or(Ok(()), |depth| open_all(&path, depth))?;
             continue;
         }
-        // The node replaces its keys and certificates, so it only reads them.
+        // Key and certificate files need no write permission: the node replaces such a file instead of writing to it.
         let access =
             if folder.ends_with("pki") || folder.ends_with("secrets") { Access::empty() } else { Access::WRITE_OK };
         match may(&path, Access::READ_OK | access) {

@@ -1,5 +1,5 @@
-//! Lets HTTP requests publish and subscribe. It checks their credentials, and admits the MQTT connections inside the
-//! node that serve them.
+//! Lets HTTP requests publish and subscribe. Checks a request's credential, and admits the in-process MQTT connection
+//! that serves the request.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

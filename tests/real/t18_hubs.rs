@@ -15,7 +15,7 @@ async fn t18_programs_for_azure_work_with_three_nodes() {
     node.arg("--test-reporter=spec").arg(script("azure/all.js")).env("NODE_PATH", tool("node/node_modules"));
     node.env("ROOKERY", PROGRAM).env("ROOKERY_PYTHON", tool("venv/bin/python"));
     node.env("ROOKERY_DEV", token_file.parent().expect("the folder of the cluster")).current_dir(cluster.folder());
-    // It writes to this test's output, so that a test that hangs can be told by those before it.
+    // Node.js writes straight to the test's output. If a test hangs, the last line shows how far the run got.
     let ended = tokio::time::timeout(3 * DEADLINE, node.stdin(Stdio::null()).kill_on_drop(true).status()).await;
     assert!(ended.expect("ends by the deadline").expect("node starts").success());
 }

@@ -1,5 +1,5 @@
-//! One node: its disk's worth of replicas, its lease, its claims and, while it has a life, its broker. What the
-//! drivers do with I/O is done here at once, as thinly as it goes.
+//! A simulated node: replicas, lease, claims and, during an incarnation, the broker. A thin layer stands in for the
+//! drivers and completes their I/O at once.
 
 pub mod claims;
 pub mod copying;

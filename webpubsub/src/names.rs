@@ -11,7 +11,7 @@ const MAX_NAME_BYTES: usize = 128;
 /// Longest name of a broker, bytes.
 const MAX_LABEL_BYTES: usize = 63;
 
-/// The topic on which MQTT clients get messages that the REST API sends to them, their user or their hub.
+/// The topic on which an MQTT client gets the REST API's messages for a connection, a user or the whole hub.
 pub const SERVER_MESSAGES: &str = "$webpubsub/server/messages";
 /// An MQTT client sends a user event to this topic, followed by the event's name.
 pub const EVENTS: &str = "$webpubsub/server/events/";

@@ -47,8 +47,9 @@ impl Profile {
         self.session.as_deref().map(|session| self.user.as_deref().unwrap_or(session))
     }
 
-    /// The profile of a new connection that continues the session `earlier`. Without a user ID it may be another
-    /// client's, so it gets no right, no state and no group that its roles or its `first` groups do not give it.
+    /// The profile of a new connection that continues the session `earlier`. Without a user ID, the session may belong
+    /// to a different client. The connection then inherits no grants and no state, and keeps only the groups that are
+    /// in `first` or that its roles allow.
     #[must_use]
     pub fn continuing(self, mut earlier: Self, first: &[String]) -> Self {
         if self.user.is_none() {

@@ -64,8 +64,8 @@ impl Unauthenticated {
         self.last_number
     }
 
-    /// The connection holds `bytes` now. Returns the connections that are evicted for that, perhaps this one. The caller
-    /// must wake them.
+    /// Records that connection `number` now holds `bytes`. Returns the connections that are evicted to make room, which
+    /// may include `number` itself. The caller must wake them.
     pub fn book(&mut self, number: u64, bytes: usize) -> Vec<Arc<Eviction>> {
         let Some(eviction) = self.remove(number) else { return Vec::new() };
         let is_small = bytes <= LARGE_BYTES;

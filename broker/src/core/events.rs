@@ -1,5 +1,5 @@
-//! Publishes client events. The node that leads a shard gives a batch of them to one of its workers, and the shard
-//! keeps them until all workers and nodes with subscribers have accepted them.
+//! Publishes client events. A shard's leader gives a batch of events to a worker on the same node. The shard keeps the
+//! batch until every worker and node with a subscriber has accepted it.
 
 mod message;
 

@@ -132,8 +132,8 @@ impl Core {
         self.retention.by.as_ref().map(|retaining| retaining.time())
     }
 
-    /// The time for a message that waits before it is published. If it is to be retained, it counts as published when it
-    /// arrived, so it cannot replace a message that was published meanwhile.
+    /// The time for a message that waits before it is published. A retained message gets the time of its arrival, and
+    /// therefore cannot replace a message that was published during the wait.
     pub(super) fn time_on_arrival(&self, retain: bool) -> Option<Time> {
         if retain && !self.is_behind_store() { self.retained_time() } else { None }
     }

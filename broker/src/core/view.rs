@@ -125,7 +125,7 @@ pub struct Certificate {
 pub enum Unkept {
     /// The broker has reached a limit of retained messages.
     LimitReached,
-    /// The clock of a node of version 1f4b8af is behind. That node would refuse the message's time.
+    /// The clock of a node of version 0.0.1 is behind. That node would refuse the message's time.
     ClockAhead,
 }
 

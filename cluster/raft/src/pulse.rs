@@ -302,15 +302,15 @@ impl Pulse {
         (group.waits, group.heard) = (now, None);
     }
 
-    /// The replica here would vote for another one, which therefore asks for votes next. It gets the time for that once: it may
-    /// be one that reaches others and is not reached.
+    /// The local replica has granted a pre-vote, and restarts its election timeout to let the candidate ask for votes.
+    /// It waits only once, because the candidate may be able to send but not to receive.
     pub(crate) fn yields(&mut self, group: GroupId, now: Moment) {
         let group = self.groups.get_mut(&group).filter(|group| !group.yielded);
         group.into_iter().for_each(|group| (group.waits, group.heard, group.yielded) = (now, None, true));
     }
 
-    /// Takes in a beat. Returns the groups whose replica here does not follow the sender in that term: it sends a heartbeat of
-    /// each, so that either side learns who leads.
+    /// Takes in a beat. Returns the groups whose local replica does not follow the sender in the claimed term. The
+    /// sender then sends a Raft heartbeat for each of these groups, which settles who leads.
     pub(crate) fn beaten(&mut self, from: NodeId, claims: &[Claim], now: Moment) -> Vec<GroupId> {
         let mut strangers = Vec::new();
         for claim in claims {

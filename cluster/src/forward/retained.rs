@@ -51,7 +51,7 @@ pub(super) struct Retained {
 struct Clocks {
     /// The difference exceeds `limits::CLOCKS_APART`.
     apart: BTreeSet<NodeId>,
-    /// They run version 1f4b8af, and refuse this node's retained messages because their clocks are behind.
+    /// They run version 0.0.1, and refuse this node's retained messages because their clocks are behind.
     refuse: BTreeSet<NodeId>,
 }
 
@@ -68,7 +68,7 @@ impl Retained {
         }
     }
 
-    /// Handles a peer's wall clock. `strict` says that the peer runs version 1f4b8af, and refuses messages that are
+    /// Handles a peer's wall clock. `strict` says that the peer runs version 0.0.1, and refuses messages that are
     /// ahead of that clock.
     fn hear_clock(&self, peer: NodeId, theirs: UnixMillis, ours: UnixMillis, strict: bool) {
         let Clocks { apart, refuse } = &mut *self.clocks.lock();
@@ -264,7 +264,7 @@ async fn within<T>(
 pub(super) fn peer_time(reply: &proto::RetainedDigestsReply) -> PeerTime {
     let time = |millis: u64| Some(UnixMillis(millis)).filter(|time| time.0 != 0);
     let now = time(reply.now);
-    // Version 1f4b8af reports neither. While it has all messages, its wall clock is the time.
+    // Version 0.0.1 reports neither. While it has all messages, its wall clock is the time.
     let complete_at = if now.is_some() { reply.complete_at } else { reply.wall * u64::from(!reply.behind) };
     PeerTime { latest: Time(reply.latest), now, complete_at: time(complete_at), complete: !reply.behind }
 }

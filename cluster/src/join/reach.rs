@@ -84,7 +84,7 @@ pub enum CallBack {
 }
 
 impl CallBack {
-    /// Says that the node does not reach this one at `own_address`, if so.
+    /// The error text, if the peer tried to connect to `own_address` and failed.
     pub fn complaint(&self, own_address: &str) -> Option<String> {
         let Self::Tried { name, failure: Some(why) } = self else { return None };
         Some(format!("node {name} cannot reach this node at {own_address} by TCP: {why}"))

@@ -26,7 +26,8 @@ pub enum Verdict {
     Granted,
     /// Group 0 has ended this incarnation. The node must register another.
     Ended,
-    /// Not renewed. This incarnation will end, because its expiry is proposed, it is stuck, or its disk hangs.
+    /// Not renewed. The incarnation will end: the leader has proposed the lease's expiry, the node is stuck, or the
+    /// node's disk hangs.
     Refused,
     /// This node does not lead, or has not yet applied all that earlier leaders committed.
     NotLeader,

@@ -1,5 +1,5 @@
-//! Which tenant has caused which of some numbered records, of which the cluster keeps only the last ones. A tenant that
-//! has too many replaces its own oldest one, so it cannot push out those of everybody else.
+//! Remembers the tenant that caused each record, for numbered lists that keep only the latest records. A tenant at its
+//! limit loses its own oldest record, and therefore cannot push out the records of other tenants.
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};

@@ -38,7 +38,7 @@ pub enum ClaimMode {
     /// A client ID never has two connections. The minority side refuses new ones.
     #[default]
     Strict,
-    /// Both sides serve. After the partition, the newer claim wins (R7).
+    /// Meant to let both sides serve, but not implemented: no command sets this mode, and it has no effect (R7).
     Available,
 }
 

@@ -42,7 +42,7 @@ pub struct Hub {
 /// A secret with which the tenant signs tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessKey {
-    /// Random. A key that replaces this one has another ID.
+    /// Random. A regenerated key gets a new ID.
     pub id: u64,
     /// The key, encrypted.
     pub sealed: Bytes,

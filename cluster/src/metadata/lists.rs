@@ -124,7 +124,7 @@ fn differing<'a, K: Ord, V: PartialEq>(
     both.flatten()
 }
 
-/// The rows of a record: one for each tenant that sees it, and none if it does not exist.
+/// The rows of a record: a row for each tenant that sees the record. Empty if the record does not exist.
 fn rows(state: &State, list: List, id: u128) -> Vec<(Within, Position)> {
     let all = |account: Option<AccountId>, namespace: Option<NamespaceId>| {
         [Some(Within::Cluster), account.map(Within::Account), namespace.map(Within::Namespace)]

@@ -76,8 +76,8 @@ pub fn replicas(
     planned
 }
 
-/// Whether the metadata leader must remain a voter. It keeps its leadership as long as it runs, because leases depend
-/// on it.
+/// Whether the metadata leader must remain a voter. The plan does not move the leadership away from a running leader,
+/// because all leases depend on that leader.
 pub fn keeps_its_vote(leader: NodeId, candidates: &[Candidate]) -> bool {
     candidates.iter().any(|s| s.node == leader && s.voter && !s.leaving)
 }

@@ -1,4 +1,4 @@
-//! Driver. A node that stops hands over the groups that it leads, so that nobody waits for an election.
+//! Driver. A stopping node transfers the leadership of its groups, which saves the wait for an election.
 
 use std::time::Duration;
 

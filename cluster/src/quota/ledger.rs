@@ -89,7 +89,7 @@ impl Holder {
         self
     }
 
-    /// A client of this holder, by whatever tells it from the others: a client ID, an address, an ingest.
+    /// A client of this holder. `name` identifies the client: a client ID, an address or an ingest.
     #[must_use]
     pub fn client(mut self, name: &(impl Hash + ?Sized)) -> Self {
         let mut hasher = DefaultHasher::new();

@@ -1,5 +1,5 @@
-//! Client events. A claim may ask the shard to watch its connection. The shard then makes one event for the beginning
-//! of the connection and one for its end, and keeps them until its leader has had them published.
+//! Client events. A claim may ask the shard to watch its connection. The shard then makes an event when the connection
+//! begins and when it ends. Events stay in the shard until the leader has published them.
 //!
 //! A client ID has one holder at a time, so the events of a client alternate, whichever nodes it connects to.
 
@@ -46,7 +46,8 @@ impl Events {
         self.watched.remove(&by);
     }
 
-    /// `by` has released its claim. If it never reported that it connected, it never served.
+    /// `by` has released its claim. Without an earlier report that the client connected, the client was never served
+    /// and gets no event.
     pub(super) fn released(&mut self, by: Claimant, epoch: Epoch) {
         if self.watched.get(&by).is_some_and(|watched| watched.connected) {
             self.end(by, epoch, Happened::Released);

@@ -16,8 +16,8 @@ use crate::consensus::UnknownCommand;
 use crate::ids::{Epoch, Incarnation, NodeId, NodeLife, Sequence};
 use crate::level::Level;
 
-/// Client events follow the fields of version 5. Only shards that have made some write it, and they do so only when
-/// every node knows them.
+/// The fields of version 5, followed by client events. A shard writes this version only after its first event, and
+/// makes events only when every node supports them.
 const WITH_EVENTS: u8 = 6;
 const VERSION: u8 = 5;
 /// Lacks `level`.

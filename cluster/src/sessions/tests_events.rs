@@ -1,4 +1,4 @@
-//! Each connection that served has one event for its beginning and one for its end.
+//! Each connection that was served has exactly two events: connected and disconnected.
 
 use bytes::Bytes;
 

@@ -1,4 +1,5 @@
-//! The bytes of `1f4b8af`, which logs and snapshots of running clusters hold, and nodes of a cluster send to each other.
+//! The encodings of release 0.0.1. Running clusters have these bytes in logs and snapshots, and send them between
+//! nodes.
 
 use super::*;
 use crate::handle::{Home, Keep, Leave, SessionGrant};

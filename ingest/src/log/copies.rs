@@ -55,7 +55,8 @@ pub fn take_over(log: &Log) {
     settle(log, |id| log.shared.parts.node.was_removed(id.node), |_| true);
 }
 
-/// Of the copies that `is_due` chooses, delivers those that `may_be_lost` chooses, and removes the others.
+/// Settles each copy for which `is_due` holds: the copy is delivered if its original `may_be_lost`, and removed
+/// otherwise.
 fn settle(log: &Log, is_due: impl Fn(SegmentId) -> bool, may_be_lost: impl Fn(SegmentId) -> bool) {
     let _alone = log.copying.lock();
     let due: Vec<SegmentId> = log.state.lock().copies.keys().copied().filter(|id| is_due(*id)).collect();

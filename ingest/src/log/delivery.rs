@@ -242,7 +242,8 @@ async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }:
     Ok(())
 }
 
-/// Lets `holder` remove its copies, once it knows which of them may be better than what was delivered.
+/// Lets `holder` remove its copies. First tells `holder` of the segments whose copy may have frames that were not
+/// delivered.
 async fn release(log: Arc<Log>, holder: NodeId, through: SegmentId) {
     let (node, doubts) = (&log.shared.parts.node, log.state.lock().doubts_for(holder, through));
     for (id, offset) in doubts {

@@ -48,7 +48,7 @@ pub trait Node: Send + Sync + 'static {
     fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String>;
     /// Bytes that may still be written to the disk of the logs.
     fn free_bytes(&self) -> u64;
-    /// The other nodes that are live, in the order in which this node prefers them for copies.
+    /// The live peers, with the preferred holder of copies first.
     fn others(&self) -> Vec<NodeId>;
     /// Whether a node was removed from the cluster for good.
     fn was_removed(&self, node: NodeId) -> bool;

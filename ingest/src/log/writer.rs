@@ -163,7 +163,7 @@ impl Writer<'_> {
         Ok(Open { id, file, bytes: 0, since: self.parts.clock.now(), holder })
     }
 
-    /// The first node that has not failed, or else the one that failed longest ago.
+    /// The first peer without a failure. If all peers have failed, the peer with the oldest failure.
     fn holder(&self) -> Option<NodeId> {
         self.parts.node.others().into_iter().min_by_key(|node| self.failed.iter().position(|failed| failed == node))
     }
@@ -186,8 +186,8 @@ impl Writer<'_> {
         self.log.to_deliver.notify_one();
     }
 
-    /// After a failed sync, a later one proves nothing. So the segment ends with its last acknowledged frame, and the
-    /// next try begins another one.
+    /// After a failed sync, a later one proves nothing. So the segment is cut after the last acknowledged frame, and
+    /// the next try begins a new segment.
     fn fail(&mut self, failure: Failure, is_closed: bool) {
         if let Some(open) = &self.open {
             // If this fails, only a delivery after the next start can include the frames that were not acknowledged.

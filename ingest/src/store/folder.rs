@@ -1,4 +1,4 @@
-//! A folder as a destination. Its files get the permissions that the umask leaves, because other programs read them.
+//! A folder as a destination. Other programs read the files, so only the umask restricts their permissions.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -29,7 +29,8 @@ pub enum Credentials<'a> {
         /// Its secret.
         secret: &'a str,
     },
-    /// The node's own: of the profile that is named here, or else of its environment, its default profile or its role.
+    /// The node's own credentials, from `profile`. Without `profile`, they come from the environment, the default
+    /// profile or the machine's role.
     Node {
         /// The name of a profile.
         profile: Option<&'a str>,

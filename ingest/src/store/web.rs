@@ -1,4 +1,4 @@
-//! Lets the S3 client send its requests through the node, which decides where they may go.
+//! Sends the requests of the S3 client through the node, which checks the destination addresses.
 
 use std::fmt;
 use std::sync::Arc;

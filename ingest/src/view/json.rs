@@ -49,7 +49,7 @@ fn step(text: &str) -> Option<(Step, &str)> {
 /// The JSON of one record.
 pub struct Document<'a> {
     root: Option<&'a str>,
-    /// Most paths begin with one of these, so they are read only once.
+    /// The members of the root object. Most paths begin with a member, so the object is parsed only once.
     members: OnceCell<Members<'a>>,
     /// Pays for all work on the record.
     pub budget: &'a Budget,

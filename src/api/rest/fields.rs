@@ -1,5 +1,5 @@
-//! The fields of requests, in the query or the body. The table of routes lists those of each route. Their kinds decide
-//! both which values are accepted and what the OpenAPI document says about them.
+//! The fields of requests, in the query or the body. The table of routes lists those of each route. A field's kind
+//! determines both the accepted values and the field's description in the OpenAPI document.
 
 use serde_json::{Map, Value, json};
 

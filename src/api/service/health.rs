@@ -49,9 +49,9 @@ fn listed(words: &[String]) -> String {
 }
 
 impl Seen<'_> {
-    /// Names the missing nodes if the voters of the metadata group have no majority. With `certain`, only nodes count
-    /// as missing that the failure detector reports as down. Otherwise, nodes that this one has not heard of count too,
-    /// if it knows no leader.
+    /// Names the missing nodes if the voters of the metadata group have no majority. With `certain`, a node is missing
+    /// only if the failure detector reports it as down. Without `certain`, nodes unknown to the failure detector count
+    /// too, but the result is `None` while a leader is known.
     pub(super) fn lost_majority(&self, certain: bool) -> Option<String> {
         let (_, metadata) = self.groups.iter().find(|(id, _)| *id == GroupId::METADATA)?;
         if !certain && metadata.leader.is_some() {

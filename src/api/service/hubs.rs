@@ -94,7 +94,8 @@ impl Service {
             HubAction::RemoveHandler(name) => HubChange::RemoveHandler { broker: broker.clone()?, name },
         };
         let (index, created) = self.write(caller, |_| Ok(CommandBody::Hub(change))).await?;
-        // Also for a new hub: nodes check tokens against what they have, and do not read before they refuse one.
+        // A new hub needs this wait too: a node checks tokens against its local metadata, and does not catch up before
+        // refusing a token.
         self.everywhere(index).await?;
         let broker = if let Some(Created::Broker(id)) = created { id } else { broker? };
         let shows_keys = matches!(action, HubAction::Create { .. } | HubAction::RegenerateKey { .. });

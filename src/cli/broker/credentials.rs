@@ -131,7 +131,7 @@ pub(super) fn show_credentials(output: Output, details: bool, issued: &IssueRepl
             let pairs = issued.credentials.iter().map(|c| format!("  {}: {}", quoted(&c.client_id), quoted(&c.token)));
             output::print(&format!("{{\n{}\n}}", pairs.collect::<Vec<_>>().join(",\n")));
         }
-        // Programs read the certificate and its key from one file, and skip what is between them.
+        // PEM readers take certificate and key from the same file, and skip any text outside the PEM blocks.
         Output::Table if issued.credentials.iter().any(|c| c.token.starts_with("-----BEGIN")) => {
             for c in &issued.credentials {
                 let until = c.expires_on.as_ref().map_or("without an end".to_owned(), |on| format!("until {on}"));

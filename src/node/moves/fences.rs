@@ -12,8 +12,8 @@ use tokio::sync::oneshot;
 /// What a fence is for: the messages of a broker that are on their way to a worker.
 pub(super) type Target = (BrokerId, Home);
 
-/// The CONNECTs that wait for the next fence, for each target that has a fence running. A running fence covers only the
-/// messages that were sent before it began, so a CONNECT that comes later needs the next one.
+/// The CONNECTs that wait for the next fence, for each target that has a fence running. A fence covers only messages
+/// sent before its start, so a later CONNECT needs the next fence.
 #[derive(Default)]
 pub(in crate::node) struct Fences(Mutex<BTreeMap<Target, Vec<oneshot::Sender<bool>>>>);
 

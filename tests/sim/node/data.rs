@@ -186,7 +186,7 @@ impl World {
         }
         let kept = runs.iter().any(|run| !run.retained.is_empty());
         let id = forward.number();
-        // One more, so that it is not given before all is handed on.
+        // The extra 1 holds back the receipt until every receiver has been given the batch.
         forward.receipts.insert(id, Receipt { left: workers.len() + usize::from(kept) + 1, from, number, seq });
         let (runs, workers) = (Rc::new(runs), Rc::new(workers.into_iter().collect::<Vec<_>>()));
         let origin = origin(from.0, WorkerId(from.1));

@@ -1,5 +1,5 @@
-//! The glue of interest: the hub, and the links on which nodes tell each other what they want, as
-//! `forward::{driver, interest_*}` have it.
+//! Stands in for `forward::{driver, interest_*}`: the hub of interest, and the links on which nodes exchange their
+//! filters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The glue of retained messages: a store on a disk that may fail, the turns of its writer, and what workers do with it,
-//! as `broker::retained` has it.
+//! Stands in for `broker::retained`: a store on a disk that may fail, the turns of the store's writer, and the workers'
+//! calls to the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -327,7 +327,7 @@ impl World {
 
     // ---- workers ----
 
-    /// A worker has a batch kept. What it sent its siblings before is with them.
+    /// A worker hands a batch to the store. The worker's earlier messages have already reached its siblings.
     pub fn keep_batch(&mut self, life: NodeLife, worker: u16, batch: Batch) {
         let writes = writes(&batch.runs, life.node);
         let through = batch.seq;

@@ -1,4 +1,4 @@
-//! The glue of a worker: its mailbox, its turns and what its core tells it to do, as `broker::worker` has it.
+//! Stands in for `broker::worker`: the mailbox, the turns of the loop, and carrying out the core's effects.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

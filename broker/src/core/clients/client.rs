@@ -124,7 +124,8 @@ impl Client {
         Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), ..self }
     }
 
-    /// What its session and its will count in its broker's memory. The will may wait as long as the session lasts.
+    /// The bytes that the client's session and will take from the broker's memory budget. The will may wait as long as
+    /// the session lasts.
     pub fn kept_bytes(&self) -> usize {
         of_session(self.durable.map(|_| &**self.id()), self.will_bytes.into())
     }

@@ -11,7 +11,7 @@ const COPIES: usize = 3;
 const ENTRY_BYTES: usize = 64;
 /// What the index takes for each `+` before the last level, bytes.
 const WILDCARD_BYTES: usize = 32;
-/// What a session that outlives its connection takes besides its client ID, bytes: in the worker and in its shard.
+/// Memory of a persistent session in the worker and the shard together, without the client ID, bytes.
 const SESSION_BYTES: usize = 1 << 10;
 /// So much of a will is covered by the limit of connections, bytes.
 const FREE_WILL_BYTES: usize = 1 << 10;

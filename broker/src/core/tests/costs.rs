@@ -8,8 +8,8 @@ use super::*;
 /// How often each thing is done.
 const TIMES: u64 = 1000;
 
-/// Fails if `counted`, for all [`TIMES`], exceeds `figure` for each by more than 5%. It also fails far below that, so
-/// that a gain is kept.
+/// Fails if `counted`, for all [`TIMES`], exceeds `figure` for each by more than 5%. A count far below `figure` fails
+/// too: lower the figure then, to protect the improvement.
 #[track_caller]
 fn check(what: &str, counted: u64, figure: f64) {
     let each = counted as f64 / TIMES as f64;

@@ -33,7 +33,7 @@ struct Node {
     vote: Vote,
     leads: bool,
     answered: Moment,
-    /// What it stands for, and who would vote for it or did.
+    /// The vote that the node asks for as a candidate, and the nodes that have granted the pre-vote or vote.
     stands: Option<(Vote, BTreeSet<NodeId>)>,
 }
 

@@ -6,8 +6,8 @@ use super::bounds::Bounds;
 use super::group::Location;
 
 /// The locations of one group's entries, as far as the log was read. The checkpoint of the oldest segment may count
-/// entries that were in earlier segments. Later records purge, truncate or repeat these entries. Until then they need
-/// no memory here, so a checkpoint may count any number of them.
+/// entries that were in earlier segments. Later records purge, truncate or repeat these entries. Such an entry takes
+/// memory only once a record repeats it, so a huge count in a checkpoint does no harm.
 #[derive(Default)]
 pub(super) struct Locations {
     /// Entries before `from` that were written again.

@@ -1,9 +1,9 @@
 //! The audit log. Each record says who changed something, from which address, and whether it was refused. The cluster keeps
 //! the last ones; administrators export what they want to keep longer.
 //!
-//! Since [`Level::TENTH`], a record counts for its author: what the API token that caused it covers. A namespace or an
-//! account that has its most records replaces its own oldest one. So it cannot remove the last [`MAX_AUDIT_RECORDS`]
-//! records of everybody else.
+//! Since [`Level::TENTH`], a record counts for its author: what the API token that caused it covers. When a namespace
+//! or account is at its limit, a new record replaces that tenant's oldest record. So one tenant cannot remove the last
+//! [`MAX_AUDIT_RECORDS`] records of everybody else.
 
 use std::net::IpAddr;
 use std::sync::Arc;

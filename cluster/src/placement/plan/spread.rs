@@ -67,7 +67,7 @@ impl<'a> Spread<'a> {
         }
     }
 
-    /// Makes `node` one of `nodes`, in place of the one that is nearest to it.
+    /// Puts `node` into `nodes`, in place of the member nearest to `node` by region and zone.
     pub(super) fn include(&mut self, nodes: &mut [NodeId], node: NodeId) {
         let nearest = nodes.iter().copied().min_by_key(|from| self.crowding(nodes, *from, node));
         if let Some(from) = nearest.filter(|_| !nodes.contains(&node)) {
@@ -75,9 +75,9 @@ impl<'a> Spread<'a> {
         }
     }
 
-    /// Replaces nodes of a group, except `fixed`, as long as that takes them farther apart. Nodes join one by one, so
-    /// a group begins with those of the first region. A group with a dead node stays as it is: if a new node failed
-    /// too, the group could lose its majority.
+    /// Replaces nodes of a group, except `fixed`, as long as that takes them farther apart. A cluster grows node by
+    /// node, so at first all replicas of a group may be in the first region. A group with a dead node stays as it is:
+    /// if a new node failed too, the group could lose its majority.
     pub(super) fn move_apart(&mut self, nodes: &mut [NodeId], fixed: Option<NodeId>) {
         if self.one_zone || !nodes.iter().all(|n| self.candidates.get(n).is_some_and(|s| s.live)) {
             return;

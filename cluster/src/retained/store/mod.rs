@@ -199,7 +199,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether a live peer of version 1f4b8af would now refuse messages of this node, because its wall clock is behind.
+    /// Whether a live peer of version 0.0.1 would now refuse messages of this node, because its wall clock is behind.
     pub fn peers_refuse(&self) -> bool {
         self.shared.peers_refuse.load(Ordering::Acquire)
     }

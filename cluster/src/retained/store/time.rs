@@ -27,7 +27,7 @@ pub(super) struct ClusterTime {
 pub struct PeerTime {
     /// The latest hybrid time that it gave or saw.
     pub latest: Time,
-    /// Its cluster time. `None` for version 1f4b8af, which has none.
+    /// Its cluster time. `None` for version 0.0.1, which has none.
     pub now: Option<UnixMillis>,
     /// When it last had all messages. `None` if it never had.
     pub complete_at: Option<UnixMillis>,
@@ -136,7 +136,7 @@ impl Store {
         }
     }
 
-    /// Whether a peer of version 1f4b8af, whose wall clock shows `theirs`, would now refuse a message of this node, and
+    /// Whether a peer of version 0.0.1, whose wall clock shows `theirs`, would now refuse a message of this node, and
     /// stop the stream.
     pub fn is_ahead_of(&self, theirs: UnixMillis) -> bool {
         let next = self.latest().wall().max(self.cluster_time());

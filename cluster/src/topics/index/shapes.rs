@@ -61,7 +61,7 @@ impl Pattern {
     }
 }
 
-/// The hash of a filter. It is computed level by level, so that shapes which begin alike share the work.
+/// The hash of a filter. Hashing level by level lets shapes with a common prefix share the work.
 pub(super) fn hash_of(hasher: Seeded, filter: &str) -> u64 {
     filter.split('/').fold(0, |hash, level| extended(hasher, hash, level))
 }

@@ -104,7 +104,7 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader answers"]);
 }
 
-/// What a cluster bears and its warnings, if its groups have these voters.
+/// The failures that a cluster survives, and the status warnings, given the `voters` of each group.
 fn layout(state: &State, voters: &[&[u64]]) -> (String, Vec<String>) {
     let status =
         |voters: &&[u64]| GroupStatus { voters: voters.iter().copied().map(NodeId).collect(), ..<_>::default() };

@@ -15,7 +15,8 @@ use crate::api::error::{ApiError, ApiErrorKind};
 use crate::auth::{Denied, IngestKey, is_ingest_key};
 
 impl Service {
-    /// Who calls with this key, and a state that confirms it. A key allows only actions on its own ingest.
+    /// The identity behind the key `shown`, and the current metadata that confirms the key. A key allows only actions
+    /// on its own ingest.
     pub(in crate::api::service) async fn key_holder(
         &self,
         shown: &str,

@@ -20,8 +20,9 @@ use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Wi
 const RETRY: Duration = Duration::from_millis(50);
 /// Pause before a claim is proposed again that waits in the shard. The notice of its grant may be lost.
 const REPEAT: Duration = Duration::from_millis(1000);
-/// A claim is late if it waits this long for its grant. A late grant means that the node has a backlog but is making
-/// progress, so it delays the timeouts of other claims by this long. Refused clients would only queue again.
+/// A claim is late if it waits this long for its grant. A late grant shows that the node has a backlog but is making
+/// progress. The timeouts of other claims are then put off by the same duration. Refused clients would only queue
+/// again.
 const LATE: Duration = Duration::from_secs(5);
 const _: () = assert!(LATE.as_millis() * 2 < CLAIM_TIMEOUT.as_millis());
 const _: () = assert!(CLAIM_RESEND.as_millis() < REPEAT.as_millis());
