@@ -1,37 +1,12 @@
+# A view of what ingest.py sends: a row for each reading, in a folder for each day.
 name: temperature_readings
-version: 1
-format: json
-
 definition:
-  columns:
-    - name: device_id
-      expr:
-        json_path: "$.device_id"
-      type: varchar
-
-    - name: temperature
-      expr:
-        json_path: "$.temp"
-      type: double
-
-    - name: mqtt_topic
-      expr:
-        meta: topic
-      type: varchar
-
   transform:
-    where:
-      fn: like
-      args:
-        - meta: topic
-        - lit: "sensors/%temperature"
-
+    where: {fn: like, args: [{meta: topic}, {lit: "%/temperature"}]}
+  columns:
+    - {name: mqtt_topic, type: varchar, expr: {meta: topic}}
+    - {name: device_id, type: varchar, expr: {json_path: $.device_id}}
+    - {name: temperature, type: double, expr: {json_path: $.temp}}
   output:
-    format: parquet
     partition_by:
-      - name: dt
-        expr:
-          fn: date
-          args:
-            - meta: timestamp_ms
-        type: date
+      - {name: day, type: date, expr: {fn: date, args: [{meta: timestamp_ms}]}}
