@@ -66,8 +66,8 @@ pub const FIELDS: &[Field] = &[
         key: "node.zone",
         kind: Kind::Text,
         default: "",
-        doc: "The zone of the node inside its region: nodes that can fail together, such as those of one data centre \
-              or rack. Any text.",
+        doc: "The zone of the node inside its region. Nodes in one zone can fail together, as in a data centre or \
+              rack. Any text.",
     },
     Field {
         key: "cluster.listen",
@@ -147,10 +147,8 @@ pub const FIELDS: &[Field] = &[
         default: "",
         doc: "PEM file with the certificate chain for clients, the server's own certificate first. It must cover \
               `*.NAMESPACE.DOMAIN` for each namespace in use. Empty: the cluster's own authority signs a \
-              certificate. Set it together with `listeners.tls_key`. The node checks both files every 2 seconds, and \
-              at once on SIGHUP. It uses changed files without a restart: connections stay open, but clients cannot \
-              resume earlier TLS sessions. If the changed files are invalid, it logs an error and keeps the old \
-              certificate.",
+              certificate. Set it together with `listeners.tls_key`. The node uses changed files without a restart, \
+              unless they are invalid.",
     },
     Field {
         key: "listeners.tls_key",
@@ -184,8 +182,8 @@ pub const FIELDS: &[Field] = &[
         key: "api.rest",
         kind: Kind::Listener,
         default: "off",
-        doc: "The address of the REST API, which `wrangler` and other clients of Cloudflare Pub/Sub use: its paths begin \
-              with `/client/v4`. Every call needs an API token. The usual port is 7949.",
+        doc: "The address of the REST API, of messages over HTTP, and of ingests over HTTP. Administrators need an \
+              API token, clients a credential, and senders to an ingest its key. The usual port is 7949.",
     },
     Field {
         key: "api.tls",
@@ -274,8 +272,7 @@ pub const FIELDS: &[Field] = &[
         default: "rookery=info",
         doc: "What is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`, or a level for each module, such \
               as `info,rookery_raft=debug`. The default logs what the node itself reports. `info` adds the \
-              libraries, which write many lines while another node is away. A message that repeats is written when \
-              it begins, then once a minute with how often it occurred, and when it is over.",
+              libraries, which write many lines while another node is away.",
     },
     Field {
         key: "log.format",
@@ -309,15 +306,16 @@ pub const FIELDS: &[Field] = &[
         key: "ingest.region",
         kind: Kind::Domain,
         default: "local",
-        doc: "The first part of the keys of delivered objects, after the prefix. Give all nodes the same one, and \
-              change it only while no ingest has a backlog.",
+        doc: "A label such as `eu-west` that follows the prefix in the keys of delivered objects. Give all nodes the \
+              same one, and change it only while no ingest has a backlog.",
     },
     Field {
         key: "ingest.backlog_mib",
         kind: Kind::Integer { min: 1, max: 1 << 24, unit: "MiB" },
         default: "1024",
-        doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 and \
-              stops reading from the ingest's connections. It decides how long a destination may be down unnoticed. \
-              One account may take five times as much: keep that well below the size of the disk.",
+        doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 \
+              and stops reading from the ingest's connections. It decides how long a destination may be down \
+              unnoticed. One namespace may take five times as much, and one account ten times: keep that well below \
+              the size of the disk.",
     },
 ];
