@@ -79,8 +79,8 @@ pub trait Clock: Send + Sync + 'static {
 /// A shared clock.
 pub type SharedClock = Arc<dyn Clock>;
 
-/// Blocks this thread for up to 64 ms, on a busy machine for a few times that. The slots of a tokio runtime that is made right
-/// after it begin where [`Moment::lazily`] has them.
+/// Blocks this thread for up to 64 ms, on a busy machine for a few times that. A tokio runtime created right afterwards
+/// has its timer slots aligned with those of [`Moment::lazily`].
 pub fn wait_for_slot(clock: &dyn Clock) {
     for _ in 0..SLOT_TRIES {
         let start = clock.now().next(TIMER_SLOT);

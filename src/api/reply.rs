@@ -63,7 +63,7 @@ pub enum Reply {
         ca_hash: String,
     },
     Backup(BackupPart),
-    /// The key that encrypts all stored secrets now, and how many of them another one encrypted before.
+    /// The ID of the current sealing key, and the number of stored secrets that were encrypted again with it.
     SealingKey {
         id: String,
         changed: usize,

@@ -80,8 +80,8 @@ pub struct Contents {
 /// The certificate authority of a restored cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// That of the old cluster, if the backup has it, so that clients go on trusting the cluster. The old nodes stay out
-    /// all the same: their certificates name the old cluster's ID.
+    /// The old cluster's certificate authority, if the backup has it. Clients then still trust the cluster. The old
+    /// nodes cannot join: their certificates name the old cluster's ID.
     Keep,
     /// A new one.
     Renew,

@@ -5,7 +5,7 @@ use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 
 /// Segments that are converted at a time.
 const CONVERSIONS: Limits = Limits { node: 3, namespace: 1, ..Limits::NONE };
-/// The node converts one segment at a time for so many bytes that it has for transfers.
+/// Each concurrent conversion of a segment needs this many bytes of the node's memory for transfers.
 const BYTES_FOR_CONVERSION: u64 = 128 << 20;
 /// Bytes of the objects that are being uploaded. The last conversion of a namespace may exceed it.
 const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };

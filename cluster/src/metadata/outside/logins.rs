@@ -1,5 +1,4 @@
-//! Where the clients of a broker can log in besides the cluster: with tokens that another issuer signs, or with whatever a
-//! server accepts that is asked at CONNECT.
+//! External logins of a broker: clients show a token of another issuer, or the node asks a login server at CONNECT.
 
 use std::sync::Arc;
 

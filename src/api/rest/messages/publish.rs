@@ -19,7 +19,7 @@ const MAX_LINES_BYTES: usize = 4 << 20;
 const MAX_PACKETS_BYTES: usize = 16 << 20;
 /// Most messages in a body.
 const MAX_LINES: usize = 10_000;
-/// After a line that got more bytes than this from the URL, other requests have their turn.
+/// If properties from the URL add more bytes than this to a line, the task yields to other requests after that line.
 const CHEAP_PROPERTIES_BYTES: usize = 256;
 /// Most refused messages that an answer lists.
 const MAX_LISTED: usize = 100;

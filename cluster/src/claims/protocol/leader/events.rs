@@ -1,4 +1,4 @@
-//! The client events that this node has its workers publish, as the leader of their shards.
+//! A shard's leader gives client events to the workers of its node to publish.
 //!
 //! Each broker has one batch under way in each shard, and a batch always begins with the broker's oldest event that
 //! the shard still has. So no event overtakes an earlier one, however often a batch is repeated, and by whom.

@@ -1,4 +1,4 @@
-//! The wills that this node has its workers publish, as the leader of their shards (R16).
+//! A shard's leader gives due wills to the workers of its node to publish (R16).
 
 use std::collections::BTreeMap;
 
