@@ -9,7 +9,7 @@ image:
 # An odd number: a majority must run. docs/operations/kubernetes.md says how to change it later.
 nodes: 3
 
-# Each on a machine of its own: "required", or "preferred" where there are fewer machines than nodes.
+# Each node gets its own machine: "required", or "preferred" if there are fewer machines than nodes.
 antiAffinity: required
 
 # Brokers have host names below it: BROKER.NAMESPACE.DOMAIN. Fixed once there are clients.
@@ -29,7 +29,7 @@ tls:
 join:
   secret: ""   # Default: the release's name and "-join".
 
-# Where clients connect. LoadBalancer lets them in from outside.
+# The service for clients. The type LoadBalancer admits clients from outside Kubernetes.
 service:
   type: ClusterIP
   annotations: {}
