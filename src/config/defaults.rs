@@ -88,10 +88,9 @@ pub const FIELDS: &[Field] = &[
         key: "cluster.seeds",
         kind: Kind::Endpoints,
         default: "",
-        doc: "Where to ask for the other nodes if none of them answers at its last known address. List \
-              `cluster.listen` of some nodes, by host name or by an address that stays. Needed only if all nodes may \
-              get new addresses at once and `cluster.advertise` has no host names. This node itself may be in the \
-              list.",
+        doc: "Addresses to try if no peer answers at its last known address. List `cluster.listen` of some nodes, by \
+              host name or by an address that stays. Needed only if all nodes may get new addresses at once and \
+              `cluster.advertise` has no host names. This node itself may be in the list.",
     },
     Field {
         key: "cluster.shards",
@@ -291,8 +290,8 @@ pub const FIELDS: &[Field] = &[
         key: "outbound.ca",
         kind: Kind::Path,
         default: "",
-        doc: "PEM file with the certificates of authorities that these servers may use besides those that the system \
-              trusts. The node reads it when it starts.",
+        doc: "PEM file with more certificate authorities to trust for these requests, besides the system's. The node \
+              reads it when it starts.",
     },
     Field {
         key: "ingest.folder",
