@@ -1,8 +1,8 @@
-//! MQTT.js, with example programs of its users. Only the address is changed.
+//! Small programs with MQTT.js.
 
 use tokio::process::Command;
 
-use crate::harness::{Talker, connect, credentials, next_message, output, script, split, three, tool};
+use crate::harness::{Talker, connect, credentials, next_message, output, script, three, tool};
 
 fn node(program: &str) -> Command {
     let mut command = Command::new("node");
@@ -15,17 +15,15 @@ async fn t11_the_example_for_javascript_runs() {
     let cluster = three().await;
     let info = cluster.info();
     let (_, token) = &credentials(&cluster)[0];
-    let (host, port) = split(&info.node(2).mqtts);
     let said = output(
-        node("connect.js")
+        node("round_trip.cjs")
             .env("NODE_EXTRA_CA_CERTS", &info.ca)
-            .env("BROKER_URI", format!("mqtts://{host}"))
-            .env("BROKER_PORT", port)
-            .env("BROKER_TOKEN", token)
-            .env("BROKER_TOPIC", "hello/world"),
+            .env("MQTT_URL", format!("mqtts://{}", info.node(2).mqtts))
+            .env("MQTT_TOKEN", token)
+            .env("MQTT_TOPIC", "hello/world"),
     )
     .await;
-    assert!(said.contains("received a message: My first MQTT message"), "{said}");
+    assert!(said.contains("hello/world <- there and back"), "{said}");
 }
 
 #[tokio::test]
@@ -34,18 +32,16 @@ async fn t11_mqttjs_with_a_client_id_reaches_another_node() {
     let info = cluster.info();
     let [(id, token), other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
     let mut subscriber = connect(&cluster, 3, other).await;
-    subscriber.subscribe(&[("example-topic", rookery_broker::mqtt::codec::QoS::AtMostOnce)]).await.expect("subscribes");
-    let (host, port) = split(&info.node(1).mqtts);
+    subscriber.subscribe(&[("roll/call", rookery_broker::mqtt::codec::QoS::AtMostOnce)]).await.expect("subscribes");
     let mut first = Talker::start(
-        node("first.js")
+        node("impatient.cjs")
             .env("NODE_EXTRA_CA_CERTS", &info.ca)
-            .env("BROKER_URI", format!("mqtts://{host}"))
-            .env("BROKER_PORT", port)
-            .env("CLIENT_ID", id)
-            .env("BROKER_TOKEN", token),
+            .env("MQTT_URL", format!("mqtts://{}", info.node(1).mqtts))
+            .env("MQTT_CLIENT_ID", id)
+            .env("MQTT_TOKEN", token),
     );
-    first.line(&format!("received message on example-topic: message from {id}: hello at")).await;
+    first.line(&format!("roll/call <- {id} is here")).await;
     let (topic, text) = next_message(&mut subscriber).await;
-    assert_eq!(topic, "example-topic");
-    assert!(text.starts_with(&format!("message from {id}")), "{text}");
+    assert_eq!(topic, "roll/call");
+    assert_eq!(text, format!("{id} is here"));
 }

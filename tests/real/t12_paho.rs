@@ -1,4 +1,4 @@
-//! paho-mqtt for Python, with an example program of its users. Only the address is changed.
+//! A small program with paho-mqtt for Python.
 
 use tokio::process::Command;
 
@@ -12,13 +12,13 @@ async fn t12_the_example_for_python_runs() {
     let (host, port) = split(&info.node(3).mqtts);
     let said = output(
         Command::new(tool("venv/bin/python"))
-            .arg(script("pubsub.py"))
+            .arg(script("round_trip.py"))
             .env("SSL_CERT_FILE", &info.ca)
-            .env("BROKER_FQDN", host)
-            .env("BROKER_PORT", port)
-            .env("BROKER_TOKEN", token)
-            .env("BROKER_TOPIC", "hello/world"),
+            .env("MQTT_HOST", host)
+            .env("MQTT_PORT", port)
+            .env("MQTT_TOKEN", token)
+            .env("MQTT_TOPIC", "hello/world"),
     )
     .await;
-    assert!(said.contains("hello/world: b'Hello from Python and Pub/Sub!'"), "{said}");
+    assert!(said.contains("hello/world <- there and back"), "{said}");
 }

@@ -1,4 +1,4 @@
-//! The examples of the documentation for other languages than JavaScript (t11) and Python (t12).
+//! Small programs for Rust and for browsers. t11 has those for Node.js, and t12 the one for Python.
 
 use rookery_broker::mqtt::codec::QoS;
 use tokio::process::Command;
@@ -18,13 +18,12 @@ async fn t16_the_example_for_rust_runs() {
     let said = output(
         Command::new(built("example"))
             .env("SSL_CERT_FILE", &info.ca)
-            .env("BROKER_URI", format!("mqtts://{}", info.node(2).mqtts))
-            .env("BROKER_TOKEN", token)
-            .env("BROKER_TOPIC", "hello/world"),
+            .env("MQTT_URL", format!("mqtts://{}", info.node(2).mqtts))
+            .env("MQTT_TOKEN", token)
+            .env("MQTT_TOPIC", "hello/world"),
     )
     .await;
-    // The example prints the fields of the message, with the payload as numbers.
-    assert!(said.contains("topic: \"hello/world\""), "{said}");
+    assert!(said.contains("hello/world <- there and back"), "{said}");
 }
 
 #[tokio::test]
@@ -37,13 +36,13 @@ async fn t16_the_example_for_browsers_runs() {
             .arg(script("browser/run.js"))
             .env("NODE_PATH", tool("node/node_modules"))
             .env("NODE_EXTRA_CA_CERTS", &info.ca)
-            .env("BROKER_URL", format!("wss://{}", info.node(3).wss))
-            .env("BROKER_TOKEN", token)
-            .env("BROKER_TOPIC", "hello/world"),
+            .env("MQTT_URL", format!("wss://{}", info.node(3).wss))
+            .env("MQTT_TOKEN", token)
+            .env("MQTT_TOPIC", "hello/world"),
     );
-    browser.line("subscribed to hello/world").await;
+    browser.line("watching hello/world").await;
     let mut publisher = connect(&cluster, 1, other).await;
     publisher.publish("hello/world", "for the browser", QoS::AtLeastOnce, false).await.expect("is acknowledged");
-    browser.line(": for the browser").await;
+    browser.line("hello/world <- for the browser").await;
     browser.rest().await;
 }

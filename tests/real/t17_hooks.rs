@@ -1,4 +1,4 @@
-//! On-publish hooks: the Worker from Cloudflare's documentation, and the programs of our own page.
+//! On-publish hooks: a hook in the form of a Cloudflare Worker, and the programs of the guide.
 
 use std::fs;
 use std::path::Path;
@@ -7,11 +7,11 @@ use rookery::client::{Client, ClientError, Event, Scheme, message};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use tokio::process::Command;
 
-use crate::harness::{Running, Talker, connect, credentials, next_message, output, script, three, tool};
+use crate::harness::{Running, Talker, connect, credentials, next_message, script, three};
 use crate::t22_sessions::will;
 
 /// Puts the programs into `folder`. The page's verifier stands for the package that the Worker imports.
-async fn install(folder: &Path) {
+fn install(folder: &Path) {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/hooks.md");
     let page = fs::read_to_string(page).expect("the page");
     let programs = page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next());
@@ -27,10 +27,9 @@ async fn install(folder: &Path) {
     ] {
         fs::write(file, text).expect("is written");
     }
-    fs::copy(script("worker/serve.mjs"), folder.join("serve.mjs")).expect("is copied");
-    let mut strip_types = Command::new(tool("node/node_modules/esbuild/bin/esbuild"));
-    strip_types.arg(script("worker/example.ts")).arg(format!("--outfile={}", folder.join("example.mjs").display()));
-    output(&mut strip_types).await;
+    for file in ["serve.mjs", "stamp.mjs"] {
+        fs::copy(script("worker").join(file), folder.join(file)).expect("is copied");
+    }
 }
 
 /// Starts a hook, and returns its URL.
@@ -54,7 +53,7 @@ async fn update(cluster: &Running, node: u64, settings: &[&str]) {
 /// The topic of the subscriber's next message, which the Worker must have changed.
 async fn next_changed(subscriber: &mut Client) -> String {
     let (topic, text) = next_message(subscriber).await;
-    assert!(text.starts_with("replaced text payload at "), "{topic} got around the hook: {text}");
+    assert!(text.starts_with("stamped: "), "{topic} got around the hook: {text}");
     topic
 }
 
@@ -68,7 +67,7 @@ fn refused(published: Result<ReasonCode, ClientError>) -> ReasonCode {
 #[tokio::test]
 async fn t17_nobody_gets_a_message_that_the_hook_did_not_return() {
     let mut cluster = three().await;
-    install(cluster.folder()).await;
+    install(cluster.folder());
     let [first, second] = credentials(&cluster).try_into().expect("dev issues two credentials");
     let [third, fourth] =
         cluster.issue(2).await.expect("issues").into_iter().collect::<Vec<_>>().try_into().expect("two");
@@ -79,34 +78,34 @@ async fn t17_nobody_gets_a_message_that_the_hook_did_not_return() {
 
     let (_worker, url) = serve(&cluster, "serve.mjs").await;
     update(&cluster, 2, &["--on-publish-url", &url]).await;
-    for (client, topic) in [(&mut publisher, "test/topic/2"), (&mut doomed, "test/topic/3")] {
+    for (client, topic) in [(&mut publisher, "parcels/2"), (&mut doomed, "parcels/3")] {
         client.publish(topic, "plain", QoS::AtLeastOnce, true).await.expect("the hook lets it pass");
         assert_eq!(next_changed(&mut subscriber).await, topic);
     }
     let mut options = cluster.info().options(3, Scheme::Mqtt, &fourth.0, &fourth.1);
-    options.will = will("test/topic/will");
+    options.will = will("parcels/will");
     let _dying = Client::connect(&options).await.expect("connects");
     // The node dies while it waits for the hook. Another node publishes the will.
     for number in 0..200 {
-        doomed.start_publish(message("test/topic/flood", number.to_string(), QoS::AtLeastOnce)).expect("fits");
+        doomed.start_publish(message("parcels/flood", number.to_string(), QoS::AtLeastOnce)).expect("fits");
     }
     for _ in 0..20 {
         assert!(matches!(doomed.next().await, Ok(Event::Acked(_, ReasonCode::SUCCESS))));
     }
     cluster.kill(3).await.expect("is killed");
-    publisher.publish("test/topic/end", "plain", QoS::AtLeastOnce, false).await.expect("the hook lets it pass");
+    publisher.publish("parcels/end", "plain", QoS::AtLeastOnce, false).await.expect("the hook lets it pass");
     let (mut flood, mut others) = (0, Vec::new());
     while others.len() < 2 {
         match next_changed(&mut subscriber).await {
-            topic if topic == "test/topic/flood" => flood += 1,
+            topic if topic == "parcels/flood" => flood += 1,
             topic => others.push(topic),
         }
     }
     others.sort();
-    assert_eq!(others, ["test/topic/end", "test/topic/will"]);
+    assert_eq!(others, ["parcels/end", "parcels/will"]);
     assert!(flood >= 20, "only {flood} messages came, and 20 were acknowledged");
     let mut late = connect(&cluster, 2, &third).await;
-    late.subscribe(&[("test/topic/2", QoS::AtLeastOnce)]).await.expect("subscribes");
+    late.subscribe(&[("parcels/2", QoS::AtLeastOnce)]).await.expect("subscribes");
     next_changed(&mut late).await;
 
     let (hook, url) = serve(&cluster, "hook.mjs").await;

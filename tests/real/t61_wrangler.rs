@@ -1,11 +1,11 @@
-//! The page "Get started" of Cloudflare Pub/Sub, with the `wrangler` of that time. Each command calls another node.
+//! The `pubsub` commands of Cloudflare's `wrangler`. Each command calls another node.
 
 use std::path::PathBuf;
 
 use rookery_broker::mqtt::codec::ReasonCode;
 use tokio::process::Command;
 
-use crate::harness::{Running, Talker, connect, ended, folder, output, refusal, script, split, three, tool};
+use crate::harness::{Running, Talker, connect, ended, folder, output, refusal, script, three, tool};
 use crate::t21_revocation::jti;
 use crate::t60_rest::pointed;
 
@@ -43,7 +43,7 @@ impl Terminal {
             .env("WRANGLER_SEND_ERROR_REPORTS", "false")
             .env("npm_config_registry", "http://127.0.0.1:9");
         if self.commands == 1 {
-            // Then it asks the node for the account, as on the page.
+            // Then it asks the node for the account.
             command.env_remove("CLOUDFLARE_ACCOUNT_ID");
         }
         output(&mut command).await
@@ -58,60 +58,58 @@ fn tokens(said: &str) -> Vec<(String, String)> {
 }
 
 #[tokio::test]
-async fn t61_the_page_get_started_works_from_its_first_line_to_its_last() {
+async fn t61_wrangler_and_curl_administer_a_broker() {
     let mut page = Terminal::open().await;
-    let said = page.wrangler("pubsub namespace create my-namespace").await;
-    assert!(said.contains("Success! Created Pub/Sub Namespace my-namespace"), "{said}");
-    assert!(page.wrangler("pubsub namespace list").await.contains("my-namespace"));
-    assert!(page.wrangler("pubsub namespace describe my-namespace").await.contains("name: 'my-namespace'"));
-    let said = page.wrangler("pubsub broker create example-broker --namespace=my-namespace").await;
+    let said = page.wrangler("pubsub namespace create north-plant").await;
+    assert!(said.contains("Success! Created Pub/Sub Namespace north-plant"), "{said}");
+    assert!(page.wrangler("pubsub namespace list").await.contains("north-plant"));
+    assert!(page.wrangler("pubsub namespace describe north-plant").await.contains("name: 'north-plant'"));
+    let said = page.wrangler("pubsub broker create boiler-sensors --namespace=north-plant").await;
     for part in
-        ["name: 'example-broker'", "authType: 'TOKEN'", "expiration: null", "mqtts://example-broker.my-namespace."]
+        ["name: 'boiler-sensors'", "authType: 'TOKEN'", "expiration: null", "mqtts://boiler-sensors.north-plant."]
     {
         assert!(said.contains(part), "{part}: {said}");
     }
 
     let said =
-        page.wrangler("pubsub broker issue example-broker --namespace=my-namespace --number=2 --expiration=48h").await;
+        page.wrangler("pubsub broker issue boiler-sensors --namespace=north-plant --number=2 --expiration=48h").await;
     let [(id, token), (other, _)] = &tokens(&said)[..] else { panic!("{said}") };
     assert_ne!(id, other);
     let (mut client, _) = page.cluster.connect(1, id, token).await.expect("the credential is good");
     let jti = jti(token);
-    page.wrangler(&format!("pubsub broker revoke example-broker --namespace=my-namespace --jti={jti}")).await;
+    page.wrangler(&format!("pubsub broker revoke boiler-sensors --namespace=north-plant --jti={jti}")).await;
     assert_eq!(ended(&mut client).await, ReasonCode::NOT_AUTHORIZED);
     assert_eq!(refusal(page.cluster.connect(2, id, token).await), ReasonCode::NOT_AUTHORIZED);
-    let said = page.wrangler("pubsub broker show-revocations example-broker --namespace=my-namespace").await;
+    let said = page.wrangler("pubsub broker show-revocations boiler-sensors --namespace=north-plant").await;
     assert!(said.contains(&jti), "{said}");
-    page.wrangler(&format!("pubsub broker unrevoke example-broker --namespace=my-namespace --jti={jti}")).await;
+    page.wrangler(&format!("pubsub broker unrevoke boiler-sensors --namespace=north-plant --jti={jti}")).await;
     connect(&page.cluster, 3, &(id.clone(), token.clone())).await;
-    let said = page.wrangler("pubsub broker public-keys example-broker --namespace=my-namespace").await;
+    let said = page.wrangler("pubsub broker public-keys boiler-sensors --namespace=north-plant").await;
     assert_eq!(said.matches("crv: 'Ed25519'").count(), 2, "{said}");
-    let update = "pubsub broker update example-broker --namespace=my-namespace --expiration=7d --description=mine";
+    let update = "pubsub broker update boiler-sensors --namespace=north-plant --expiration=7d --description=mine";
     let said = page.wrangler(update).await;
     assert!(said.contains("expiration: 604800") && said.contains("description: 'mine'"), "{said}");
 
-    // The rest of the page is for the shell. Only the host and the names are others.
+    // A credential from `curl` admits an MQTT client.
     let node = page.turn();
-    let curl = "curl -s -H \"Authorization: Bearer ${CLOUDFLARE_API_TOKEN}\" -H \"Content-Type: application/json\" \
-                \"${CLOUDFLARE_API_BASE_URL}/accounts/${CLOUDFLARE_ACCOUNT_ID}/pubsub/namespaces/my-namespace/brokers/example-broker/credentials?type=TOKEN&topicAcl=#\"";
+    let curl = "curl --silent --header \"Content-Type: application/json\" --oauth2-bearer \"$CLOUDFLARE_API_TOKEN\" \
+                \"$CLOUDFLARE_API_BASE_URL/accounts/$CLOUDFLARE_ACCOUNT_ID/pubsub/namespaces/north-plant/brokers/boiler-sensors/credentials?type=TOKEN&topicAcl=#\"";
     let said = output(pointed(Command::new("bash").args(["-c", curl]), &page.cluster, node)).await;
     let said: serde_json::Value = serde_json::from_str(&said).expect("JSON");
     let (id, token) = said["result"].as_object().and_then(|all| all.iter().next()).expect("one credential");
     let info = page.cluster.info();
-    let (host, port) = split(&info.node(1).mqtts);
     let mut first = Talker::start(
         Command::new("node")
-            .arg(script("first.js"))
+            .arg(script("impatient.cjs"))
             .env("NODE_PATH", tool("node/node_modules"))
             .env("NODE_EXTRA_CA_CERTS", &info.ca)
-            .env("BROKER_URI", format!("mqtts://{host}"))
-            .env("BROKER_PORT", port)
-            .env("CLIENT_ID", id)
-            .env("BROKER_TOKEN", token.as_str().expect("a token")),
+            .env("MQTT_URL", format!("mqtts://{}", info.node(1).mqtts))
+            .env("MQTT_CLIENT_ID", id)
+            .env("MQTT_TOKEN", token.as_str().expect("a token")),
     );
-    first.line(&format!("received message on example-topic: message from {id}: hello at")).await;
+    first.line(&format!("roll/call <- {id} is here")).await;
 
-    page.wrangler("pubsub broker delete example-broker --namespace=my-namespace").await;
-    page.wrangler("pubsub namespace delete my-namespace").await;
-    assert!(!page.wrangler("pubsub namespace list").await.contains("my-namespace"));
+    page.wrangler("pubsub broker delete boiler-sensors --namespace=north-plant").await;
+    page.wrangler("pubsub namespace delete north-plant").await;
+    assert!(!page.wrangler("pubsub namespace list").await.contains("north-plant"));
 }

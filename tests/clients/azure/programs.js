@@ -1,7 +1,6 @@
-// Runs Azure's quickstarts and the SDKs for Python over TLS. ROOKERY_PYTHON is a Python that has the packages.
+// Runs two MQTT clients and Azure's SDKs for Python over TLS. ROOKERY_PYTHON is a Python that has the packages.
 const assert = require("node:assert/strict");
 const { spawn } = require("node:child_process");
-const { readFileSync } = require("node:fs");
 const { createInterface } = require("node:readline");
 const { test } = require("node:test");
 const { Inbox, dev, hub, node, rookery } = require("./support.js");
@@ -16,20 +15,22 @@ function start(t, program, ...words) {
   return async (wanted) => assert.ok(await lines.find((line) => line === null || line.includes(wanted)), `no line with ${wanted}`);
 }
 
-test("the quickstarts", async (t) => {
-  const made = await hub(t, "quickstart");
-  const reader = await made.json(1, { groups: ["group1"] });
-  const roles = ["--role", "webpubsub.sendToGroup.group1", "--role", "webpubsub.joinLeaveGroup.group2"];
-  const { token } = await rookery("hub", "token", "quickstart", "--client-protocol", "mqtt", ...roles);
-  const source = (name, host) =>
-    readFileSync(`${__dirname}/${name}`, "utf8").replace("<service_name>.webpubsub.azure.com", host).replace("<hub_name>", "quickstart").replace("<token>", token);
-  const [host, port] = node(3).wss.split(":");
-  const javascript = start(t, process.execPath, "-e", source("quickstart.js", node(2).wss));
-  const python = start(t, process.env.ROOKERY_PYTHON, "-W", "ignore", "-c", source("quickstart.py", host).replace("443\n", `${port}\n`));
-  await Promise.all([javascript("subscribe"), python("Received SUBACK")]);
-  for (const _ of [javascript, python]) assert.equal(atob((await reader.frames.next()).data), "Hello World!");
-  await made.service(1).group("group2").sendToAll("hi", { contentType: "text/plain" });
-  await Promise.all([javascript("group2 <Buffer 68 69>"), python("group2 b'hi'")]);
+test("MQTT.js and paho-mqtt, with a token in the URL", async (t) => {
+  const made = await hub(t, "plant");
+  const reader = await made.json(1, { groups: ["reports"] });
+  const roles = ["--role", "webpubsub.sendToGroup.reports", "--role", "webpubsub.joinLeaveGroup.orders"];
+  const { token } = await rookery("hub", "token", "plant", "--client-protocol", "mqtt", ...roles);
+  const url = (id) => `wss://${node(id).wss}/clients/mqtt/hubs/plant?access_token=${token}`;
+  const devices = [
+    start(t, process.execPath, `${__dirname}/device.cjs`, url(2)),
+    start(t, process.env.ROOKERY_PYTHON, `${__dirname}/device.py`, url(3)),
+  ];
+  for (const prints of devices) {
+    await prints("ready for orders");
+    assert.equal(atob((await reader.frames.next()).data), "on duty");
+  }
+  await made.service(1).group("orders").sendToAll("stop", { contentType: "text/plain" });
+  for (const prints of devices) await prints("orders <- stop");
 });
 
 test("the SDKs for Python", async (t) => {

@@ -1,4 +1,4 @@
-// Opens a page with example.js in a headless Chromium and prints the first two lines that the page logs.
+// Opens a page in a headless Chromium, runs watch.cjs in it, and prints the first two lines that the page logs.
 
 const crypto = require("node:crypto");
 const fs = require("node:fs");
@@ -7,14 +7,15 @@ const path = require("node:path");
 const tls = require("node:tls");
 const { once } = require("node:events");
 const { chromium } = require("playwright-core");
+const watch = require("./watch.cjs");
 
-const { BROKER_URL, BROKER_TOKEN, BROKER_TOPIC } = process.env;
+const { MQTT_URL, MQTT_TOKEN, MQTT_TOPIC } = process.env;
 const CHROMIUM = process.env.CHROMIUM ?? "/usr/bin/chromium";
 
 // Chromium accepts no file with certificate authorities. It gets the key of this server, which Node has checked against
 // NODE_EXTRA_CA_CERTS.
 async function keyOfServer() {
-  const { hostname, port } = new URL(BROKER_URL);
+  const { hostname, port } = new URL(MQTT_URL);
   const socket = tls.connect(Number(port), hostname);
   await once(socket, "secureConnect");
   const key = new crypto.X509Certificate(socket.getPeerCertificate().raw).publicKey;
@@ -26,9 +27,8 @@ async function keyOfServer() {
 async function servePage() {
   const files = {
     "/mqtt.js": path.join(path.dirname(require.resolve("mqtt/package.json")), "dist/mqtt.min.js"),
-    "/example.js": path.join(__dirname, "example.js"),
   };
-  const page = `<script src="/mqtt.js"></script><script src="/example.js"></script>`;
+  const page = `<script src="/mqtt.js"></script>`;
   const server = http.createServer((request, response) => {
     const file = files[request.url];
     response.setHeader("content-type", file ? "text/javascript" : "text/html");
@@ -64,14 +64,7 @@ async function main() {
   });
   page.on("pageerror", (error) => console.log(`error: ${error}`));
   await page.goto(await servePage());
-  await page.evaluate(
-    ([url, token, name]) => {
-      window.jwt = token;
-      window.topic = name;
-      example(url);
-    },
-    [BROKER_URL, BROKER_TOKEN, BROKER_TOPIC],
-  );
+  await page.evaluate(watch, { url: MQTT_URL, token: MQTT_TOKEN, filter: MQTT_TOPIC });
   await done;
   await browser.close();
 }

@@ -1,51 +1,31 @@
-// A common paho-mqtt example for Rust, as its users have it.
+//! Sends a message to itself with the blocking client of paho-mqtt, and prints it. The CONNECT has a password, but
+//! neither a user name nor a client ID.
 
-use paho_mqtt::*;
-use std::thread;
+use paho_mqtt::{
+    Client, ConnectOptionsBuilder, CreateOptionsBuilder, DisconnectOptions, MQTT_VERSION_5, Message, SslOptions,
+};
 
-fn main() {
-    // Specify MQTT broker hostname: <broker name>.<namespace>.cloudflarepubsub.com
-    let uri = std::env::var("BROKER_URI").expect("URI must be set");
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
 
-    // Your JWT token
-    let jwt = std::env::var("BROKER_TOKEN").expect("JWT must be set");
+fn connected() -> paho_mqtt::Result<Client> {
+    let server = CreateOptionsBuilder::new().server_uri(variable("MQTT_URL")).mqtt_version(MQTT_VERSION_5).finalize();
+    let device = Client::new(server)?;
+    let mut login = ConnectOptionsBuilder::new();
+    login.ssl_options(SslOptions::default()).clean_start(true).password(variable("MQTT_TOKEN"));
+    device.connect(login.finalize())?;
+    Ok(device)
+}
 
-    // Specify a topic name
-    let topic = std::env::var("BROKER_TOPIC").expect("Topic must be set");
-
-    // Configure the MQTT client
-    let client_opts = CreateOptionsBuilder::new().mqtt_version(MQTT_VERSION_5).server_uri(uri).finalize();
-
-    // Connect options
-    let options =
-        ConnectOptionsBuilder::new().ssl_options(SslOptions::default()).clean_start(true).password(jwt).finalize();
-
-    // Create the MQTT client
-    let cli = Client::new(client_opts).expect("Error creating client");
-
-    // Connect to your broker
-    cli.connect(options).expect("Error connecting to broker");
-
-    // Message receiver
-    let rx = cli.start_consuming();
-
-    // Subscribe to a topic
-    cli.subscribe(&topic, 0).expect("Error subscribing to topic");
-
-    // Start waiting for messages
-    let reader = thread::spawn(move || match rx.recv().expect("Error receiving message") {
-        Some(message) => {
-            println!("{:?}", message);
-        }
-        None => {}
-    });
-
-    // Publish a message!
-    cli.publish(Message::new(topic, "My first MQTT message", 0)).expect("Error publishing");
-
-    // Wait until we have received our message
-    let _ = reader.join();
-
-    // Good-Bye
-    cli.disconnect(DisconnectOptions::default()).expect("Error disconnecting");
+fn main() -> paho_mqtt::Result<()> {
+    let topic = variable("MQTT_TOPIC");
+    let device = connected()?;
+    let inbox = device.start_consuming();
+    device.subscribe(&topic, 0)?;
+    device.publish(Message::new(topic, "there and back", 0))?;
+    let echo = inbox.recv().ok().flatten().expect("the connection lasts until the message is back");
+    println!("{} <- {}", echo.topic(), String::from_utf8_lossy(echo.payload()));
+    device.disconnect(DisconnectOptions::default())?;
+    Ok(())
 }

@@ -1,10 +1,6 @@
-// Serves the Worker in example.mjs as Cloudflare's platform does, and prints its URL.
+// Serves the Worker in stamp.mjs as Cloudflare's platform does, and prints its URL.
 import { createServer } from "node:http";
-import worker from "./example.mjs";
-
-const print = console.log;
-// The Worker prints each message, and nobody reads that.
-console.log = () => {};
+import worker from "./stamp.mjs";
 
 const server = createServer({ keepAliveTimeout: 90_000 }, async (incoming, outgoing) => {
   const body = Buffer.concat(await incoming.toArray());
@@ -13,4 +9,4 @@ const server = createServer({ keepAliveTimeout: 90_000 }, async (incoming, outgo
   outgoing.writeHead(response.status, Object.fromEntries(response.headers));
   outgoing.end(await response.text());
 });
-server.listen(0, "127.0.0.1", () => print(`http://127.0.0.1:${server.address().port}`));
+server.listen(0, "127.0.0.1", () => console.log(`http://127.0.0.1:${server.address().port}`));
