@@ -1,6 +1,12 @@
 //! The client libraries under test, and what each of them cannot do.
 
+mod examples;
+mod matrix;
+mod mosquitto;
+mod mqttjs;
+mod own_client;
 pub mod page;
+mod paho;
 
 use std::path::Path;
 

@@ -1,0 +1,11 @@
+//! Nodes that join, stop, die and are removed.
+
+mod every_shard;
+mod joining;
+mod kill_each;
+mod leader_killed;
+mod region_lost;
+mod removed_node;
+mod restart;
+mod stale_copy;
+mod stopped_nodes;

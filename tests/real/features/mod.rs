@@ -1,0 +1,8 @@
+//! What a broker offers besides MQTT.
+
+mod events;
+mod hooks;
+mod http;
+mod hubs;
+pub mod ingest;
+mod push;

@@ -1,0 +1,8 @@
+//! MQTT across nodes.
+
+pub mod bad_packets;
+mod retained;
+pub mod sessions;
+mod shared_subscriptions;
+mod system_topics;
+mod takeover;

@@ -1,0 +1,151 @@
+//! New clusters with the data of an old one: from a backup, and from the last remaining node.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+use rookery::client::{Client, Scheme};
+use rookery_broker::mqtt::codec::QoS;
+use rookery_jepsen::Cluster;
+use rookery_jepsen::cluster::until;
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+use crate::harness::{PROGRAM, connect, credentials, folder, free_address, next_message, output, run, three};
+use crate::mqtt::sessions::{session, settled};
+use crate::operations::bad_start::settings;
+
+/// Queues a message for a session on node `id`, and retains another one.
+async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), other: &(String, String)) {
+    let (mut held, _) = session(cluster, id, who, |_| {}).await;
+    held.subscribe(&[("news/+", QoS::AtLeastOnce)]).await.expect("subscribes");
+    settled(&mut held).await;
+    drop(held);
+    let mut publisher = connect(cluster, id, other).await;
+    publisher.publish("news/a", "queued", QoS::AtLeastOnce, false).await.expect("is acknowledged");
+    publisher.publish("state", "kept", QoS::AtLeastOnce, true).await.expect("is acknowledged");
+}
+
+/// Checks that the returning client gets both.
+async fn finds_messages(held: &mut Client) {
+    assert_eq!(next_message(held).await, ("news/a".into(), "queued".into()));
+    held.subscribe(&[("state", QoS::AtLeastOnce)]).await.expect("subscribes");
+    assert_eq!(next_message(held).await, ("state".into(), "kept".into()));
+}
+
+#[tokio::test]
+async fn a_new_cluster_goes_on_with_a_backup() {
+    let mut cluster = three().await;
+    let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
+    leave_messages(&cluster, 2, who, other).await;
+    let folder = folder();
+    fs::create_dir_all(&folder).expect("is made");
+    let backup = folder.join("cluster.backup");
+    let file = backup.display().to_string();
+    let made = async || cluster.cli(3, &["cluster", "backup", &file]).await.is_ok();
+    until("a backup is made", made).await.unwrap_or_else(|error| panic!("{error}"));
+    assert_eq!(fs::metadata(&backup).expect("is there").permissions().mode() & 0o777, 0o600);
+    assert!(cluster.cli(3, &["cluster", "backup", &file]).await.is_err(), "no file is replaced");
+    cluster.stop().await.expect("stops");
+
+    let mqtt = free_address();
+    let config = settings(&folder, &mqtt.to_string(), "off");
+    let restore = |file: &str| {
+        let mut command = Command::new(PROGRAM);
+        command.args(["cluster", "restore", file, "--config", &config]);
+        command
+    };
+    let (whole, cut) = (fs::read(&backup).expect("reads"), folder.join("cut").display().to_string());
+    fs::write(&cut, &whole[..whole.len() - 1]).expect("is written");
+    let refused = run(&mut restore(&cut)).await;
+    assert!(!refused.status.success() && said(&refused).contains("the backup is incomplete"), "{refused:?}");
+    assert!(!folder.join("data").exists(), "nothing was changed");
+    output(&mut restore(&file)).await;
+    let mut node =
+        Command::new(PROGRAM).args(["serve", "--config", &config]).kill_on_drop(true).spawn().expect("starts");
+    let authority = |data: &Path| fs::read_to_string(data.join("pki/ca.crt")).expect("reads");
+    let old = fs::read_to_string(&cluster.info().ca).expect("reads");
+    assert_eq!(authority(&folder.join("data")), old, "clients need no new file");
+    let renewed = folder.join("renewed");
+    output(restore(&file).args(["--new-authority", "--node-data-dir"]).arg(&renewed)).await;
+    assert_ne!(authority(&renewed), old);
+    let at_new = |options: &mut rookery::client::Options| {
+        options.url = format!("mqtt://{mqtt}").parse().expect("an address");
+    };
+    let (mut held, connack) = session(&cluster, 1, who, at_new).await;
+    assert!(connack.session_present);
+    finds_messages(&mut held).await;
+    let refused = run(&mut restore(&file)).await;
+    assert!(said(&refused).contains("belongs to a node"), "{refused:?}");
+    node.kill().await.expect("ends");
+    an_interrupted_recovery_goes_on(&folder.join("other"), &backup).await;
+    fs::remove_dir_all(&folder).expect("goes");
+}
+
+/// The recovery was interrupted because the disk was full. The old data had already been moved aside.
+async fn an_interrupted_recovery_goes_on(folder: &Path, backup: &Path) {
+    let data = folder.join("data");
+    fs::create_dir_all(data.join("retained")).expect("is made");
+    fs::copy(backup, data.join("recovery.backup")).expect("is copied");
+    let config = settings(folder, &free_address().to_string(), "off");
+    for command in [&["serve"][..], &["cluster", "init"]] {
+        let refused = run(Command::new(PROGRAM).args(command).args(["--config", &config])).await;
+        assert!(said(&refused).contains("was interrupted: run `rookery cluster recover"), "{refused:?}");
+    }
+    let recovered = recover(Path::new(&config), "").await;
+    assert!(recovered.status.success() && said(&recovered).contains("1 brokers"), "{recovered:?}");
+    assert!(data.join("node.json").exists() && !data.join("recovery.backup").exists());
+}
+
+fn said(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
+
+/// Runs `cluster recover` and answers its question.
+async fn recover(config: &Path, answer: &str) -> Output {
+    let mut command = Command::new(PROGRAM);
+    command.args(["cluster", "recover", "--force", "--config"]).arg(config).kill_on_drop(true);
+    let mut child =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("starts");
+    child.stdin.take().expect("piped").write_all(answer.as_bytes()).await.expect("is read");
+    child.wait_with_output().await.expect("ends")
+}
+
+#[tokio::test]
+async fn the_last_node_founds_a_new_cluster_with_what_it_has() {
+    let mut cluster = three().await;
+    // `restart` connects with the first credential to see whether the node serves. So the session must belong to the
+    // second one.
+    let [other, who] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
+    leave_messages(&cluster, 3, who, other).await;
+    let config = cluster.folder().join("node-3.toml");
+    let running = recover(&config, "yes\n").await;
+    assert!(!running.status.success() && said(&running).contains("in use"), "{running:?}");
+    for node in [1, 2] {
+        cluster.kill(node).await.expect("dies");
+    }
+    cluster.terminate(3).await.expect("ends");
+    let declined = recover(&config, "\n").await;
+    assert!(!declined.status.success() && said(&declined).contains("nothing was changed"), "{declined:?}");
+    let recovered = recover(&config, "yes\n").await;
+    assert!(recovered.status.success(), "{recovered:?}");
+    assert!(said(&recovered).contains("node-3, it had: node-1, node-2"), "{recovered:?}");
+    cluster.restart(3).await.expect("serves alone");
+    // The client trusts the old `ca.crt`.
+    let url = cluster.info().options(3, Scheme::Mqtts, "", "").url;
+    let (mut held, connack) = session(&cluster, 3, who, |options| options.url = url.clone()).await;
+    assert!(connack.session_present);
+    finds_messages(&mut held).await;
+
+    // An old node comes back. It has a certificate of the same authority, and the same number as the new node.
+    let log = fs::File::create(cluster.folder().join("node-1.log")).expect("is made");
+    let mut old = Command::new(PROGRAM);
+    old.args(["serve", "--config"]).arg(cluster.folder().join("node-1.toml")).stderr(log).kill_on_drop(true);
+    let _old = old.spawn().expect("starts");
+    let stays_out = async || cluster.log(1).contains("another node or program answers there");
+    until("the old node is turned away", stays_out).await.unwrap_or_else(|error| panic!("{error}"));
+    let status = cluster.status(3).await.expect("answers");
+    assert!(status.groups.iter().all(|group| group.voters == [1] && group.leader == Some(1)), "{status:?}");
+    held.ping().await.expect("the connection holds");
+}

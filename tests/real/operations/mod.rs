@@ -1,0 +1,7 @@
+//! Starting a node, its listeners and its log, and backups.
+
+mod backup;
+pub mod bad_start;
+mod dev_folder;
+mod listeners;
+mod log;

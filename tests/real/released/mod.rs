@@ -1,0 +1,204 @@
+//! This release opens the data of each earlier one. In each folder of `released/`, `data.tar.gz` is a data folder that
+//! the release's `rookery dev` wrote, `expect.json` lists the content, and `surface.json` lists the commands, settings and
+//! other names that its users could use.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_jepsen::Cluster;
+use rookery_jepsen::cluster::until;
+use serde_json::Value;
+use tokio::process::Command;
+
+use crate::features::ingest::{http, post};
+use crate::harness::{PROGRAM, connect, folder, free_address, get, next_message, output, refusal, split, start_in};
+use crate::mqtt::sessions::session;
+
+const NODES: [u64; 3] = [1, 2, 3];
+
+fn released(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real/released").join(name)
+}
+
+fn json(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+fn read_json(name: &str) -> Value {
+    json(&fs::read_to_string(released(name)).expect("reads"))
+}
+
+/// Opens the data of `release`, and runs `check` on the cluster with the release's `expect.json`. The nodes start a year
+/// after the data was written, so their certificates have ended meanwhile.
+async fn opens_a_year_later(release: &str, check: impl AsyncFnOnce(&Cluster, &Value)) {
+    let base = folder();
+    let (archive, data) = (released(&format!("{release}/data.tar.gz")), base.join("data"));
+    fs::create_dir_all(&data).expect("is made");
+    output(Command::new("python3").args(["-m", "tarfile", "-e"]).args([&archive, &data])).await;
+    choose_free_ports(&data, &base);
+    let certificates = || NODES.map(|node| fs::read(data.join(format!("node-{node}/pki/node.crt"))).expect("reads"));
+    let ended = certificates();
+    let program = a_year_ahead(&base).await;
+
+    let cluster = start_in(&program, &data, 3).await;
+    check(&cluster, &read_json(&format!("{release}/expect.json"))).await;
+    names_are_as_they_were(&cluster, release).await;
+    let renewed = async || certificates().iter().zip(&ended).all(|(now, was)| now != was);
+    until("all nodes have new certificates", renewed).await.unwrap_or_else(|error| panic!("{error}"));
+    drop(cluster);
+    fs::remove_dir_all(&base).expect("goes");
+}
+
+#[tokio::test]
+async fn the_data_of_0_0_1_opens() {
+    let check = async |cluster: &Cluster, expected: &Value| {
+        administration_is_as_it_was(cluster, expected).await;
+        clients_go_on(cluster, &expected["credentials"]).await;
+    };
+    opens_a_year_later("0.0.1", check).await;
+}
+
+#[tokio::test]
+async fn the_data_and_the_backup_of_0_1_0_open() {
+    let check = async |cluster: &Cluster, expected: &Value| {
+        for (command, was) in expected["commands"].as_object().expect("answers by command") {
+            says(cluster, 1, &command.split(' ').collect::<Vec<_>>(), was).await;
+        }
+        sessions_have_their_queues(cluster, &expected["credentials"]).await;
+        let secret = |name: &str| expected[name].as_str().expect("a secret");
+        let (rest, web) = (&cluster.info().node(2).rest, http());
+        let asked = web.get(format!("http://{rest}/client/v4/accounts")).bearer_auth(secret("viewer"));
+        assert_eq!(asked.send().await.expect("answers").status(), 200);
+        assert_eq!(post(rest, secret("ingest_key"), "{}").await, 202);
+
+        let (backup, restored) = (cluster.folder().join("backup"), cluster.folder().join("restored"));
+        let mut restore = Command::new(PROGRAM);
+        restore.args(["cluster", "restore"]).arg(backup).arg("--node-data-dir").arg(restored);
+        output(restore.args(["--cluster-listen", &free_address().to_string()])).await;
+    };
+    opens_a_year_later("0.1.0", check).await;
+}
+
+async fn sessions_have_their_queues(cluster: &Cluster, credentials: &Value) {
+    let who = |client: &str| (client.to_owned(), credentials[client].as_str().expect("a credential").to_owned());
+    for (node, client) in [(1, "dash"), (3, "dash2")] {
+        let (mut client, connack) = session(cluster, node, &who(client), |_| {}).await;
+        assert!(connack.session_present);
+        for n in 0..30 {
+            assert_eq!(next_message(&mut client).await, (format!("alerts/{}", n % 3), format!("alarm {n}")));
+        }
+    }
+    let mut with_password = connect(cluster, 2, &who("plug")).await;
+    with_password.subscribe(&[("config/#", QoS::AtLeastOnce)]).await.expect("subscribes");
+    assert_eq!(next_message(&mut with_password).await, ("config/äöü".into(), "Grüße".into()));
+    let (gone, token) = who("gone");
+    assert_eq!(refusal(cluster.connect(2, &gone, &token).await), ReasonCode::NOT_AUTHORIZED);
+}
+
+/// Gives each node free ports, because other programs may use its old ones. The nodes then find each other through the
+/// first one. `base` stands for the folder in which the data was written.
+fn choose_free_ports(data: &Path, base: &Path) {
+    let mut first = None;
+    for node in NODES {
+        let file = data.join(format!("node-{node}.toml"));
+        let mut settings = String::new();
+        for line in fs::read_to_string(&file).expect("reads").replace("@HERE@", &base.to_string_lossy()).lines() {
+            let Some((key, _)) = line.split_once(" = \"127.0.0.1:") else {
+                settings += &format!("{line}\n");
+                continue;
+            };
+            let address = free_address();
+            settings += &format!("{key} = \"{address}\"\n");
+            if key == "listen" {
+                settings += &format!("seeds = [\"{}\"]\n", first.get_or_insert(address));
+            }
+        }
+        fs::write(&file, settings).expect("writes");
+    }
+}
+
+/// The program, as it runs on a machine whose clock is a year ahead.
+async fn a_year_ahead(folder: &Path) -> PathBuf {
+    let (clock, program) = (folder.join("later.so"), folder.join("rookery"));
+    output(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&clock, &released("later.c")])).await;
+    // A shell writes it: while this process had the file open, it could not be run.
+    let script = r#"printf '#!/bin/sh\nLD_PRELOAD="%s" exec "%s" "$@"\n' "$1" "$2" > "$3" && chmod +x "$3""#;
+    output(Command::new("sh").args(["-c", script, "sh"]).args([&clock, Path::new(PROGRAM), &program])).await;
+    program
+}
+
+/// Whether `now` has all that `was` had. There may be more.
+fn includes(now: &Value, was: &Value) -> bool {
+    match (now, was) {
+        (Value::Object(now), Value::Object(was)) => {
+            was.iter().all(|(key, was)| now.get(key).is_some_and(|now| includes(now, was)))
+        }
+        (Value::Array(now), Value::Array(was)) => was.iter().all(|was| now.iter().any(|now| includes(now, was))),
+        _ => now == was,
+    }
+}
+
+async fn says(cluster: &Cluster, node: u64, command: &[&str], was: &Value) {
+    let said = cluster.cli(node, &[command, &["--output", "json"]].concat()).await.expect("answers");
+    assert!(includes(&json(&said), was), "{command:?} says {said}\nbut it was {was:#}");
+}
+
+async fn administration_is_as_it_was(cluster: &Cluster, expected: &Value) {
+    let check = async |node, command: &[&str], was: &Value| says(cluster, node, command, was).await;
+    check(1, &["namespace", "list"], &expected["namespaces"]).await;
+    for broker in expected["brokers"].as_array().expect("a list") {
+        let [name, namespace] = ["name", "namespace"].map(|key| broker[key].as_str().expect("a name"));
+        let mut broker = broker.clone();
+        let (_, port) = split(&cluster.info().node(2).mqtts);
+        broker["endpoint"] = format!("mqtts://{name}.{namespace}.rookery.localhost:{port}").into();
+        check(2, &["broker", "describe", name, "--namespace", namespace], &broker).await;
+    }
+    check(3, &["broker", "show-revocations", "prod", "--namespace", "acme"], &expected["revocations"]).await;
+    check(1, &["broker", "public-keys", "prod", "--namespace", "acme"], &expected["keys"]).await;
+}
+
+async fn clients_go_on(cluster: &Cluster, tokens: &Value) {
+    let who = |client: &str| (client.to_owned(), tokens[client].as_str().expect("a token").to_owned());
+    let (mut dash, connack) = session(cluster, 1, &who("dash"), |_| {}).await;
+    // Release 0.0.1 lost open handshakes when it stopped. One subscription is at QoS 2, so the session begins anew
+    // (P5).
+    assert!(!connack.session_present);
+    dash.subscribe(&[("alerts/#", QoS::AtLeastOnce)]).await.expect("subscribes");
+    let mut meter = connect(cluster, 3, &who("meter-1")).await;
+    meter.publish("alerts/fire/1", "live", QoS::AtLeastOnce, false).await.expect("is acknowledged");
+    assert_eq!(next_message(&mut dash).await, ("alerts/fire/1".into(), "live".into()));
+
+    // They come in the order of their topics, so the deleted one would come in the middle.
+    let mut meter = connect(cluster, 2, &who("meter-2")).await;
+    meter.subscribe(&[("site/+/power", QoS::AtLeastOnce)]).await.expect("subscribes");
+    for (site, power) in [(0, "0"), (1, "100"), (3, "300"), (4, "400")] {
+        assert_eq!(next_message(&mut meter).await, (format!("site/{site}/power"), power.into()));
+    }
+    meter.subscribe(&[("config/#", QoS::AtLeastOnce)]).await.expect("subscribes");
+    assert_eq!(next_message(&mut meter).await, ("config/äöü".into(), "Grüße".into()));
+
+    let mut narrow = connect(cluster, 1, &who("narrow")).await;
+    narrow.subscribe(&[("down/1", QoS::AtLeastOnce)]).await.expect("its token allows that");
+    narrow.subscribe(&[("site/1/power", QoS::AtLeastOnce)]).await.expect_err("its token does not allow that");
+    let (gone, token) = who("gone");
+    assert_eq!(refusal(cluster.connect(2, &gone, &token).await), ReasonCode::NOT_AUTHORIZED);
+}
+
+/// Metrics, routes, and the fields that `dev --output json` prints; a test of the command line compares the other names.
+async fn names_are_as_they_were(cluster: &Cluster, release: &str) {
+    let api = http().get(format!("http://{}/client/v4/openapi.json", cluster.info().node(1).rest)).send().await;
+    let api: Value = api.expect("answers").json().await.expect("is JSON");
+    let metrics = get(&cluster.info().nodes[0].http, "/metrics").await.expect("answers");
+    let info = json(&fs::read_to_string(cluster.folder().join("dev.json")).expect("reads"));
+    let there = |name: &str| match name.split(' ').collect::<Vec<_>>()[..] {
+        ["metric", name, kind] => metrics.lines().any(|line| line == format!("# TYPE {name} {kind}")),
+        ["route", method, path] => api["paths"][path].get(method.to_lowercase()).is_some(),
+        ["dev", "nodes", field] => info["nodes"][0].get(field).is_some(),
+        ["dev", field] => info.get(field).is_some(),
+        _ => true,
+    };
+    let mut gone: Vec<String> = serde_json::from_value(read_json(&format!("{release}/surface.json"))).expect("a list");
+    gone.retain(|name| !there(name));
+    assert!(gone.is_empty(), "gone since {release}: {gone:#?}");
+}
