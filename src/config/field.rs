@@ -164,12 +164,12 @@ impl Kind {
         match self {
             Kind::Text => "a text".into(),
             Kind::Path => "a path".into(),
-            Kind::Domain => "a domain name in lower case".into(),
+            Kind::Domain => "a name of lower-case letters, digits, hyphens and dots".into(),
             Kind::Integer { min, max, unit } => format!("a number of {unit} from {min} to {max}"),
-            Kind::Address => "an address such as 127.0.0.1:7947 or [::]:7947".into(),
-            Kind::Listener => "an address such as 0.0.0.0:8883 or [::]:8883, or \"off\"".into(),
+            Kind::Address => "an address such as 127.0.0.1:PORT or [::]:PORT".into(),
+            Kind::Listener => "an address such as 0.0.0.0:PORT or [::]:PORT, or \"off\"".into(),
             Kind::Listeners => format!(
-                "a list of up to {MAX_LISTED} addresses such as 0.0.0.0:8883 or [::]:8883 (an array, or a text with \
+                "a list of up to {MAX_LISTED} addresses such as 0.0.0.0:PORT or [::]:PORT (an array, or a text with \
                  commas), or \"off\""
             ),
             Kind::Networks => {

@@ -12,8 +12,8 @@ const HEAD: &str = "\
 
 A node reads its settings from one TOML file (`rookery serve --config FILE`), from environment variables and from
 flags. A flag overrides the environment, which overrides the file, which overrides the default. An unknown key is
-refused. `rookery config check FILE` checks whether a node on this machine could start with that file. It reports what is
-wrong, lists the settings that differ from their defaults, and changes nothing.
+refused. `rookery config check FILE` tests whether a node on this machine could start. The command reports errors, lists the
+settings that differ from their defaults, and changes nothing.
 
 The setting `key` of `[section]` is the variable `ROOKERY_SECTION_KEY` and the flag `--section-key`.
 ";
