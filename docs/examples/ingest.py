@@ -5,6 +5,7 @@ import json
 import sys
 
 from paho.mqtt import client as mqtt
+from paho.mqtt.reasoncodes import ReasonCode
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("key", help="a key of the ingest")
@@ -13,20 +14,20 @@ parser.add_argument("port", nargs="?", type=int, default=8884)
 arguments = parser.parse_args()
 
 
-def connected(device, _userdata, _flags, reason, _properties):
+def connected(device: mqtt.Client, _userdata: object, _flags: object, reason: ReasonCode, _properties: object) -> None:
     if reason.is_failure:
         sys.exit(f"the node refused the connection: {reason}")
     device.publish("sensors/temperature", json.dumps({"device_id": "sensor-42", "temp": 22.5}), qos=1)
 
 
-def acknowledged(device, _userdata, _mid, reason, _properties):
+def acknowledged(device: mqtt.Client, _userdata: object, _mid: int, reason: ReasonCode, _properties: object) -> None:
     if reason.is_failure:
         sys.exit(f"the node refused the reading: {reason}")
     device.on_disconnect = None
     device.disconnect()
 
 
-def lost(_device, _userdata, _flags, reason, _properties):
+def lost(_device: mqtt.Client, _userdata: object, _flags: object, reason: ReasonCode, _properties: object) -> None:
     sys.exit(f"the connection ended before the reading was acknowledged: {reason}")
 
 
