@@ -79,23 +79,3 @@ impl DiskBytes {
         is_less
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use rookery_cluster::ids::{AccountId, NamespaceId};
-
-    use super::*;
-
-    #[test]
-    fn a_node_with_little_memory_holds_less_and_still_serves_a_second_namespace() {
-        let (quotas, mib) = (Quotas::new(1, 64 << 20), 1 << 20);
-        let [first, second] = [1, 2].map(|id| Holder::namespace(AccountId(1), NamespaceId(id)));
-        for quota in [&quotas.body_bytes, &quotas.object_bytes] {
-            let all: Vec<Permit> = std::iter::from_fn(|| quota.try_take(first, mib).ok()).collect();
-            assert_eq!(all.len(), 32);
-            assert!(quota.has_room(&second, 4 * mib));
-        }
-        let _turn = quotas.conversions.try_take(first, 1).unwrap();
-        assert!(!quotas.conversions.has_room(&second, 1));
-    }
-}

@@ -77,6 +77,19 @@ fn a_full_disk_and_a_failed_sync_refuse_requests_and_delay_messages() {
 }
 
 #[test]
+fn a_node_with_little_memory_holds_fewer_bodies_and_still_delivers() {
+    let world = World::new(|_| {});
+    let (run, body) = (world.start_within(1, &MemDisk::new(1), 64 << 20), vec![b' '; MAX_BODY_BYTES]);
+    let request = || run.log().request().and_then(|mut request| request.extend(&body).map(|()| request));
+    let held: Vec<_> = std::iter::repeat_with(request).take(100).map_while(Result::ok).collect();
+    assert_eq!(held.len(), 8, "half of the node's memory");
+    drop(held);
+    assert_eq!(run.post("after"), Ok(()));
+    run.stop();
+    assert_eq!(world.delivered(), ["after"]);
+}
+
+#[test]
 fn while_the_disk_hangs_nothing_is_acknowledged_and_memory_is_bounded() {
     let world = World::new(|_| {});
     let (run, hangs) = (world.start(1, &MemDisk::new(1)), world.disk_works.lock());

@@ -102,6 +102,11 @@ impl World {
     }
 
     pub fn start(&self, node: u64, disk: &MemDisk) -> Run {
+        self.start_within(node, disk, u64::MAX)
+    }
+
+    /// A node with so many bytes for each kind of transfer.
+    pub fn start_within(&self, node: u64, disk: &MemDisk, transfer_bytes: u64) -> Run {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("starts");
         self.facts.lock().lives += 1;
@@ -112,7 +117,7 @@ impl World {
             region: "r".into(),
             folder: FOLDER.into(),
             backlog_bytes: 4096,
-            transfer_bytes: u64::MAX,
+            transfer_bytes,
             disk: Arc::new(disk.clone()),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),
