@@ -25,6 +25,7 @@ mod clients;
 
 mod datagrams;
 mod disk_space;
+mod disk_watch;
 mod distant;
 mod error;
 mod figures;

@@ -57,7 +57,8 @@ impl Links {
             let fault = fault.or_else(|| blocked.contains(&to).then_some(Fault::Udp))?;
             Some(BrokenLink { to, address: self.peers.address(to)?, fault })
         };
-        Report { links: view.nodes().filter_map(|node| link(node.id)).collect(), unserved: self.shards.unserved() }
+        let links = view.nodes().filter_map(|node| link(node.id)).collect();
+        Report { links, unserved: self.shards.unserved(), disk_hangs: self.shards.disk_hangs() }
     }
 
     /// The reports of this node and of the other live ones; `None` for a node that does not answer.

@@ -15,6 +15,7 @@ use rookery_cluster::metadata::{Metadata, State};
 use rookery_raft::{GroupConfig, Groups, Leader};
 use tokio::time::sleep;
 
+use super::disk_watch::DiskWatch;
 use super::stores::Stores;
 
 /// How often this node looks for the leaders that none of its replicas hears.
@@ -37,6 +38,7 @@ pub struct Shards {
     started: Moment,
     /// When each shard's leader was last heard.
     heard: Mutex<BTreeMap<GroupId, Moment>>,
+    disk: Mutex<DiskWatch>,
 }
 
 impl Shards {
@@ -57,6 +59,7 @@ impl Shards {
             stores: stores.clone(),
             started: clock.now(),
             heard: Mutex::default(),
+            disk: Mutex::default(),
         })
     }
 
@@ -66,6 +69,11 @@ impl Shards {
         let lately = |group: &GroupId| heard.get(group).is_some_and(|at| now.since(*at) < UNSERVED_AFTER);
         let groups = self.metadata.view().shard_groups();
         groups.filter(|group| !lately(group) && !self.groups.hears_leader(*group)).collect()
+    }
+
+    /// Whether the disk finishes none of the writes of this node's replicas.
+    pub fn disk_hangs(&self) -> bool {
+        self.disk.lock().hangs()
     }
 
     /// Whether this node has just started, and has yet to find the leader of one of the `unserved` shards.
@@ -98,6 +106,7 @@ impl Shards {
                     self.found(group, leader).await;
                 }
                 () = &mut pause => {
+                    self.watch_disk();
                     for group in self.to_search() {
                         if !searched.contains(&group) {
                             searched.push(group);
@@ -110,6 +119,17 @@ impl Shards {
                     pause.set(sleep(now.next(every).lazily().since(now)));
                 }
             }
+        }
+    }
+
+    fn watch_disk(&self) {
+        let (log, mut disk) = (self.stores.shards.stats(), self.disk.lock());
+        match disk.update(self.clock.now(), &log).then(|| disk.hangs()) {
+            Some(true) => {
+                tracing::error!("the disk hangs, so this node's replicas store nothing; repair it, or remove the node")
+            }
+            Some(false) => tracing::info!("the disk works again"),
+            None => {}
         }
     }
 

@@ -43,6 +43,8 @@ pub struct Report {
     pub links: Vec<BrokenLink>,
     /// The leaders of these session shards.
     pub unserved: Vec<GroupId>,
+    /// Whether its disk hangs.
+    pub disk_hangs: bool,
 }
 
 /// A node that is not reached as it should be.
@@ -197,7 +199,7 @@ pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report>
         BrokenLink { to: NodeId(to), address, fault }
     };
     let unserved = reply.unserved.into_iter().map(GroupId).collect();
-    Some(Report { links: reply.links.into_iter().map(link).collect(), unserved })
+    Some(Report { links: reply.links.into_iter().map(link).collect(), unserved, disk_hangs: reply.disk_hangs })
 }
 
 /// Answers other nodes.
@@ -256,7 +258,7 @@ impl Reach for ReachService {
     }
 
     async fn report(&self, _: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
-        let Report { links, unserved } = (self.report)();
+        let Report { links, unserved, disk_hangs } = (self.report)();
         let link = |BrokenLink { to, address, fault }| {
             let (failure, relay) = match fault {
                 Fault::Tcp(why) => (why, 0),
@@ -266,6 +268,6 @@ impl Reach for ReachService {
             proto::BrokenLink { to: to.0, address, failure, relay }
         };
         let unserved = unserved.into_iter().map(|group| group.0).collect();
-        Ok(Response::new(proto::ReportReply { links: links.into_iter().map(link).collect(), unserved }))
+        Ok(Response::new(proto::ReportReply { links: links.into_iter().map(link).collect(), unserved, disk_hangs }))
     }
 }

@@ -93,6 +93,8 @@ pub struct SegmentLogStats {
     pub batches: u64,
     /// Entries that were written again to free a segment, since the log was opened.
     pub moved: u64,
+    /// Whether something is queued or being written.
+    pub is_busy: bool,
 }
 
 /// The log of all session shards of this node. [`SegmentLog::close`] or dropping it closes it. After that, the groups'
@@ -235,6 +237,7 @@ impl SegmentLog {
             segments: state.segments.len() as u64,
             bytes: sum(|s| s.len),
             live_bytes: sum(|s| s.live),
+            is_busy: state.stats.is_busy || !state.queue.is_empty(),
             ..state.stats
         }
     }

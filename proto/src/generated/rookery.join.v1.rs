@@ -26,6 +26,9 @@ pub struct ReportReply {
     /// The session shards whose leaders it does not reach.
     #[prost(uint32, repeated, tag = "2")]
     pub unserved: ::prost::alloc::vec::Vec<u32>,
+    /// Whether its disk has finished no write for seconds.
+    #[prost(bool, tag = "3")]
+    pub disk_hangs: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokenLink {

@@ -121,7 +121,8 @@ impl Writer {
     /// Writes one batch. False if there was nothing to do.
     pub(super) fn turn(&mut self) -> bool {
         let (idle, closing, failed) = {
-            let state = self.shared.state.lock();
+            let mut state = self.shared.state.lock();
+            state.stats.is_busy = !state.queue.is_empty();
             (state.queue.is_empty(), state.closing, state.failed.is_some())
         };
         if idle && closing {

@@ -1,4 +1,4 @@
-//! Turns the nodes' reports into status messages about broken links and unavailable session shards.
+//! Turns the nodes' reports into status messages about broken links, unavailable session shards and disks that hang.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
 use super::{Seen, shards_named};
 
 impl Seen<'_> {
-    /// The nodes and shards that some nodes do not reach at all.
+    /// The nodes, shards and disks that some nodes do not reach at all.
     pub(super) fn unreached(&self) -> Vec<String> {
         let links = self.reported(|report| report.links.clone()).into_iter().filter_map(|(link, from)| {
             let Fault::Tcp(why) = &link.fault else { return None };
@@ -19,7 +19,14 @@ impl Seen<'_> {
             let (nodes, shards) = (self.nodes(&from), shards_named(&shards));
             format!("{nodes} cannot serve the client IDs of {shards}: no leader answers")
         });
-        links.chain(shards).collect()
+        let disks = self.reports.iter().filter(|(_, report)| report.as_ref().is_some_and(|it| it.disk_hangs));
+        let disks = disks.map(|(node, _)| {
+            format!(
+                "the disk of {} hangs, so its replicas store nothing: repair it, or remove the node",
+                self.nodes(&[*node])
+            )
+        });
+        links.chain(shards).chain(disks).collect()
     }
 
     /// The links that work only in part.

@@ -84,7 +84,7 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     };
     let well = || Some(Report::default());
     let to_c = |fault| {
-        Some(Report { links: vec![BrokenLink { to: NodeId(3), address: "c:1".into(), fault }], unserved: Vec::new() })
+        Some(Report { links: vec![BrokenLink { to: NodeId(3), address: "c:1".into(), fault }], ..Report::default() })
     };
     let refused = || to_c(Fault::Tcp("connection refused".into()));
     let (problems, _) = said(&[], [refused(), refused(), None]);
@@ -99,9 +99,12 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     assert_eq!(warnings[0], "node a cannot reach node c at c:1 by TCP; connections go through node b");
     assert!(warnings[1].starts_with("node b cannot reach node c at c:1 by UDP"), "{warnings:?}");
 
-    let lost = Some(Report { links: Vec::new(), unserved: vec![GroupId(3), GroupId(7)] });
+    let lost = Some(Report { unserved: vec![GroupId(3), GroupId(7)], ..Report::default() });
     let (problems, _) = said(&[], [well(), lost, well()]);
     assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader answers"]);
+
+    let (problems, _) = said(&[], [well(), Some(Report { disk_hangs: true, ..Report::default() }), well()]);
+    assert!(matches!(&problems[..], [hangs] if hangs.starts_with("the disk of node b hangs")), "{problems:?}");
 }
 
 /// The failures that a cluster survives, and the status warnings, given the `voters` of each group.
