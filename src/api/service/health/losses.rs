@@ -10,7 +10,8 @@ use super::{Seen, listed, numbered};
 impl Seen<'_> {
     /// The further losses after which all clients are still served, such as `one node; not the region eu`.
     pub(in super::super) fn bears(&self) -> String {
-        let live = |node: &NodeId| self.state.node(*node).is_some_and(|record| record.lease == Lease::Live);
+        let hangs = |node: &NodeId| matches!(self.reports.get(node), Some(Some(report)) if report.disk_hangs);
+        let live = |node: &NodeId| self.state.node(*node).is_some_and(|it| it.lease == Lease::Live) && !hangs(node);
         let spare =
             |voters: &[NodeId]| voters.iter().filter(|it| live(it)).count().saturating_sub(voters.len() / 2 + 1);
         let nodes = match self.voters().map(|(_, voters)| spare(voters)).min().unwrap_or(0) {

@@ -105,6 +105,11 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
 
     let (problems, _) = said(&[], [well(), Some(Report { disk_hangs: true, ..Report::default() }), well()]);
     assert!(matches!(&problems[..], [hangs] if hangs.starts_with("the disk of node b hangs")), "{problems:?}");
+    let bears = |disk_hangs| {
+        let reports = [(NodeId(2), Some(Report { disk_hangs, ..Report::default() }))].into();
+        Seen { own: NodeId(1), state: &state, members: &[], groups: &groups, reports: &reports }.bears()
+    };
+    assert_eq!([false, true].map(bears), ["one node", "no node"]);
 }
 
 /// The failures that a cluster survives, and the status warnings, given the `voters` of each group.
