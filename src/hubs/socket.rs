@@ -199,10 +199,12 @@ impl Socket {
     /// Sends what waits and a close frame, and waits until the client has closed too.
     pub async fn close(mut self, code: u16, reason: &str) {
         let goodbye = async {
-            // Fails if the client has closed first. Then the library still has its answer to that.
+            // Fails if the library has answered the client's close frame already.
             let _ = poll_fn(|cx| self.poll_write(cx)).await;
             let stream = self.stream.as_mut()?;
             let frame = CloseFrame { code: code.into(), reason: cut(reason, REASON_BYTES).into() };
+            // Pongs may fill the library's buffer.
+            let _ = stream.flush().await;
             let _ = stream.close(Some(frame)).await;
             let _ = stream.flush().await;
             // To drop a socket with unread bytes resets it, and the client may lose the last frames.

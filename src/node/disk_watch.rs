@@ -1,33 +1,30 @@
 //! Notices a disk that hangs. The node still serves clients then, because the other replicas of each shard make a
 //! majority. But the cluster bears one failure less.
 
-use std::time::Duration;
-
-use rookery_cluster::clock::Moment;
 use rookery_cluster::log::SegmentLogStats;
 
-/// A disk hangs if it has work and finishes none of it for this long.
-const HANGS_AFTER: Duration = Duration::from_secs(5);
+/// A disk hangs if so many looks in a row find it busy with the same batch. Looks count and not seconds, because the
+/// whole process may have been paused.
+const LOOKS: u32 = 4;
 
 /// Follows the progress of the shards' log.
 #[derive(Default)]
 pub(super) struct DiskWatch {
-    /// While the log is busy: its number of batches, and since when it has had that.
-    busy: Option<(u64, Moment)>,
-    hangs: bool,
+    batches: u64,
+    /// Looks in a row that have found the log busy after this number of batches.
+    busy: u32,
 }
 
 impl DiskWatch {
     /// Takes the present counters. Returns whether [`DiskWatch::hangs`] has changed.
-    pub fn update(&mut self, now: Moment, log: &SegmentLogStats) -> bool {
-        let same = self.busy.filter(|(batches, _)| *batches == log.batches);
-        self.busy = log.is_busy.then(|| same.unwrap_or((log.batches, now)));
-        let hangs = self.busy.is_some_and(|(_, since)| now.since(since) >= HANGS_AFTER);
-        hangs != std::mem::replace(&mut self.hangs, hangs)
+    pub fn look(&mut self, log: &SegmentLogStats) -> bool {
+        let (hung, before) = (self.hangs(), if log.batches == self.batches { self.busy } else { 0 });
+        *self = Self { batches: log.batches, busy: if log.is_busy { before.saturating_add(1) } else { 0 } };
+        hung != self.hangs()
     }
 
     pub fn hangs(&self) -> bool {
-        self.hangs
+        self.busy >= LOOKS
     }
 }
 
@@ -37,13 +34,14 @@ mod tests {
 
     #[test]
     fn a_disk_hangs_only_while_it_has_work_and_finishes_none() {
-        let (mut watch, mut now) = (DiskWatch::default(), Moment::default());
-        let looks = [(1, false), (1, false), (1, true), (2, true), (2, true), (2, true), (3, true)];
-        let seen = looks.map(|(batches, is_busy)| {
-            now = now + HANGS_AFTER;
-            let changed = watch.update(now, &SegmentLogStats { batches, is_busy, ..SegmentLogStats::default() });
-            changed.then_some(watch.hangs())
-        });
-        assert_eq!(seen, [None, None, None, None, Some(true), None, Some(false)]);
+        let mut watch = DiskWatch::default();
+        let mut changes = |batches, is_busy, looks| {
+            let log = SegmentLogStats { batches, is_busy, ..SegmentLogStats::default() };
+            ((0..looks).filter(|_| watch.look(&log)).count(), watch.hangs())
+        };
+        assert_eq!(changes(1, false, 10), (0, false));
+        assert_eq!([1, 2, 3].map(|batches| changes(batches, true, LOOKS - 1)), [(0, false); 3]);
+        assert_eq!(changes(3, true, 10), (1, true));
+        assert_eq!(changes(4, true, 1), (1, false));
     }
 }

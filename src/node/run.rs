@@ -165,6 +165,7 @@ impl Node {
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
         let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores);
         tasks.spawn(shards.clone().run());
+        tasks.spawn(shards.clone().watch_disk());
         let links = parts::links(files.node, &clock, &metadata, &peers, shards);
         found::complete(data, &files, &groups, &metadata).await?;
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());

@@ -106,7 +106,6 @@ impl Shards {
                     self.found(group, leader).await;
                 }
                 () = &mut pause => {
-                    self.watch_disk();
                     for group in self.to_search() {
                         if !searched.contains(&group) {
                             searched.push(group);
@@ -122,9 +121,18 @@ impl Shards {
         }
     }
 
-    fn watch_disk(&self) {
+    /// Looks at the disk as long as this future is polled. [`Shards::run`] cannot, because it may wait for that disk.
+    pub async fn watch_disk(self: Arc<Self>) {
+        loop {
+            let now = self.clock.now();
+            sleep(now.next(LOOK_EVERY).lazily().since(now)).await;
+            self.look_at_disk();
+        }
+    }
+
+    fn look_at_disk(&self) {
         let (log, mut disk) = (self.stores.shards.stats(), self.disk.lock());
-        match disk.update(self.clock.now(), &log).then(|| disk.hangs()) {
+        match disk.look(&log).then(|| disk.hangs()) {
             Some(true) => {
                 tracing::error!("the disk hangs, so this node's replicas store nothing; repair it, or remove the node")
             }

@@ -5,12 +5,23 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, SessionGrant};
 use rookery_cluster::ids::{Epoch, Nonce};
 
-use super::clients::{Client, Durable, Importing};
+use super::clients::{Client, Clients, Durable, Importing};
 use super::read::Fault;
 use super::tenants::of_session;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, connect};
+
+const NO_MEMORY: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
+
+/// The memory that a will of so many `bytes` takes beyond the one that it replaces.
+fn more_for_will(clients: &Clients, admitted: &Admitted, bytes: usize) -> usize {
+    match of_session(None, bytes) {
+        0 => 0,
+        needed => needed.saturating_sub(of_session(None, clients.will_bytes_of(admitted))),
+    }
+}
 
 impl Core {
     /// Handles the first packet of a connection.
@@ -68,10 +79,8 @@ impl Core {
         let will_bytes = will.as_ref().map_or(0, |(message, _)| message.len());
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
         let watched = self.describe_connection(key, connect, &admitted);
-        if !self.tenants.may_keep(broker, of_session(None, will_bytes)) {
-            let ending =
-                Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for this will on this node");
-            return self.fault(key, Fault::Refuse(ending, version), out);
+        if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
+            return self.fault(key, Fault::Refuse(NO_MEMORY, version), out);
         }
         let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {
             return self.stats.impossible("a claim for a connect that was not checked");
@@ -147,11 +156,14 @@ impl Core {
         }
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
-        let is_new = grant.is_some_and(|grant| !grant.present);
+        // Other clients may have taken the memory since the CONNECT was checked.
+        let (will_bytes, is_new) = (self.clients.claimed_will_bytes(key), grant.is_some_and(|grant| !grant.present));
+        let more =
+            of_session(is_new.then_some(&admitted.client), 0) + more_for_will(&self.clients, admitted, will_bytes);
         let refusal = if view.admits(admitted).is_err() {
             Some((ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
-        } else if is_new && !self.tenants.may_keep(admitted.broker, of_session(Some(&admitted.client), 0)) {
-            Some((ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session on this node"))
+        } else if !self.tenants.may_keep(admitted.broker, more) {
+            Some((NO_MEMORY.reason, NO_MEMORY.what))
         } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
             Some((ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node"))
         } else {
@@ -162,14 +174,16 @@ impl Core {
             self.refuse_claimed(key, ending, out);
             return false;
         }
-        let Some((connect, mut admitted, will_bytes)) = self.clients.take_claiming(key) else { return false };
+        let Some((connect, mut admitted)) = self.clients.take_claiming(key) else { return false };
         let session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
         let expiry = connect::session_expiry(&connect, &admitted.settings);
         let tenant = self.tenants.of(admitted.broker);
         self.tenants[tenant].connection_began();
         admitted.settings = self.tenants[tenant].shared(admitted.settings);
+        let is_delayed = connect.will.as_ref().is_some_and(|will| will.delay.unwrap_or(0) > 0);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
-        let client = Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes));
+        let client =
+            Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes, is_delayed));
         self.tenants.count_session(tenant, client.kept_bytes());
         self.begin_session(key, connect, client, grant, out);
         true

@@ -76,6 +76,8 @@ pub struct Client {
     pub(super) awaits_log: bool,
     /// The size of the will that its shard has.
     will_bytes: u16,
+    /// Whether the will may wait in the shard after the connection has ended.
+    will_is_delayed: bool,
 }
 
 #[derive(Debug)]
@@ -116,18 +118,30 @@ impl Client {
             meter: Meter::default(),
             awaits_log: false,
             will_bytes: 0,
+            will_is_delayed: false,
         }
     }
 
     /// The same client, with a will of so many bytes.
-    pub fn with_will(self, bytes: usize) -> Self {
-        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), ..self }
+    pub fn with_will(self, bytes: usize, is_delayed: bool) -> Self {
+        Self { will_bytes: u16::try_from(bytes).unwrap_or(u16::MAX), will_is_delayed: is_delayed, ..self }
     }
 
-    /// The bytes that the client's session and will take from the broker's memory budget. The will may wait as long as
-    /// the session lasts.
+    /// The size of the will that its shard may have.
+    pub fn will_bytes(&self) -> usize {
+        self.will_bytes.into()
+    }
+
+    /// Its connection has ended, and so has a will without a delay.
+    pub(super) fn end_prompt_will(&mut self) {
+        if !self.will_is_delayed {
+            self.will_bytes = 0;
+        }
+    }
+
+    /// The bytes that the client's session and will take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
-        of_session(self.durable.map(|_| &**self.id()), self.will_bytes.into())
+        of_session(self.durable.map(|_| &**self.id()), self.will_bytes())
     }
 
     /// This new connection's client takes over the session of `kept`.

@@ -128,6 +128,21 @@ impl Clients {
         Some(nonce)
     }
 
+    /// The size of the will in the connection's claim.
+    pub fn claimed_will_bytes(&self, key: ConnKey) -> usize {
+        match self.conn(key).map(|conn| &conn.phase) {
+            Some(Phase::Claiming(claiming)) => claiming.will_bytes,
+            _ => 0,
+        }
+    }
+
+    /// The size of the will that this client has on this worker, connected or not.
+    pub fn will_bytes_of(&self, admitted: &Admitted) -> usize {
+        let owner = (admitted.broker, admitted.client.clone());
+        let key = self.served.get(&owner).or_else(|| self.parked.get(&owner));
+        key.and_then(|key| self.client(*key)).map_or(0, Client::will_bytes)
+    }
+
     /// Whether the connection's shard makes client events for it.
     pub fn is_watched(&self, key: ConnKey) -> bool {
         self.conn(key).is_some_and(|conn| conn.watched)
@@ -174,10 +189,10 @@ impl Clients {
     }
 
     /// The claim is granted: [`Clients::import`] or [`Clients::activate`] comes next.
-    pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted, usize)> {
+    pub fn take_claiming(&mut self, key: ConnKey) -> Option<(Box<Connect>, Admitted)> {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
-            Phase::Claiming(claiming) => Some((claiming.connect, claiming.admitted, claiming.will_bytes)),
+            Phase::Claiming(claiming) => Some((claiming.connect, claiming.admitted)),
             other => {
                 conn.phase = other;
                 None

@@ -11,7 +11,8 @@ use crate::core::keys::ConnKey;
 
 impl Clients {
     /// Keeps the client's session. None may be kept for this client yet. Returns the session's new key.
-    pub fn park(&mut self, now: Moment, client: Box<Client>) -> ConnKey {
+    pub fn park(&mut self, now: Moment, mut client: Box<Client>) -> ConnKey {
+        client.end_prompt_will();
         let key = self.next_key();
         let owner = (client.broker(), client.id().clone());
         self.table.insert(Conn::without_socket(key, now, Phase::Parked(client)));

@@ -117,9 +117,7 @@ fn a_broker_without_memory_gets_no_new_sessions_but_resumes_its_own() {
 fn large_wills_count_until_their_clients_are_gone() {
     let (mut w, budgets) = world_that_keeps(200_000);
     let mut connect = |client: &str| {
-        let (qos, retain, delay, properties) = Default::default();
-        let will = Will { topic: "w".into(), payload: vec![0; 30_000].into(), qos, retain, delay, properties };
-        let connect = Connect { will: Some(will), ..Connect::new(Version::V5, client) };
+        let connect = with_large_will(client, 0);
         let conn = w.open();
         w.packet(conn, Version::V5, &Packet::Connect(Box::new(connect)));
         if let [Effect::Claim(claim)] = &w.step(Input::Authenticated { conn, result: Ok(World::admitted(client)) })[..]
@@ -135,4 +133,39 @@ fn large_wills_count_until_their_clients_are_gone() {
     }
     w.step(Input::Tick);
     assert_eq!(budgets.stats().clients, 0);
+}
+
+fn with_large_will(client: &str, delay: u32) -> Connect {
+    let (qos, retain, properties) = Default::default();
+    let will = Will { topic: "w".into(), payload: vec![0; 30_000].into(), qos, retain, delay: Some(delay), properties };
+    let mut connect = Connect { will: Some(will), clean_start: false, ..Connect::new(Version::V5, client) };
+    connect.properties.session_expiry = Some(1000);
+    connect
+}
+
+#[test]
+fn wills_that_come_together_do_not_pass_the_limit() {
+    let (mut w, _) = world_that_keeps(200_000);
+    let claims = ["a", "b", "c"].map(|client| (client, w.claiming_by(with_large_will(client, 0))));
+    let reasons = claims.map(|(client, (conn, nonce))| {
+        w.grant(client, nonce, 1);
+        connack(&mut w, conn)
+    });
+    assert_eq!(reasons, [ReasonCode::SUCCESS, ReasonCode::SUCCESS, ReasonCode::QUOTA_EXCEEDED]);
+}
+
+#[test]
+fn a_client_is_not_kept_out_by_its_own_earlier_will() {
+    for (delay, counts_while_away) in [(0, false), (60, true)] {
+        let (mut w, budgets) = world_that_keeps(100_000);
+        for present in [false, true] {
+            let (conn, nonce) = w.claiming_by(with_large_will("c", delay));
+            let (client, session) = ("c".into(), Some(SessionGrant { id: SessionId(1), present, home: None }));
+            w.step(Input::Claim(ClaimEvent::Granted { broker: B, client, nonce, epoch: Epoch(1), session }));
+            assert_eq!(connack(&mut w, conn), ReasonCode::SUCCESS);
+            w.step(Input::Closed { conn });
+            w.step(Input::Tick);
+            assert_eq!(budgets.stats().clients > 30_000, counts_while_away);
+        }
+    }
 }

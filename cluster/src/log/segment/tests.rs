@@ -68,7 +68,7 @@ impl GroupLog for Owned {
 fn the_log_is_busy_until_its_queue_is_written() {
     let config = SegmentLogConfig { by_hand: true, ..small() };
     let log = Arc::new(SegmentLog::open(&dir(), Arc::new(MemDisk::new(1)), config).unwrap());
-    let ((tell, told), own) = (std::sync::mpsc::channel(), log.clone());
+    let ((tell, told), own) = (std::sync::mpsc::sync_channel(1), log.clone());
     log.group(G).save_vote("v".into(), Box::new(move |_| tell.send(own.stats().is_busy).unwrap()));
     assert!(log.stats().is_busy);
     while log.turn() {}
