@@ -119,7 +119,7 @@ fn refusals_are_one_line_that_names_the_key() {
         (
             "[node]\ndomain = \"Example.com\"",
             &[],
-            "r.toml:2: node.domain: \"Example.com\" is not a domain name in lower case",
+            "r.toml:2: node.domain: \"Example.com\" is not a name of lower-case letters, digits, hyphens and dots",
         ),
     ];
     for (toml, environment, line) in cases {
