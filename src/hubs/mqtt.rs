@@ -19,7 +19,7 @@ use rookery_broker::mqtt::codec::{
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::limits::{CONNECT_DEADLINE, MAX_PACKET_BYTES};
 use rookery_cluster::topics::validate_filter;
-use rookery_webpubsub::events::{Event, MqttConnect, Source};
+use rookery_webpubsub::events::{MqttConnect, Source};
 use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
@@ -137,6 +137,8 @@ struct Admission {
     publishes: usize,
     /// Tells whether it is in its first groups.
     joined: oneshot::Receiver<Result<(), String>>,
+    /// Whether the session is new to the hub, so that the event handler gets `connected`.
+    is_new: bool,
 }
 
 /// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK.
@@ -214,9 +216,8 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
                 link.seat.set_group(group, Some(link.seat.qos));
             }
         }
-        link.events.push(Event::connected());
     }
-    Ok(Admission { link, by, version, connack, most, expiry, publishes, joined })
+    Ok(Admission { link, by, version, connack, most, expiry, publishes, joined, is_new })
 }
 
 /// The CONNACK for what the connect handler has refused.

@@ -67,6 +67,8 @@ pub(super) struct Relay {
     /// The client's socket, until the connection is in its first groups. The CONNACK waits for that.
     held: Option<Socket>,
     joined: oneshot::Receiver<Result<(), String>>,
+    /// Whether the event handler gets `connected`. Like the CONNACK, that event waits for the first groups.
+    is_new: bool,
     input: BytesMut,
     /// Whether the session may have messages for which the client has no permission.
     is_continued: bool,
@@ -82,7 +84,7 @@ pub(super) struct Relay {
 
 impl Relay {
     pub(super) fn new(admission: Admission, socket: Socket, input: BytesMut) -> Box<Self> {
-        let Admission { link, by, version, connack, most, expiry, publishes, joined } = admission;
+        let Admission { link, by, version, connack, most, expiry, publishes, joined, is_new } = admission;
         let user = link.seat.profile.lock().user.clone();
         let mut relay = Box::new(Self {
             link,
@@ -94,6 +96,7 @@ impl Relay {
             fate: Fate::Open,
             held: Some(socket),
             joined,
+            is_new,
             input,
             is_continued: connack.session_present,
             aliases: BTreeMap::new(),
@@ -138,11 +141,14 @@ impl Relay {
         tokio::join!(close, away.run(pipe, expiry));
     }
 
-    /// Lets the client have its CONNACK, and all that follows.
+    /// Lets the client have its CONNACK, and all that follows. Tells the event handler of a new session.
     fn release(&mut self) {
         if let Some(mut socket) = self.held.take() {
             socket.packets = std::mem::take(&mut self.link.socket.packets);
             self.link.socket = socket;
+            if self.is_new {
+                self.link.events.push(Event::connected());
+            }
         }
     }
 

@@ -70,6 +70,25 @@ test("events are signed, numbered, retried, and sent only to who agrees", async 
   assert.deepEqual(mqtt, { initiatedByClient: true, disconnectPacket: { code: 0, userProperties: null } });
 });
 
+test("an MQTT client is in its first groups when the handler learns that it has connected", async (t) => {
+  const [made, welcomed] = [await hub(t, "welcome"), new Inbox()];
+  // So many groups take a while to join. Large lists are joined from their end.
+  const groups = Array.from({ length: 1000 }, (_, n) => `g${n}`);
+  const send = (text) => made.service(1).group(groups[0]).sendToAll(text, { contentType: "text/plain" });
+  const app = express()
+    .options("/:event", (_, response) => response.set("WebHook-Allowed-Origin", "*").end())
+    .post("/connect", (_, response) => response.json({ groups }))
+    .post("/connected", (_, response) => welcomed.put(send("welcome").finally(() => response.end())));
+  await rookery("hub", "handler", "set", "welcome", "--url", `${await listen(t, app)}/{event}`, "--system-events", "connect,connected");
+  for (let round = 0; round < 5; round++) {
+    const device = await made.device(2);
+    await welcomed.next();
+    await send("later");
+    assert.equal((await device.messages.next()).text, "welcome");
+    await device.endAsync();
+  }
+});
+
 test("a reliable connection does not move while a request is open", async (t) => {
   const made = await handled(t, "moving");
   const ws = await made.json(1, {}, RELIABLE);
