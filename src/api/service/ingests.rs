@@ -208,7 +208,10 @@ fn list_keys(caller: Caller<'_>, ingest: &Ingest) -> Result<Reply, ApiError> {
 /// The command that deletes the key with this ID or text.
 fn key_deletion(state: &State, ingest: &Ingest, named: &str) -> Result<CommandBody, ApiError> {
     let by_text = hash_of_key(named);
-    let found = state.stored(&by_text).map(|it| (&by_text, it)).or_else(|| with_id(state, ingest.broker, named));
+    // `with_id` ignores the check sum at the end of an ID.
+    let by_id =
+        || with_id(state, ingest.broker, named).filter(|(hash, it)| stored_id(hash, it).eq_ignore_ascii_case(named));
+    let found = state.stored(&by_text).map(|it| (&by_text, it)).or_else(by_id);
     let found = found.filter(|(_, it)| it.ingest() == Some(ingest.id));
     let (hash, _) = found.ok_or_else(|| ApiError::not_found("the ingest has no key with this ID or text"))?;
     Ok(CommandBody::Stored(deletion(state, ingest.broker, vec![*hash], true)))

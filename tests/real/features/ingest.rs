@@ -190,6 +190,19 @@ async fn what_devices_send_can_be_queried() {
     assert_eq!(post(&node.rest, sends, "1").await, 401);
 }
 
+#[tokio::test]
+async fn a_mistyped_id_deletes_no_key() {
+    let cluster = start(1).await;
+    ingest(&cluster, "create readings").await;
+    let created = ingest(&cluster, "key create readings").await;
+    let id = created["id"].as_str().expect("an ID");
+    // The last character is part of the check sum.
+    let mistyped = format!("{}{}", &id[..id.len() - 1], if id.ends_with('0') { '1' } else { '0' });
+    let refused = try_ingest(&cluster, &format!("key delete readings {mistyped}")).await.expect_err("is refused");
+    assert!(refused.contains("no key with this ID"), "{refused}");
+    ingest(&cluster, &format!("key delete readings {}", id.to_lowercase())).await;
+}
+
 /// Sends over HTTP and MQTT until the node dies. Returns what was acknowledged.
 async fn send_until_killed(cluster: &mut Cluster, node: u64, key: &str, round: &str) -> Vec<String> {
     let (at, options) =
