@@ -124,6 +124,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_port_that_is_claimed_already_is_replaced() {
+        let mut claims = PortClaims::default();
+        claims.claim(STANDARD.mqtt);
+        assert_ne!(Ports::choose(1, PortChoice::Standard, &mut claims).expect("free ports").mqtt, STANDARD.mqtt);
+    }
+
+    #[test]
     fn two_clusters_that_start_together_get_different_ports() {
         let mut claims = [(); 2].map(|()| PortClaims::default());
         let mut all = std::collections::BTreeSet::new();

@@ -7,7 +7,7 @@ use rookery_cluster::ids::{Epoch, Nonce};
 
 use super::clients::{Client, Clients, Durable, Importing};
 use super::read::Fault;
-use super::tenants::of_session;
+use super::tenants::{of_session, of_will};
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, connect};
@@ -15,11 +15,11 @@ use crate::mqtt::session::{Ending, Session, connect};
 const NO_MEMORY: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
 
-/// The memory that a will of so many `bytes` takes beyond the one that it replaces.
+/// How much more memory a new will of this size needs than the client's current will.
 fn more_for_will(clients: &Clients, admitted: &Admitted, bytes: usize) -> usize {
-    match of_session(None, bytes) {
+    match of_will(bytes) {
         0 => 0,
-        needed => needed.saturating_sub(of_session(None, clients.will_bytes_of(admitted))),
+        needed => needed.saturating_sub(of_will(clients.will_bytes_of(admitted))),
     }
 }
 
@@ -154,23 +154,25 @@ impl Core {
             self.claim_refused(nonce, ClaimRefusal::Unavailable, out);
             return false;
         }
+        // Other clients may have taken the memory since the CONNECT was checked.
+        let for_session = if grant.is_some_and(|grant| !grant.present) { of_session(&admitted.client) } else { 0 };
+        let will_bytes = self.clients.claimed_will_bytes(key);
+        let more = for_session + more_for_will(&self.clients, admitted, will_bytes);
         // The token may have been revoked since it was checked (P2). The reason code from `admits` is for DISCONNECT
         // and not always valid in CONNACK, so it is not used here.
-        // Other clients may have taken the memory since the CONNECT was checked.
-        let (will_bytes, is_new) = (self.clients.claimed_will_bytes(key), grant.is_some_and(|grant| !grant.present));
-        let more =
-            of_session(is_new.then_some(&admitted.client), 0) + more_for_will(&self.clients, admitted, will_bytes);
         let refusal = if view.admits(admitted).is_err() {
-            Some((ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
+            Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
         } else if !self.tenants.may_keep(admitted.broker, more) {
-            Some((NO_MEMORY.reason, NO_MEMORY.what))
+            Some(NO_MEMORY)
         } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
-            Some((ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of connections on this node"))
+            Some(Ending::with(
+                ReasonCode::QUOTA_EXCEEDED,
+                "the broker has reached its limit of connections on this node",
+            ))
         } else {
             None
         };
-        if let Some((reason, why)) = refusal {
-            let ending = Ending::with(reason, why);
+        if let Some(ending) = refusal {
             self.refuse_claimed(key, ending, out);
             return false;
         }

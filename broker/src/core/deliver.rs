@@ -59,7 +59,7 @@ impl Core {
     pub(super) fn on_address(&mut self, now: Moment, broker: BrokerId, to: &[(ClientId, QoS)], packet: &[u8]) {
         let Some((tenant, publish)) = self.tenants.find(broker).zip(publish_in(packet)) else { return };
         let receivers = to.iter().filter_map(|(id, qos)| {
-            let conn = self.clients.serving(&(broker, id.clone())).or_else(|| self.clients.parked_key(broker, id))?;
+            let conn = self.clients.serving_or_parked(&(broker, id.clone()))?;
             Some(Receiver { conn, qos: *qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
         });
         let receivers: Vec<Receiver> = receivers.collect();

@@ -25,7 +25,7 @@ impl Core {
 
     /// What this worker knows of a client, with subscriptions and recent connections.
     pub fn describe_client(&self, client: &ClientKey) -> ClientsFound {
-        let key = self.clients.serving(client).or_else(|| self.clients.parked_key(client.0, &client.1));
+        let key = self.clients.serving_or_parked(client);
         ClientsFound {
             clients: key.and_then(|key| self.see(key, true)).into_iter().collect(),
             ended: self.history.of(client, self.life.node),

@@ -37,7 +37,6 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     create(folder)?;
     // Always the same name, so that the next try replaces what a crash has left.
     let partial = folder.join(format!(".{}.partial", name.display()));
-    // With the usual permissions, because other programs read these files.
     replace(&SystemDisk, &File::create(&partial)?, &partial, path, &[bytes])
 }
 

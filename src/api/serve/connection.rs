@@ -93,7 +93,8 @@ impl Site {
 
     async fn answer(self: Arc<Self>, mut open: Open, mut request: Request<Incoming>) -> Response<Body> {
         let is_old = request.version() <= Version::HTTP_11;
-        let (uri, size) = (request.uri().clone(), open.read_buffer().size_for(&request));
+        let uri = request.uri().clone();
+        let size = if is_old { open.read_buffer().size_for(&request) } else { 0 };
         let answered = catch_in(async {
             self.admit(&mut open, &request)?;
             request.extensions_mut().insert(open.connection().clone());

@@ -7,10 +7,9 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use rookery_cluster::disk::{Disk as _, SystemDisk, folder_of};
 use rookery_cluster::rng::{Rng as _, SystemRng};
 use rookery_proto::admin::{Credential, IssueRequest};
-
-use rookery_cluster::disk::{Disk as _, SystemDisk, folder_of};
 
 use super::csv::{header, to_csv, written};
 use crate::auth::Clients;

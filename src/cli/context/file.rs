@@ -1,13 +1,13 @@
 //! The file with the contexts: `rookery/contexts.toml` in the user's configuration folder.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use rookery_cluster::disk::{SystemDisk, folder_of, replace};
+use rookery_cluster::disk::{Disk as _, SystemDisk, folder_of, replace};
 use serde::{Deserialize, Serialize};
 
 use crate::cli::Failure;
@@ -125,7 +125,7 @@ impl Contexts {
 
     fn write(&self, file: &Path, text: &str) -> io::Result<()> {
         let folder = folder_of(file);
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        SystemDisk.create_dir_all(folder)?;
         let new = folder.join(format!(".contexts.toml.{}", std::process::id()));
         let _ = fs::remove_file(&new);
         let out = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;

@@ -16,7 +16,7 @@ use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
 use super::reads::Reads;
 use crate::core::keys::TenantIndex;
-use crate::core::tenants::{Matches, of_session};
+use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::Admitted;
 use crate::mqtt::codec::Connect;
 use crate::mqtt::session::{Owed, Session, Settings};
@@ -141,7 +141,7 @@ impl Client {
 
     /// The bytes that the client's session and will take from the broker's memory budget.
     pub fn kept_bytes(&self) -> usize {
-        of_session(self.durable.map(|_| &**self.id()), self.will_bytes())
+        self.durable.map_or(0, |_| of_session(self.id())) + of_will(self.will_bytes())
     }
 
     /// This new connection's client takes over the session of `kept`.

@@ -138,9 +138,8 @@ impl Clients {
 
     /// The size of the will that this client has on this worker, connected or not.
     pub fn will_bytes_of(&self, admitted: &Admitted) -> usize {
-        let owner = (admitted.broker, admitted.client.clone());
-        let key = self.served.get(&owner).or_else(|| self.parked.get(&owner));
-        key.and_then(|key| self.client(*key)).map_or(0, Client::will_bytes)
+        let key = self.serving_or_parked(&(admitted.broker, admitted.client.clone()));
+        key.and_then(|key| self.client(key)).map_or(0, Client::will_bytes)
     }
 
     /// Whether the connection's shard makes client events for it.

@@ -36,6 +36,11 @@ impl Clients {
         self.served.get(client).copied()
     }
 
+    /// The client's connection, or else its session that is kept here without one.
+    pub fn serving_or_parked(&self, client: &ClientKey) -> Option<ConnKey> {
+        self.served.get(client).or_else(|| self.parked.get(client)).copied()
+    }
+
     /// The client is not served over the connection `key` any more.
     pub(super) fn forget_served(&mut self, client: &Client, key: ConnKey) {
         let client = (client.broker(), client.id().clone());

@@ -66,8 +66,7 @@ impl Core {
         };
         let mut origin = Origin::client((source, tenant), &held.client, held.strategy, &message, self.traces.are_on());
         // The client may have another connection by now.
-        let owner = (held.broker, held.client.clone());
-        origin.session = self.clients.serving(&owner).or_else(|| self.clients.parked_key(owner.0, &owner.1));
+        origin.session = self.clients.serving_or_parked(&(held.broker, held.client.clone()));
         origin.time = held.time;
         let matches = self.tenants[tenant].matches(publish.topic);
         let plan = match self.plan(now, &origin, matches, &message) {

@@ -4,8 +4,8 @@ use rookery_cluster::ids::BrokerId;
 
 /// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
 const SUBSCRIPTION_BYTES: usize = 160;
-/// How often a node may have the text of a subscription, a client ID or a will: in the worker, in the session's shard, and on its way to them
-/// or to other nodes.
+/// Most copies of a filter, a client ID or a will on one node: one in the worker, one in the session's shard, and one
+/// in transit.
 const COPIES: usize = 3;
 /// What an entry of the index takes besides its text, bytes.
 const ENTRY_BYTES: usize = 64;
@@ -29,9 +29,14 @@ pub(super) fn of_subscription(filter: &str) -> usize {
     SUBSCRIPTION_BYTES + COPIES * filter.len() + of_wildcards(filter)
 }
 
-/// The memory for a client's session, if that outlives its connection, and for its will of `will` bytes.
-pub fn of_session(kept: Option<&str>, will: usize) -> usize {
-    kept.map_or(0, |client| SESSION_BYTES + COPIES * client.len()) + COPIES * will.saturating_sub(FREE_WILL_BYTES)
+/// The memory for a session that outlives its connection.
+pub fn of_session(client: &str) -> usize {
+    SESSION_BYTES + COPIES * client.len()
+}
+
+/// The memory for a will of this size.
+pub fn of_will(bytes: usize) -> usize {
+    COPIES * bytes.saturating_sub(FREE_WILL_BYTES)
 }
 
 /// The memory for the text of another worker's or node's filter, or of a shared subscription.

@@ -22,7 +22,7 @@ use slab::Slab;
 pub use self::account::{MemoryLimit, Usage};
 pub use self::counts::{Counts, Figures};
 pub use self::groups::{GroupId, Member};
-pub use self::kept_bytes::{MemoryBudget, of_session};
+pub use self::kept_bytes::{MemoryBudget, of_session, of_will};
 pub use self::matches::{Matches, Receiver};
 pub use self::options::Options;
 pub use self::quota::{Limited, Quota, Tally};
