@@ -228,8 +228,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Measured<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Measured<S> {
-    /// Takes all control frames that wait in the library at once, so that no message gets between the parts of one. The
-    /// library does not always flush, so it has to offer them again until they are written.
+    /// Buffers all of the library's control frames at once, so that no message lands in the middle of one. Reports them
+    /// as written only when the socket has taken them, because the library does not always flush.
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         if self.control == 0 {
             (self.control, self.is_closed) = (buf.len(), self.is_closed || closes(buf));

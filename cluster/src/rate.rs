@@ -8,7 +8,8 @@ use crate::clock::Moment;
 const BURST: Duration = Duration::from_secs(1);
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
-/// A token bucket that holds the tokens of one second. The rate is an argument because it may change while the bucket is in use. It must be above 0.
+/// A token bucket that holds the tokens of one second. The rate is an argument because it may change while the bucket is
+/// in use. It must be above 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bucket {
     /// When it will be full.

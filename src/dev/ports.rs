@@ -36,8 +36,8 @@ const TRIES: u32 = 1000;
 const STANDARD: Ports =
     Ports { mqtt: 1883, mqtts: 8883, ws: 8083, wss: 8884, cluster: 7946, grpc: 7947, rest: 7949, http: 7948 };
 
-/// The ports that this process has chosen. No other `rookery dev` chooses them as long as this exists, although they are
-/// free until their node starts, and again while it is down.
+/// The ports that this process has chosen. A port is unused while its node is down, so the claim keeps any other
+/// `rookery dev` from taking it.
 #[derive(Debug, Default)]
 pub struct PortClaims(BTreeMap<u16, Option<UnixDatagram>>);
 

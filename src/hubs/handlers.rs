@@ -118,7 +118,8 @@ impl Handlers {
     }
 }
 
-/// An event with its places and its memory. Without these it has no body, and fails when it is its turn.
+/// An event and the quota and memory reserved for it. If there was no room, the event has lost its body, and fails
+/// instead of being sent.
 pub(super) struct Placed(Event, Option<(Permit, Hold)>);
 
 /// The handler that gets an event.

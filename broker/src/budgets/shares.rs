@@ -59,7 +59,8 @@ impl Shares {
         payer == Payer::Cluster || self.ledger.check(&self.of(payer).0, more as u64).is_ok()
     }
 
-    /// The same for what lasts, such as subscriptions and sessions. It leaves a quarter of the share, so that clients can still send packets.
+    /// The same for what lasts, such as subscriptions and sessions. It leaves a quarter of the share, so that clients
+    /// can still send packets.
     pub fn has_room_to_keep(&self, payer: Payer, more: usize) -> bool {
         self.has_room(payer, more + (self.of(payer).1 + more) / 3)
     }

@@ -8,7 +8,7 @@ use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
 use super::{Seen, shards_named};
 
 impl Seen<'_> {
-    /// The nodes, shards and disks that some nodes do not reach at all.
+    /// Broken links, shards whose leader does not answer, and disks that hang.
     pub(super) fn unreached(&self) -> Vec<String> {
         let links = self.reported(|report| report.links.clone()).into_iter().filter_map(|(link, from)| {
             let Fault::Tcp(why) = &link.fault else { return None };
