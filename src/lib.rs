@@ -1,21 +1,26 @@
 //! Rookery: a clustered MQTT pub/sub service.
 
+mod admission;
 pub mod api;
 pub mod auth;
 pub mod bench;
 pub mod cli;
 pub mod client;
+mod client_tls;
 pub mod config;
 pub mod dev;
-pub mod hooks;
-pub mod hubs;
+pub mod features;
+mod housekeeping;
+pub mod lifecycle;
 pub mod listeners;
 pub mod logins;
 pub mod messages;
+mod metrics;
 pub mod node;
 pub mod outbound;
+mod peers;
 mod plain;
-pub mod push;
 mod read_buffer;
+mod replicas;
 pub mod telemetry;
 mod text;

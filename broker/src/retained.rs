@@ -86,7 +86,7 @@ impl Shared {
     pub(super) fn keep_batch(&self, siblings: Vec<Effect>, batch: Batch) {
         let post = || siblings.into_iter().for_each(|effect| self.perform_one(effect));
         let Some(store) = self.config.services.store() else { return post() };
-        let node = self.config.life.node;
+        let node = self.config.incarnation.node;
         let writes = batch.runs.iter().flat_map(|run| {
             let broker = run.broker;
             run.records(node).map(move |(topic, record)| Write { broker, topic, record })

@@ -23,7 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::budgets::{Charge, NoMemory};
-use super::core::Outbound;
+use super::core::OutBuffer;
 use super::measured::Measured;
 use super::{Seat, Source};
 
@@ -269,7 +269,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
     }
 
     /// Writes waiting output until all of it is written (`Ready`) or the socket is full.
-    pub fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<io::Result<()>> {
+    pub fn poll_write(&mut self, cx: &mut Context<'_>, out: &mut OutBuffer) -> Poll<io::Result<()>> {
         match self {
             Self::Tcp(socket) => poll_drain(Pin::new(socket), cx, out),
             Self::Tls(tls) => {
@@ -321,7 +321,7 @@ fn poll_bytes<T: AsyncRead>(from: Pin<&mut T>, cx: &mut Context<'_>, buf: &mut [
     }))
 }
 
-fn poll_drain<T: AsyncWrite>(mut to: Pin<&mut T>, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<io::Result<()>> {
+fn poll_drain<T: AsyncWrite>(mut to: Pin<&mut T>, cx: &mut Context<'_>, out: &mut OutBuffer) -> Poll<io::Result<()>> {
     while !out.is_empty() {
         let mut slices = [IoSlice::new(&[]); SLICES];
         let used = out.slices(&mut slices);
@@ -357,7 +357,11 @@ where
     Poll::Pending
 }
 
-fn poll_send<T>(ws: &mut WebSocketStream<Measured<T>>, cx: &mut Context<'_>, out: &mut Outbound) -> Poll<io::Result<()>>
+fn poll_send<T>(
+    ws: &mut WebSocketStream<Measured<T>>,
+    cx: &mut Context<'_>,
+    out: &mut OutBuffer,
+) -> Poll<io::Result<()>>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {

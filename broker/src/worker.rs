@@ -20,7 +20,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::handle::{Holder, SendError};
-use rookery_cluster::ids::{NodeId, NodeLife, WorkerId};
+use rookery_cluster::ids::{Incarnation, NodeId, WorkerId};
 use tokio::runtime::LocalOptions;
 
 use self::loops::{flusher, ticker, wind_down};
@@ -36,7 +36,7 @@ pub struct WorkerConfig {
     /// The worker's ID.
     pub id: WorkerId,
     /// The node's incarnation.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// The rest of the node.
     pub services: Arc<dyn Services>,
     /// The mailboxes of all workers of the node, including this one, by ID.
@@ -345,7 +345,7 @@ const READ_BYTES: usize = 128 << 10;
 
 /// `made` is when the runtime was made.
 async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Moment) {
-    let mut core = Core::new(config.id, config.life, config.seed);
+    let mut core = Core::new(config.id, config.incarnation, config.seed);
     core.share_quota(config.services.quota());
     core.share_budget(config.services.budgets().clone());
     if let Some(bulletin) = config.services.bulletin() {

@@ -20,7 +20,7 @@ pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Repor
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::trace::{TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
-use crate::ids::{BrokerId, ClientId, Epoch, NodeId, NodeLife, Nonce, SessionId, WillName, WorkerId};
+use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
 use crate::retained::{Record, Stamp, Time};
 
 /// A worker's mailbox. Posting never blocks and never fails: the senders' credit bounds the mailbox (R10).
@@ -51,7 +51,7 @@ pub enum ClusterEvent {
     /// The lease of `peer`'s incarnation has expired, or the node has left, so it is no longer in the live set. Stop
     /// waiting for its acknowledgements. Its next incarnation begins a new stream. This worker's batches after `sent`
     /// never left this node.
-    PeerExpired { peer: NodeLife, sent: u64 },
+    PeerExpired { peer: Incarnation, sent: u64 },
     /// Changes of subscription interest, to be applied in order. Then the worker calls `Forward::interest_seen`.
     Interest { token: u64, changes: Arc<[InterestChange]> },
     /// The result of `Forward::subscribe(.., token)`. True if every live peer and every worker of this node knows the
@@ -177,7 +177,7 @@ impl Retained {
 #[derive(Debug)]
 pub struct ForwardedBatch {
     /// The node that sent it, and its incarnation.
-    pub origin: NodeLife,
+    pub origin: Incarnation,
     /// The worker that sent it. Order holds only among batches of one worker.
     pub worker: WorkerId,
     /// Number of the batch in that worker's stream, from 1.
@@ -265,7 +265,7 @@ pub struct ClaimWill {
 pub struct Home {
     /// The node and its incarnation. When the incarnation ends, queue and in-flight messages are lost, except for what
     /// the node saved to disk.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// Its worker.
     pub worker: WorkerId,
 }
@@ -285,7 +285,7 @@ pub struct SessionAsked {
     pub epoch: Epoch,
     /// The incarnation that asks; `None` if it runs an earlier version. A home gives nothing to an incarnation that has
     /// ended.
-    pub by: Option<NodeLife>,
+    pub by: Option<Incarnation>,
 }
 
 /// Changes of a session's subscriptions, which its shard must store.

@@ -57,7 +57,7 @@ int_id! {
 }
 int_id! {
     /// One run of a node's process. A starting node registers a larger number (R3).
-    Incarnation(u64)
+    IncarnationNumber(u64)
 }
 int_id! {
     /// An ingest; random. One that is deleted and created again has another ID.
@@ -80,7 +80,7 @@ int_id! {
     SessionId(u64)
 }
 int_id! {
-    /// Place in what one life of a node proposes to one shard, from 1 (R13).
+    /// Place in what one incarnation of a node proposes to one shard, from 1 (R13).
     Sequence(u64)
 }
 int_id! {
@@ -146,18 +146,19 @@ pub fn is_generated_client_id(id: &str) -> bool {
     id.len() == 26 && id.as_bytes()[0] <= b'7' && id.bytes().all(base32)
 }
 
-/// One life of one node: what a lease, a claim or a stream belongs to.
+/// A node's time of service, from a new lease to a stop or the lease's end: what a lease, a claim or a stream belongs
+/// to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct NodeLife {
+pub struct Incarnation {
     /// The node.
     pub node: NodeId,
-    /// Which life of it.
-    pub incarnation: Incarnation,
+    /// Counts the node's incarnations.
+    pub number: IncarnationNumber,
 }
 
-impl fmt::Display for NodeLife {
+impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.node, self.incarnation)
+        write!(f, "{}.{}", self.node, self.number)
     }
 }
 /// What a will is known by wherever it arrives: the connection that left it. Epochs of a shard are given once.

@@ -1,10 +1,11 @@
 //! What makes several Rookery nodes one: membership (SWIM), metadata and session shards (Raft), and the
 //! forwarding of publishes. This crate knows no MQTT packets: topic names are text, messages are bytes.
 //!
-//! Rooms marked PURE take inputs and return outputs; they touch no socket, clock, disk, thread or lock.
+//! Pure modules take inputs and return outputs; they touch no socket, clock, disk, thread or lock.
 
 pub mod backoff;
 pub mod backup;
+pub mod blocking;
 pub mod claims;
 pub mod clock;
 pub mod conditions;
@@ -14,7 +15,6 @@ pub mod disk;
 pub mod distance;
 pub mod forward;
 pub mod handle;
-pub mod heavy;
 pub mod ids;
 pub mod interest;
 pub mod join;
@@ -37,4 +37,5 @@ pub mod saved;
 pub mod sessions;
 pub mod small_map;
 pub mod swim;
+pub mod threads;
 pub mod topics;

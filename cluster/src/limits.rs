@@ -61,9 +61,9 @@ const _: () = assert!(MAX_ENTRY_BYTES < 64 << 10);
 // ---- time ---------------------------------------------------------------------------------------------
 
 /// A node that leads the metadata group sends heartbeats this often.
-pub const META_BEAT: Duration = Duration::from_millis(250);
+pub const META_NODE_HEARTBEAT: Duration = Duration::from_millis(250);
 /// A node that leads session shards sends heartbeats this often: one message to each node, for all groups.
-pub const SHARD_BEAT: Duration = Duration::from_millis(500);
+pub const SHARD_NODE_HEARTBEAT: Duration = Duration::from_millis(500);
 /// Heartbeat interval of the metadata group while a member's version does not know heartbeats for all groups at once.
 pub const META_HEARTBEAT: Duration = Duration::from_millis(100);
 /// Election timeout of the metadata group, low end.
@@ -101,7 +101,7 @@ pub const CLAIM_TIMEOUT_IN_STORM: Duration = Duration::from_secs(60);
 /// How long a node may take to fetch a session's state from its home. The CONNECT waits meanwhile.
 pub const SESSION_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of that time in which all nodes must hand over what they still have for the home (R14).
-pub const SESSION_FENCE_TIMEOUT: Duration = Duration::from_secs(3);
+pub const SESSION_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a SUBACK waits for all live peers to know the filter. Then the filter gets 0x83 (R11).
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
 /// How long a publish may wait until all live peers have accepted it. Then R9 applies.
@@ -121,8 +121,8 @@ pub const SWIM_PROBE: Duration = Duration::from_millis(1000);
 const fn ms(d: Duration) -> u128 {
     d.as_millis()
 }
-const _: () = assert!(ms(META_BEAT) * 3 < ms(META_ELECTION_MAX));
-const _: () = assert!(ms(SHARD_BEAT) * 3 < ms(SHARD_ELECTION_MAX));
+const _: () = assert!(ms(META_NODE_HEARTBEAT) * 3 < ms(META_ELECTION_MAX));
+const _: () = assert!(ms(SHARD_NODE_HEARTBEAT) * 3 < ms(SHARD_ELECTION_MAX));
 const _: () = assert!(ms(ROUND_TRIP_MOST) * 4 < ms(LEASE_ANSWER) && ms(ROUND_TRIP_WARNING) < ms(ROUND_TRIP_MOST));
 const _: () = assert!(ms(META_HEARTBEAT) * 3 < ms(META_ELECTION_MIN));
 const _: () = assert!(ms(SHARD_HEARTBEAT) * 3 < ms(SHARD_ELECTION_MIN));
@@ -133,7 +133,7 @@ const _: () = assert!(ms(LEASE_ANSWER) <= ms(LEASE_RENEW_EVERY) * LEASE_ASKS as 
 // failover would disconnect all clients.
 const _: () = assert!(2 * ms(META_ELECTION_MAX) + ms(LEASE_RENEW_EVERY) < ms(LEASE));
 const _: () = assert!(ms(SESSION_FETCH_TIMEOUT) < ms(CLAIM_TIMEOUT));
-const _: () = assert!(2 * ms(SESSION_FENCE_TIMEOUT) < ms(SESSION_FETCH_TIMEOUT));
+const _: () = assert!(2 * ms(SESSION_DRAIN_TIMEOUT) < ms(SESSION_FETCH_TIMEOUT));
 const _: () = assert!(ms(RELEASE_FLUSH) < ms(CLAIM_RESEND));
 const _: () = assert!(ms(LEASE) + 2 * ms(LEASE_DRIFT_MARGIN) < ms(CLAIM_TIMEOUT));
 /// Longest time that a dead node may remain in the live set. The worst case is that it led the metadata group: the

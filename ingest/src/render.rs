@@ -34,14 +34,14 @@ const PARQUET: &str = "application/vnd.apache.parquet";
 
 /// What the keys of a segment's objects are made of.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct KeyParts {
     /// `PREFIX/REGION/NODE/EPOCH`.
     pub base: String,
     /// Such as `seg-00000009`.
     pub segment: String,
 }
 
-impl Place {
+impl KeyParts {
     /// The key of the commit marker.
     pub fn marker(&self) -> String {
         self.key("commits", "json")
@@ -112,7 +112,7 @@ fn is_zero(number: &u64) -> bool {
 
 impl Marker {
     /// A marker that lists nothing yet.
-    pub fn new(place: &Place, segment: &Segment) -> Self {
+    pub fn new(place: &KeyParts, segment: &Segment) -> Self {
         let times = || segment.frames().map(|frame| frame.time.0);
         Self {
             version: 1,
@@ -130,7 +130,7 @@ impl Marker {
     ///
     /// # Errors
     /// zstd has no memory.
-    pub fn add_segment(&mut self, place: &Place, segment: &Segment) -> Result<Object, String> {
+    pub fn add_segment(&mut self, place: &KeyParts, segment: &Segment) -> Result<Object, String> {
         let bytes = zstd::bulk::compress(segment.bytes(), ZSTD_LEVEL).map_err(|error| error.to_string())?;
         let mut object = self.add(Kind::Segment, None, place.key("segments", "wal.zst"), bytes, self.records);
         object.metadata.push(("source", format!("{}.wal", place.segment)));
@@ -141,7 +141,7 @@ impl Marker {
     ///
     /// # Errors
     /// Those of the Parquet writer.
-    pub fn add_raw(&mut self, place: &Place, segment: &Segment) -> Result<Object, String> {
+    pub fn add_raw(&mut self, place: &KeyParts, segment: &Segment) -> Result<Object, String> {
         let bytes = table::raw(segment).map_err(|error| error.to_string())?;
         Ok(self.add(Kind::Parquet, None, place.key("parquet", "parquet"), bytes, self.records))
     }
@@ -150,7 +150,7 @@ impl Marker {
     ///
     /// # Errors
     /// Those of the Parquet writer.
-    pub fn add_view(&mut self, place: &Place, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
+    pub fn add_view(&mut self, place: &KeyParts, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
         let (mut rows, mut dead) = (Rows::default(), DeadLetters::default());
         let budget = Budget::of(segment.bytes().len());
         for record in segment.records() {
@@ -194,7 +194,7 @@ impl Marker {
     }
 
     /// The marker itself.
-    pub fn object(&self, place: &Place) -> Object {
+    pub fn object(&self, place: &KeyParts) -> Object {
         let bytes = serde_json::to_vec(self).unwrap_or_default().into();
         Object { key: place.marker(), content_type: "application/json", metadata: Vec::new(), bytes }
     }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::GroupStatus;
 use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, Incarnation, NamespaceId, NodeId, TokenId};
+use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, IncarnationNumber, NamespaceId, NodeId, TokenId};
 use rookery_cluster::metadata::{Deed, Role};
 
 pub use self::clients::{ClientView, ClientsView, ConnectView, StepView, TraceView};
@@ -303,10 +303,10 @@ pub struct StatusView {
 pub struct LeaseView {
     pub node: NodeId,
     pub name: String,
-    pub incarnation: Incarnation,
+    pub incarnation: IncarnationNumber,
     /// `live`, `expired`, `never`.
     pub state: &'static str,
-    /// When the node registered its present life; 0 if it never did.
+    /// When the node registered its present incarnation; 0 if it never did.
     pub since: UnixMillis,
 }
 
@@ -324,7 +324,7 @@ pub struct GroupView {
 pub struct MemberView {
     pub id: NodeId,
     pub name: String,
-    pub incarnation: Incarnation,
+    pub incarnation: IncarnationNumber,
     pub address: String,
     /// `alive`, `suspect`, `down`, `unknown`.
     pub state: &'static str,

@@ -10,7 +10,7 @@ use rookery_cluster::clock::SystemClock;
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::ids::{AccountId, ClusterId, GroupId, Incarnation, LogIndex, NodeId, TokenId};
+use rookery_cluster::ids::{AccountId, ClusterId, GroupId, IncarnationNumber, LogIndex, NodeId, TokenId};
 use rookery_cluster::membership::Member;
 use rookery_cluster::metadata::handle::machine;
 use rookery_cluster::metadata::{CommandBody, Level, Metadata, MetadataMachine, NodeCard, Scope, State};
@@ -513,7 +513,7 @@ async fn the_cluster_is_shown_and_joined() {
         join_token: None,
         voter_eligible: true,
     };
-    let (id, incarnation, card) = (NodeId(1), Incarnation(4), NodeCard::default());
+    let (id, incarnation, card) = (NodeId(1), IncarnationNumber(4), NodeCard::default());
     let register = CommandBody::RegisterIncarnation { node: id, incarnation, card };
     for body in [node("a", 1), node("b", 2), register] {
         world.metadata.propose(body).await.unwrap().1.into_result().unwrap();

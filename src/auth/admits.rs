@@ -1,4 +1,4 @@
-//! Whether a genuine token is still valid. Asked at CONNECT, and again for live connections (P2).
+//! Whether a correctly signed token is still valid. Asked at CONNECT, and again for live connections (P2).
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use rookery_cluster::topics::Acl;
 use super::passwords::is_proven;
 use super::revoking::is_client_revoked;
 
-/// What a genuine credential says about a client.
+/// What a checked credential says about a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     /// The broker whose key signed the token, or that has the password.

@@ -17,12 +17,12 @@ const OVERHEAD: usize = 256;
 
 /// The facts about a token that never change.
 #[derive(Debug)]
-pub(super) struct Genuine {
+pub(super) struct Signed {
     pub(super) verified: Verified,
     pub(super) not_before: Option<UnixMillis>,
 }
 
-impl Genuine {
+impl Signed {
     /// Roughly how many bytes of memory it takes.
     pub(super) fn bytes(&self) -> usize {
         let Verified { client_id, jti, acl, .. } = &self.verified;
@@ -40,25 +40,25 @@ pub(super) struct Cache {
 
 #[derive(Debug, Default)]
 struct Generation {
-    tokens: HashMap<[u8; 32], Arc<Genuine>>,
+    tokens: HashMap<[u8; 32], Arc<Signed>>,
     bytes: usize,
 }
 
 impl Cache {
-    pub(super) fn get(&mut self, hash: &[u8; 32]) -> Option<Arc<Genuine>> {
-        if let Some(genuine) = self.young.tokens.get(hash) {
-            return Some(genuine.clone());
+    pub(super) fn get(&mut self, hash: &[u8; 32]) -> Option<Arc<Signed>> {
+        if let Some(signed) = self.young.tokens.get(hash) {
+            return Some(signed.clone());
         }
-        let genuine = self.old.remove(hash)?;
-        self.insert(*hash, genuine.clone());
-        Some(genuine)
+        let signed = self.old.remove(hash)?;
+        self.insert(*hash, signed.clone());
+        Some(signed)
     }
 
-    pub(super) fn insert(&mut self, hash: [u8; 32], genuine: Arc<Genuine>) {
-        if !self.young.has_room(&genuine) {
+    pub(super) fn insert(&mut self, hash: [u8; 32], signed: Arc<Signed>) {
+        if !self.young.has_room(&signed) {
             self.old = std::mem::take(&mut self.young);
         }
-        self.young.insert(hash, genuine);
+        self.young.insert(hash, signed);
     }
 
     #[cfg(test)]
@@ -68,20 +68,20 @@ impl Cache {
 }
 
 impl Generation {
-    fn has_room(&self, genuine: &Genuine) -> bool {
-        self.tokens.len() < GENERATION && self.bytes + genuine.bytes() <= GENERATION_BYTES
+    fn has_room(&self, signed: &Signed) -> bool {
+        self.tokens.len() < GENERATION && self.bytes + signed.bytes() <= GENERATION_BYTES
     }
 
-    fn insert(&mut self, hash: [u8; 32], genuine: Arc<Genuine>) {
-        self.bytes += genuine.bytes();
-        if let Some(before) = self.tokens.insert(hash, genuine) {
+    fn insert(&mut self, hash: [u8; 32], signed: Arc<Signed>) {
+        self.bytes += signed.bytes();
+        if let Some(before) = self.tokens.insert(hash, signed) {
             self.bytes -= before.bytes();
         }
     }
 
-    fn remove(&mut self, hash: &[u8; 32]) -> Option<Arc<Genuine>> {
-        let genuine = self.tokens.remove(hash)?;
-        self.bytes -= genuine.bytes();
-        Some(genuine)
+    fn remove(&mut self, hash: &[u8; 32]) -> Option<Arc<Signed>> {
+        let signed = self.tokens.remove(hash)?;
+        self.bytes -= signed.bytes();
+        Some(signed)
     }
 }

@@ -1,4 +1,4 @@
-//! Clients' tokens: their content, and the check that they are genuine.
+//! Clients' tokens: their content, and the check of their signature.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use rookery_cluster::topics::{Acl, BadAcl};
 use serde::{Deserialize, Serialize};
 
 use super::admits::{Denied, Verified};
-use super::cache::{Cache, Genuine};
+use super::cache::{Cache, Signed};
 use super::passwords::{self, is_password};
 use super::provider;
 
@@ -121,16 +121,16 @@ impl Verifier {
         }
         let hash = sha256(token.as_bytes());
         let known = self.0.cache.lock().get(&hash);
-        let genuine = known.map_or_else(|| self.learn(state, token, hash), Ok)?;
-        still_good(&genuine, state, expected, now)
+        let signed = known.map_or_else(|| self.learn(state, token, hash), Ok)?;
+        still_good(&signed, state, expected, now)
     }
 
     /// Checks the signature of a token, and remembers it under `hash`.
-    fn learn(&self, state: &State, token: &str, hash: [u8; 32]) -> Result<Arc<Genuine>, Denied> {
+    fn learn(&self, state: &State, token: &str, hash: [u8; 32]) -> Result<Arc<Signed>, Denied> {
         self.0.misses.fetch_add(1, Ordering::Relaxed);
-        let genuine = Arc::new(check_signature(state, token)?);
-        self.0.cache.lock().insert(hash, genuine.clone());
-        Ok(genuine)
+        let signed = Arc::new(check_signature(state, token)?);
+        self.0.cache.lock().insert(hash, signed.clone());
+        Ok(signed)
     }
 
     /// [`Verifier::verify`] for passwords and for tokens with a remembered signature, which takes a few microseconds. Any
@@ -151,18 +151,18 @@ impl Verifier {
         }
         let hash = sha256(token.as_bytes());
         let known = self.0.cache.lock().get(&hash);
-        let Some(genuine) = known else {
-            let genuine = may_check().then(|| self.learn(state, token, hash))?.ok()?;
-            return still_good(&genuine, state, expected, now).ok();
+        let Some(signed) = known else {
+            let signed = may_check().then(|| self.learn(state, token, hash))?.ok()?;
+            return still_good(&signed, state, expected, now).ok();
         };
-        let verified = still_good(&genuine, state, expected, now).ok()?;
+        let verified = still_good(&signed, state, expected, now).ok()?;
         self.0.hits.fetch_add(1, Ordering::Relaxed);
         Some(verified)
     }
 
     /// The client ID of a remembered token, even if the token is no longer valid. For the log.
     pub fn bearer(&self, token: &[u8]) -> Option<ClientId> {
-        self.0.cache.lock().get(&sha256(token)).map(|genuine| genuine.verified.client_id.clone())
+        self.0.cache.lock().get(&sha256(token)).map(|signed| signed.verified.client_id.clone())
     }
 
     /// How many tokens [`Verifier::recognise`] admitted, and how many signatures were checked.
@@ -172,33 +172,28 @@ impl Verifier {
 }
 
 /// Checks everything that can change about a token, or that depends on when and where it is used.
-fn still_good(
-    genuine: &Genuine,
-    state: &State,
-    expected: Option<BrokerId>,
-    now: UnixMillis,
-) -> Result<Verified, Denied> {
-    let verified = &genuine.verified;
+fn still_good(signed: &Signed, state: &State, expected: Option<BrokerId>, now: UnixMillis) -> Result<Verified, Denied> {
+    let verified = &signed.verified;
     if expected.is_some_and(|expected| expected != verified.broker) {
         return Err(Denied::OtherBroker);
     }
-    if genuine.not_before.is_some_and(|not_before| now < not_before) {
+    if signed.not_before.is_some_and(|not_before| now < not_before) {
         return Err(Denied::NotYetValid);
     }
     verified.still_admitted(state, now)?;
     Ok(verified.clone())
 }
 
-/// What a genuine token says about its client, even if the token is no longer admitted.
+/// What a correctly signed token says about its client, even if the token is no longer admitted.
 pub(super) fn identify(state: &State, token: &str) -> Result<Verified, Denied> {
     if token.len() > MAX_TOKEN_BYTES {
         return Err(Denied::TooLong(token.len()));
     }
-    check_signature(state, token).map(|genuine| genuine.verified)
+    check_signature(state, token).map(|signed| signed.verified)
 }
 
 /// Checks what never changes about a token: signature and claims.
-fn check_signature(state: &State, token: &str) -> Result<Genuine, Denied> {
+fn check_signature(state: &State, token: &str) -> Result<Signed, Denied> {
     provider::install();
     let malformed = |error: jsonwebtoken::errors::Error| Denied::Malformed(error.to_string());
     let header = jsonwebtoken::decode_header(token).map_err(malformed)?;
@@ -218,10 +213,10 @@ fn check_signature(state: &State, token: &str) -> Result<Genuine, Denied> {
         ErrorKind::Json(why) => Denied::BadClaims(why.to_string()),
         _ => malformed(error),
     })?;
-    genuine(broker.id, key.kid.clone(), claims.claims)
+    signed(broker.id, key.kid.clone(), claims.claims)
 }
 
-fn genuine(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Genuine, Denied> {
+fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> {
     let bad = |why: &str| Err(Denied::BadClaims(why.into()));
     if claims.sub.is_empty() || claims.sub.len() > usize::from(MAX_CLIENT_ID_BYTES) {
         return bad("sub is empty or too long");
@@ -233,7 +228,7 @@ fn genuine(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Genuine, Denied
     let millis = |seconds: u64| UnixMillis(seconds.saturating_mul(1000));
     let (client_id, jti, expires) = (claims.sub.into(), claims.jti.into(), claims.exp.map(millis));
     let verified = Verified { broker, client_id, jti, kid, expires, acl: Arc::new(acl) };
-    Ok(Genuine { verified, not_before: claims.nbf.map(millis) })
+    Ok(Signed { verified, not_before: claims.nbf.map(millis) })
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> [u8; 32] {

@@ -21,9 +21,9 @@ use super::{Failure, backup, recover, serve};
 use crate::api::rfc3339;
 use crate::auth::Lifetime;
 use crate::config::Flags;
-use crate::node::found::{Founded, Joined};
-use crate::node::recover::Recovered;
-use crate::node::restore::{Contents, Trust};
+use crate::lifecycle::bootstrap::{Founded, Joined};
+use crate::lifecycle::recover::Recovered;
+use crate::lifecycle::restore::{Contents, Trust};
 use crate::plain::plain;
 use crate::telemetry::tell;
 

@@ -8,7 +8,7 @@ use rookery_cluster::clock::{Clock as _, SystemClock};
 use super::Failure;
 use super::output::print;
 use crate::config::{Config, Flags, reference};
-use crate::node::preview;
+use crate::lifecycle::config_check;
 use crate::telemetry::tell;
 
 #[derive(Debug, Subcommand)]
@@ -36,7 +36,7 @@ fn check(file: &Path) -> Result<(), Failure> {
     rookery_cluster::pki::install_crypto();
     let explained = Config::explain(Some(file), std::env::vars_os(), &Flags::default());
     let (config, given) = explained.map_err(Failure::usage)?;
-    let mistakes = preview::mistakes(&config, SystemClock.wall());
+    let mistakes = config_check::mistakes(&config, SystemClock.wall());
     if let Some((last, others)) = mistakes.split_last() {
         others.iter().for_each(|mistake| tell(&format!("rookery: {}: {mistake}", file.display())));
         return Err(Failure::usage(format!("{}: {last}", file.display())));

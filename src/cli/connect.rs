@@ -24,7 +24,7 @@ use super::output::Output;
 use crate::api::RETRY;
 use crate::client::{read_text, system_authorities};
 use crate::dev::DevInfo;
-use crate::node::owner;
+use crate::lifecycle::owner;
 
 /// Time limit for a TCP connection with TLS.
 const CONNECT: Duration = Duration::from_secs(3);

@@ -1,7 +1,7 @@
 //! `rookery cluster recover`: the warning and the question.
 
 use super::Failure;
-use crate::node::recover::Survey;
+use crate::lifecycle::recover::Survey;
 use crate::plain::plain;
 use crate::telemetry::tell;
 

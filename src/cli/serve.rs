@@ -11,9 +11,10 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::Failure;
 use crate::config::{Config, Flags};
-use crate::node::recover::{self, Recovered, Survey};
-use crate::node::restore::{self, Contents, Trust};
-use crate::node::{self, NodeError, found};
+use crate::lifecycle::recover::{Recovered, Survey};
+use crate::lifecycle::restore::{Contents, Trust};
+use crate::lifecycle::{NodeError, bootstrap, recover, restore};
+use crate::node;
 use crate::telemetry::tell;
 
 /// Threads of the control plane (R18): Raft, SWIM, leases and gRPC. Threads wake each other up, which costs a small
@@ -85,11 +86,11 @@ fn connections_within(files: u64) -> usize {
 
 /// Creates a cluster. Returns the cluster's secrets, which are shown only once, and this node's address for other
 /// nodes.
-pub(super) fn init(file: Option<&Path>, settings: &Flags) -> Result<(found::Founded, String), Failure> {
+pub(super) fn init(file: Option<&Path>, settings: &Flags) -> Result<(bootstrap::Founded, String), Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let clock: SharedClock = Arc::new(SystemClock);
-    let founded = found::init(&config, &clock, &SystemRng).map_err(failure)?;
+    let founded = bootstrap::init(&config, &clock, &SystemRng).map_err(failure)?;
     Ok((founded, config.cluster.advertised(config.cluster.listen)))
 }
 
@@ -99,7 +100,7 @@ pub(super) fn restore(
     settings: &Flags,
     from: &Path,
     trust: Trust,
-) -> Result<(found::Founded, String, Contents), Failure> {
+) -> Result<(bootstrap::Founded, String, Contents), Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
@@ -122,7 +123,7 @@ pub(super) fn recover(
     settings: &Flags,
     trust: Trust,
     confirm: impl FnOnce(&Survey) -> bool,
-) -> Result<Option<(found::Founded, String, Recovered)>, Failure> {
+) -> Result<Option<(bootstrap::Founded, String, Recovered)>, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
@@ -132,10 +133,10 @@ pub(super) fn recover(
 }
 
 /// Joins the cluster of the node at `at`.
-pub(super) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<found::Joined, Failure> {
+pub(super) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<bootstrap::Joined, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
-    let joined = control_plane()?.block_on(found::join(&config, Arc::new(SystemClock), at, token));
+    let joined = control_plane()?.block_on(bootstrap::join(&config, Arc::new(SystemClock), at, token));
     joined.map_err(failure)
 }
 

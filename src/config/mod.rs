@@ -6,6 +6,7 @@
 //! types.
 
 mod api;
+mod cgroup;
 mod cluster;
 mod defaults;
 mod error;
@@ -31,6 +32,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 pub use api::{ApiConfig, ApiTls};
+pub(crate) use cgroup::fit as fit_cgroup;
 pub use cluster::{ClusterConfig, outward, routed};
 pub use defaults::{FIELDS, SECTIONS};
 pub use error::ConfigError;

@@ -22,7 +22,7 @@ use super::{
     setup,
 };
 use crate::config::Config;
-use crate::node::{GONE, found};
+use crate::lifecycle::{GONE, bootstrap};
 use crate::telemetry::tell;
 
 /// Time limit for a node to open its ports for clients.
@@ -98,13 +98,13 @@ impl Nodes {
         let failed = |error| DevError::Node { node: id, error };
         let clock: rookery_cluster::clock::SharedClock = Arc::new(SystemClock);
         if id == 1 {
-            let founded = found::init(&config, &clock, &SystemRng).map_err(failed)?;
+            let founded = bootstrap::init(&config, &clock, &SystemRng).map_err(failed)?;
             return self.layout.write_secret(&self.layout.token_file(), &founded.api_token);
         }
         let first = self.layout.config(1)?;
         // The join token from the creation of the cluster may have expired.
         let token = demo::join_token(&first.api.grpc.to_string(), &self.token()?).await.map_err(DevError::Demo)?;
-        found::join(&config, clock, &first.cluster.listen.to_string(), &token).await.map_err(failed)?;
+        bootstrap::join(&config, clock, &first.cluster.listen.to_string(), &token).await.map_err(failed)?;
         Ok(())
     }
 

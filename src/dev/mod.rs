@@ -171,7 +171,7 @@ pub enum DevError {
         /// The node.
         node: u64,
         /// The error.
-        error: crate::node::NodeError,
+        error: crate::lifecycle::NodeError,
     },
     /// A node's process ended, or does not become ready.
     #[error("node {node} {what}; its log is {}", log.display())]

@@ -40,7 +40,7 @@ pub fn end(id: u64, status: &ExitStatus, layout: &Layout) -> String {
 
 /// Says that a node's process ended. `left` other nodes run.
 pub fn ended(id: u64, status: &ExitStatus, layout: &Layout, left: usize) {
-    if status.code() == Some(i32::from(crate::node::GONE)) {
+    if status.code() == Some(i32::from(crate::lifecycle::GONE)) {
         return removed(id, layout);
     }
     let others = match left {

@@ -139,14 +139,14 @@ fn with_data_dir(text: &str, data: &Path) -> Option<String> {
 /// free.
 async fn former_nodes_end(layout: &Layout) {
     let Some(info) = layout.read_info() else { return };
-    let lives = |pid: u32, id: u64| {
+    let incarnations = |pid: u32, id: u64| {
         let command = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let config = layout.config_file(id);
         let mut words = command.split(|byte| *byte == 0);
         words.any(|word| word == config.as_os_str().as_bytes())
     };
     let gone = async {
-        while info.nodes.iter().any(|node| lives(node.pid, node.id)) {
+        while info.nodes.iter().any(|node| incarnations(node.pid, node.id)) {
             sleep(LOOK_EVERY).await;
         }
     };

@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus};
-use rookery_cluster::control::{AppliedPort, SharedControl, SharedMeta, await_everywhere};
+use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
@@ -21,24 +21,28 @@ use rookery_cluster::net::SharedDistances;
 use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement;
 use rookery_cluster::swim::Members;
+use rookery_cluster::threads::Threads;
 use rookery_raft::Groups;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::backup::Backups;
-use super::links::Links;
-use super::older::Folder;
-use super::owner::note_address;
-use super::threads::Threads;
-use super::{NodeError, clients, distant};
+use super::clients;
+use super::services::NodeServices;
 use crate::api::{
     self, BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
 };
 use crate::config::Config;
+use crate::lifecycle::backup::Backups;
+use crate::lifecycle::stale_copy::Folder;
+use crate::lifecycle::{NodeError, note_address};
+use crate::peers::latency_warning;
+use crate::peers::links::Links;
 use crate::telemetry::{self, Health, Page};
 
+/// Threads that serve the port of the REST API, with the streams of messages over HTTP.
+const REST_THREADS: usize = 2;
 /// How long the ports may take to close.
 const CLOSE: Duration = Duration::from_secs(2);
 
@@ -56,12 +60,12 @@ pub struct Admin {
     pub lease: Lease,
     pub meta: SharedMeta,
     pub control: SharedControl,
-    pub workers: Arc<dyn AppliedPort>,
+    pub services: Arc<NodeServices>,
     /// Knows whether the data folder is an older copy.
     pub(super) folder: Arc<Folder>,
     /// Knows which nodes and shards this one does not reach.
     pub(super) links: Arc<Links>,
-    /// `None` until the node has a life.
+    /// `None` until the node has an incarnation.
     pub members: RwLock<Option<Members>>,
     pub distances: SharedDistances,
     /// Whether the ports for clients are open.
@@ -73,15 +77,15 @@ pub struct Admin {
 impl Everywhere for Admin {
     fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>> {
         Box::pin(async move {
-            let done = await_everywhere(self.node, &self.meta, &self.control, &*self.workers, index).await;
-            done.map_err(|missing| missing.0.iter().map(|life| life.node).collect())
+            let done = await_everywhere(self.node, &self.meta, &self.control, &*self.services, index).await;
+            done.map_err(|missing| missing.0.iter().map(|incarnation| incarnation.node).collect())
         })
     }
 }
 
 impl ClusterView for Admin {
     fn ingests(&self) -> Option<&dyn crate::api::IngestPort> {
-        Some(&*self.backups.services)
+        Some(&*self.services.features.ingest)
     }
 
     fn me(&self) -> NodeId {
@@ -89,12 +93,12 @@ impl ClusterView for Admin {
     }
 
     fn ready(&self) -> Readiness {
-        if self.lease.life().is_none()
+        if self.lease.incarnation().is_none()
             && let Some(advice) = self.folder.advice()
         {
             return Err(advice.to_owned());
         }
-        if self.lease.life().is_none() {
+        if self.lease.incarnation().is_none() {
             let why = self.links.complaint().map(|why| format!(": {why}")).unwrap_or_default();
             return Err(format!("this node has not registered with the cluster yet{why}"));
         }
@@ -135,11 +139,11 @@ impl ClusterView for Admin {
 
     fn round_trips(&self) -> Vec<(NodeId, RoundTrip)> {
         let measured = self.distances.lock().all();
-        distant::between(self.node, measured, &self.members())
+        latency_warning::between(self.node, measured, &self.members())
     }
 
     fn warnings(&self) -> Vec<String> {
-        distant::warnings(&self.metadata.view(), &self.round_trips())
+        latency_warning::warnings(&self.metadata.view(), &self.round_trips())
     }
 
     fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
@@ -147,7 +151,7 @@ impl ClusterView for Admin {
     }
 
     fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async move { clients::everywhere(&self.backups.services, nodes, &asked).await })
+        Box::pin(async move { clients::everywhere(&self.services, nodes, &asked).await })
     }
 
     fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
@@ -225,8 +229,8 @@ impl ApiPorts {
         if let Some((rest, at)) = rest {
             let rest_tls = uses_tls(at).then(|| tls.rest_config(clock.clone())).transpose()?;
             // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
-            let threads = Threads::rest().map_err(NodeError::Threads)?;
-            let rest = threads.adopt(rest).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
+            let threads = Threads::start("rest", REST_THREADS).map_err(NodeError::Threads)?;
+            let rest = move_port(rest, &threads).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
             administration.push((Protocol::Rest, rest, rest_tls, threads.handle()));
             rest_threads = Some(threads);
         }
@@ -285,4 +289,30 @@ async fn stopped(mut stop: watch::Receiver<bool>) {
 
 async fn bind(what: &'static str, at: SocketAddr) -> Result<TcpListener, NodeError> {
     TcpListener::bind(at).await.map_err(|error| NodeError::Port { what, at, error })
+}
+
+/// Moves a port to `threads`: its connections wake no others.
+fn move_port(port: TcpListener, threads: &Threads) -> std::io::Result<TcpListener> {
+    let (port, handle) = (port.into_std()?, threads.handle());
+    let _inside = handle.enter();
+    TcpListener::from_std(port)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[test]
+    fn a_port_needs_only_the_threads_that_serve_it() {
+        let threads = Threads::on_demand("rest", 1);
+        let other = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let port = move_port(other.block_on(TcpListener::bind("127.0.0.1:0")).unwrap(), &threads).unwrap();
+        drop(other);
+        let at = port.local_addr().unwrap();
+        let (accepted, connected) =
+            threads.handle().block_on(async { tokio::join!(port.accept(), TcpStream::connect(at)) });
+        assert!(accepted.is_ok() && connected.is_ok(), "{accepted:?} {connected:?}");
+    }
 }

@@ -36,10 +36,10 @@ fn most(asked: &ClientsAsked) -> usize {
 /// This node's answer. `None` if a worker does not answer in time.
 pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
     if let ClientsAsked::Pushes(broker) = asked {
-        return Some(super::pushes::here(services, broker));
+        return Some(services.features.push.answer(broker));
     }
     if let ClientsAsked::Hub(order) = asked {
-        return services.hubs.answer(order).await;
+        return services.features.hubs.answer(order).await;
     }
     let (limit, most, asked) = (limit(&asked), most(&asked), Arc::new(asked));
     let workers = services.mailboxes().iter().map(|mailbox| {
@@ -59,7 +59,7 @@ pub(super) async fn everywhere(
     nodes: Vec<NodeId>,
     asked: &ClientsAsked,
 ) -> (ClientsFound, Vec<NodeId>) {
-    let own = services.life().map(|life| life.node);
+    let own = services.incarnation().map(|incarnation| incarnation.node);
     let (mut found, mut silent) = (Vec::new(), Vec::new());
     let ask = async |node: NodeId| {
         let answer = if own == Some(node) {

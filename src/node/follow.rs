@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rookery_broker::Mail;
 use rookery_cluster::forward::Forward;
-use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, NodeId};
+use rookery_cluster::ids::{BrokerId, GroupId, IncarnationNumber, NodeId};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::metadata::{Broker, Change, Lease, Level, State};
 use rookery_cluster::names;
@@ -16,8 +16,8 @@ use rookery_cluster::retained::store::Store;
 use rookery_raft::Groups;
 use tokio::sync::watch;
 
-use super::limits::{self, settings_of};
 use super::services::NodeServices;
+use crate::admission::{retained_bounds, settings_of};
 
 /// Keeps the addresses of the other nodes as the metadata has them. Runs from the start, because a node without
 /// addresses reaches nobody.
@@ -130,8 +130,8 @@ fn members_of(view: &State) -> BTreeSet<NodeId> {
     view.nodes().filter(|node| node.lease != Lease::Never).map(|node| node.id).collect()
 }
 
-fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, Incarnation> {
-    view.live_set().iter().filter(|(node, _)| **node != own).map(|(node, life)| (*node, *life)).collect()
+fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> {
+    view.live_set().iter().filter(|(node, _)| **node != own).map(|(node, incarnation)| (*node, *incarnation)).collect()
 }
 
 /// Tells workers and the store of retained messages what has changed since `seen`.
@@ -174,7 +174,7 @@ fn recheck(services: &NodeServices, broker: Option<BrokerId>) {
 }
 
 fn bound_retained(retained: &Store, view: &State, broker: &Broker) {
-    retained.bound(broker.id, limits::retained(&broker.settings.limits));
+    retained.bound(broker.id, retained_bounds(&broker.settings.limits));
     retained.assign(broker.id, view.namespace_holder(broker.id));
 }
 

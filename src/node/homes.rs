@@ -20,8 +20,8 @@ pub(super) use self::lost::look_after;
 use self::offers::offer_to;
 pub(super) use self::offers::{leave, offered};
 pub(super) use self::saved::{SessionSaver, take_up};
-use super::limits::settings_of;
 use super::services::NodeServices;
+use crate::admission::settings_of;
 
 /// Most sessions that this node takes over at one time.
 const AT_ONCE: usize = 256;
@@ -44,12 +44,14 @@ async fn take_in(services: &NodeServices, worker: WorkerId, coming: Coming) -> R
     let (session, from, is_here) = (coming.session.clone(), coming.from, matches!(coming.state, Whereabouts::Here(..)));
     let outcome = tokio::time::timeout(ANSWER_WITHIN, until_answered(services, worker, coming)).await;
     let mut outcome = outcome.unwrap_or(Rehomed::Unknown);
-    if let (Rehomed::Elsewhere(Some(home)), Some(from), Some(life), true) = (outcome, from, services.life(), is_here) {
+    if let (Rehomed::Elsewhere(Some(home)), Some(from), Some(incarnation), true) =
+        (outcome, from, services.incarnation(), is_here)
+    {
         // Another node became the home while this node was down. The new home lacks the messages that are on this
         // node's disk.
-        let at = Home { life, worker };
+        let at = Home { incarnation, worker };
         let offer = SessionOffer { session: session.clone(), at, from, to: Some(home.worker) };
-        if offer_to(services, home.life.node, vec![offer]).await {
+        if offer_to(services, home.incarnation.node, vec![offer]).await {
             outcome = Rehomed::Elsewhere(None);
         }
     }
@@ -62,17 +64,23 @@ async fn take_in(services: &NodeServices, worker: WorkerId, coming: Coming) -> R
 
 async fn until_answered(services: &NodeServices, worker: WorkerId, coming: Coming) -> Rehomed {
     let Coming { session, subscriptions, state, mut from } = coming;
-    let (Some(life), Some(admitted)) = (services.life(), admitted(services, &session)) else { return Rehomed::NotKept };
+    let (Some(incarnation), Some(admitted)) = (services.incarnation(), admitted(services, &session)) else {
+        return Rehomed::NotKept;
+    };
     let entrusted = Entrusted { session: session.clone(), admitted, subscriptions, state };
     while !entrust(services, worker, entrusted.clone()).await {
         tokio::time::sleep(ASK_AGAIN).await;
     }
     loop {
-        match services.sessions.rehome(&session, from, Home { life, worker }).await {
+        match services.sessions.rehome(&session, from, Home { incarnation, worker }).await {
             Rehomed::Unknown => tokio::time::sleep(ASK_AGAIN).await,
-            // The recorded home is an earlier life of this node. That start was interrupted before it admitted any
-            // client.
-            Rehomed::Elsewhere(Some(home)) if home.life.node == life.node && home.life < life && from != Some(home) => {
+            // The recorded home is an earlier incarnation of this node. That start was interrupted before it admitted
+            // any client.
+            Rehomed::Elsewhere(Some(home))
+                if home.incarnation.node == incarnation.node
+                    && home.incarnation < incarnation
+                    && from != Some(home) =>
+            {
                 from = Some(home);
             }
             outcome => return outcome,

@@ -1,6 +1,6 @@
 //! Moves sessions between workers of this node or of several nodes (R14).
 
-mod fences;
+mod drains;
 
 use std::sync::Arc;
 
@@ -9,33 +9,34 @@ use futures_util::future::join_all;
 use rookery_broker::core::Fetched;
 use rookery_broker::{Answer, Mail};
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::control::{KeptSessions, SessionCopies, SessionReply, fence, fence_at_last};
+use rookery_cluster::control::{KeptSessions, SessionCopies, SessionReply, drain, drain_at_last};
 use rookery_cluster::handle::{
     ClaimEvent, ClientsAsked, ClientsFound, ClusterEvent, Holder, Home, SessionAsked, SessionOffer,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
-use rookery_cluster::limits::SESSION_FENCE_TIMEOUT;
+use rookery_cluster::limits::SESSION_DRAIN_TIMEOUT;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-pub(super) use self::fences::Fences;
+pub(super) use self::drains::Drains;
 use super::services::NodeServices;
-use super::{backup, clients, homes};
+use super::{clients, homes};
+use crate::lifecycle::backup;
 
 /// See [`rookery_broker::Services::fetch`].
 pub(super) fn fetch(services: Arc<NodeServices>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer) {
-    if services.metadata.view().is_expired(home.life) {
+    if services.metadata.view().is_expired(home.incarnation) {
         return answer(Fetched::Gone);
     }
-    let Some(own) = services.life() else { return answer(Fetched::Unreachable) };
+    let Some(own) = services.incarnation() else { return answer(Fetched::Unreachable) };
     // One task for each waiting CONNECT; it has a deadline of its own.
-    let here = Home { life: own, worker };
+    let here = Home { incarnation: own, worker };
     services.control.clone().spawn(async move { answer(fetched(&services, here, home, asked).await) });
 }
 
 /// See [`rookery_broker::Services::recall`].
 pub(super) fn recall(services: Arc<NodeServices>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
-    let here = services.life().map(|life| Home { life, worker });
+    let here = services.incarnation().map(|incarnation| Home { incarnation, worker });
     // One task for each waiting CONNECT; it has a deadline of its own.
     services.control.clone().spawn(async move {
         match here {
@@ -55,43 +56,43 @@ pub(super) fn recall(services: Arc<NodeServices>, worker: WorkerId, broker: Brok
 async fn clear(services: &NodeServices, here: Home, broker: BrokerId, to: Home) -> bool {
     let Some(me) = services.me.upgrade() else { return false };
     let (waiter, result) = oneshot::channel();
-    if services.fences.join((broker, to), waiter) {
-        // The task ends when nobody waits, and each fence has a deadline.
+    if services.drains.join((broker, to), waiter) {
+        // The task ends when nobody waits, and each drain has a deadline.
         services.control.spawn(async move {
-            while let Some(waiters) = me.fences.next((broker, to)) {
-                let cleared = fence(here.life.node, &me.meta, &me.calls, &*me, broker, to).await;
+            while let Some(waiters) = me.drains.next((broker, to)) {
+                let cleared = drain(here.incarnation.node, &me.meta, &me.calls, &*me, broker, to).await;
                 waiters.into_iter().for_each(|waiter| _ = waiter.send(cleared));
             }
         });
     }
-    matches!(timeout(SESSION_FENCE_TIMEOUT, result).await, Ok(Ok(true)))
+    matches!(timeout(SESSION_DRAIN_TIMEOUT, result).await, Ok(Ok(true)))
 }
 
 pub(super) async fn fetched(services: &NodeServices, here: Home, home: Home, asked: SessionAsked) -> Fetched {
     // If only the subscriptions are asked for, messages on their way here must arrive before this worker has them. The client may
     // have got these messages from the old home already, and this worker would deliver them again. If the state is asked for,
     // messages on their way to the old home must arrive before the state leaves.
-    let own = here.life;
+    let own = here.incarnation;
     if !clear(services, here, asked.broker, if asked.take { home } else { here }).await {
         tracing::warn!(client = %asked.client, "session not moved here: not every node confirmed that its messages were delivered");
         return Fetched::Unreachable;
     }
-    let told = if home.life == own {
+    let told = if home.incarnation == own {
         services.asked(home.worker, asked.clone()).await.map_or(Fetched::Unreachable, reply)
     } else {
         match services.handover.fetch(home, &asked).await {
             Ok(told) => reply(told),
             Err(why) => {
-                tracing::warn!(node = %home.life.node, client = %asked.client, %why, "session not moved here: its node did not hand it over");
+                tracing::warn!(node = %home.incarnation.node, client = %asked.client, %why, "session not moved here: its node did not hand it over");
                 Fetched::Unreachable
             }
         }
     };
     // Messages that the old home had before it gave the state away may be on their way here too. This worker recognises
     // them as duplicates by their marks, once all have arrived. So the state waits here until then. This may be the
-    // only copy of the state, so this fence does not give up.
+    // only copy of the state, so this drain does not give up.
     let waits = matches!(told, Fetched::State(_)) && !clear(services, here, asked.broker, here).await;
-    if waits && !fence_at_last(&services.meta, &services.calls, services, asked.broker, here).await {
+    if waits && !drain_at_last(&services.meta, &services.calls, services, asked.broker, here).await {
         tracing::warn!(client = %asked.client, "session dropped here: the cluster ended this node's lease while the session was on its way");
         return Fetched::Unreachable;
     }
@@ -140,7 +141,7 @@ impl KeptSessions for NodeServices {
     }
 
     fn copied(&self, after: Bytes) -> BoxFuture<'_, Option<SessionCopies>> {
-        Box::pin(async move { backup::copied(self, &after).await })
+        Box::pin(async move { backup::copied(self.mailboxes(), &after).await })
     }
 
     fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
@@ -149,12 +150,15 @@ impl KeptSessions for NodeServices {
 
     fn drained(&self, broker: BrokerId, home: Home) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            // A node without a life has published nothing, and nobody delivers to an earlier life of this node.
-            let Some(own) = self.life().filter(|own| home.life == *own || home.life.node != own.node) else {
+            // A node without an incarnation has published nothing, and nobody delivers to an earlier incarnation of
+            // this node.
+            let Some(own) =
+                self.incarnation().filter(|own| home.incarnation == *own || home.incarnation.node != own.node)
+            else {
                 return true;
             };
-            let here = home.life == own;
-            let to = if here { Holder::Worker(home.worker) } else { Holder::Peer(home.life.node) };
+            let here = home.incarnation == own;
+            let to = if here { Holder::Worker(home.worker) } else { Holder::Peer(home.incarnation.node) };
             let others = self.mailboxes().iter().zip(0..).filter(|(_, id)| !here || WorkerId(*id) != home.worker);
             let answers: Vec<_> =
                 others.map(|(mailbox, _)| mailbox.ask(|answer| Mail::Drain { broker, to, answer })).collect();

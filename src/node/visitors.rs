@@ -17,8 +17,8 @@ use rookery_cluster::rng::SharedRng;
 use rookery_cluster::topics::Acl;
 use tokio::sync::Semaphore;
 
-use super::limits::settings_of;
 use super::services::NodeServices;
+use crate::admission::settings_of;
 use crate::auth::{Denied, api_token_kid, credential_kid};
 use crate::messages::{Gate, Ticket};
 
@@ -55,14 +55,7 @@ impl Visitors {
     async fn check(&self, request: &AuthRequest) -> Result<Admitted, Denied> {
         // The semaphore is never closed.
         let _turn = self.checks.acquire().await;
-        let (services, request) = (self.services.clone(), request.clone());
-        let threads = services.handshakes.clone();
-        let check = async move {
-            let verify = |state: &_, expected, token: &str, now| services.verifier.verify(state, expected, token, now);
-            services.check(&request, verify)
-        };
-        // The runtime for handshakes is there as long as the node.
-        threads.spawn(check).await.unwrap_or(Err(Denied::Unknown))
+        self.services.admission.clone().check_apart(request.clone()).await
     }
 }
 
@@ -77,7 +70,7 @@ impl Gate for Visitors {
                 return checked;
             }
             // This may take seconds. Meanwhile, others are checked.
-            let is_current = self.services.catch_up.run().await;
+            let is_current = self.services.admission.catch_up().await;
             match self.check(&request).await {
                 Err(denied) if denied.depends_on_view() && !is_current => {
                     Err(Denied::NoAnswer("this node cannot check credentials until it reaches the cluster".to_owned()))

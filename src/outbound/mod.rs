@@ -24,7 +24,7 @@ use bytes::Bytes;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
 use rookery_cluster::quota::{Holder, Quota};
-use tokio::runtime::Runtime;
+use rookery_cluster::threads::Threads;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -110,23 +110,20 @@ pub struct Outbound {
     authorities: Vec<Certificate>,
     permits: Semaphore,
     large_answers: Quota,
-    /// Only `drop` takes it.
-    runtime: Option<Runtime>,
+    thread: Threads,
 }
 
 impl Outbound {
     /// Prepares for requests. `names` resolves the hosts' names.
     ///
     /// # Errors
-    /// What is wrong with the settings, or why the thread does not start.
+    /// What is wrong with the settings.
     pub fn start(config: &OutboundConfig, names: Arc<dyn Names>) -> Result<Self, String> {
         let authorities = authorities(config)?;
         let plain_names = CheckedNames { names, allowed: config.allow.clone().into(), secure: false };
         let secure_names = CheckedNames { secure: true, ..plain_names.clone() };
         // Without the system's authorities, which take a while to read: this client does not use TLS.
         let plain = client(&plain_names).tls_certs_only([]).build().map_err(|error| error.to_string())?;
-        let mut runtime = tokio::runtime::Builder::new_multi_thread();
-        let runtime = runtime.worker_threads(1).thread_name("outbound").enable_all().build();
         Ok(Self {
             plain,
             secure: OnceLock::new(),
@@ -135,7 +132,7 @@ impl Outbound {
             authorities,
             permits: Semaphore::new(REQUESTS),
             large_answers: Quota::new(body::LARGE_ANSWERS),
-            runtime: Some(runtime.map_err(|error| format!("cannot start a thread: {error}"))?),
+            thread: Threads::on_demand("outbound", 1),
         })
     }
 
@@ -177,7 +174,7 @@ impl Outbound {
             let _permit = if wanted == Wanted::Answer { Some(self.permits.acquire().await) } else { None };
             // Dropping the set ends the request.
             let mut task = JoinSet::new();
-            task.spawn_on(exchange(client.clone(), call, wanted, (kept, most), at.clone()), self.handle());
+            task.spawn_on(exchange(client.clone(), call, wanted, (kept, most), at.clone()), &self.thread.handle());
             let ended = || OutboundError::Failed { at: at.clone(), error: "this node is stopping".to_owned() };
             task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(ended()))
         };
@@ -218,10 +215,6 @@ impl Outbound {
         })?;
         Ok(self.secure.get_or_init(|| made))
     }
-
-    fn handle(&self) -> &tokio::runtime::Handle {
-        self.runtime.as_ref().expect("only drop takes it").handle()
-    }
 }
 
 /// Sends requests of which only the HTTP status matters. It shares no thread, connection or look-up of names with an
@@ -244,15 +237,6 @@ impl Notifier {
     /// As [`Outbound::send`].
     pub async fn notify(&self, request: Request) -> Result<u16, OutboundError> {
         self.0.perform(request, Wanted::Status).await.map(|answer| answer.status)
-    }
-}
-
-impl Drop for Outbound {
-    fn drop(&mut self) {
-        // A runtime must not block another runtime's thread until its tasks have ended.
-        if let Some(runtime) = self.runtime.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

@@ -224,7 +224,7 @@ fn notifications_cannot_use_up_the_look_ups_of_other_requests() {
     assert_eq!(hanging.flatten().count(), 0);
     drop(inside);
     let found = async { tokio::time::timeout(LONG, outbound.plain_names.resolve("127.0.0.1")).await };
-    assert!(matches!(outbound.handle().block_on(found), Ok(Ok(_))));
+    assert!(matches!(outbound.thread.handle().block_on(found), Ok(Ok(_))));
     let another = async { tokio::time::timeout(LONG, notifier.0.plain_names.names.lookup("127.0.0.2".into())).await };
-    assert!(matches!(outbound.handle().block_on(another), Ok(Ok(_))), "one slow name delays no other");
+    assert!(matches!(outbound.thread.handle().block_on(another), Ok(Ok(_))), "one slow name delays no other");
 }

@@ -21,7 +21,7 @@ const ABOUT: [&str; 13] = [
     "peer",
     "name",
     "node",
-    "life",
+    "incarnation",
     "to",
     "group",
     "worker",

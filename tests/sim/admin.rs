@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId, NodeLife};
+use rookery_cluster::ids::{GroupId, Incarnation, LogIndex, NodeId};
 use rookery_cluster::limits::{LEASE, LEASE_DRIFT_MARGIN};
 use rookery_cluster::metadata::{CommandBody, Outcome};
 
@@ -18,7 +18,7 @@ const LIMIT: Duration = LEASE.saturating_mul(2).saturating_add(LEASE_DRIFT_MARGI
 const ATTEMPT: Duration = Duration::from_millis(1000);
 const PAUSE: Duration = Duration::from_millis(100);
 
-type Missing = Rc<RefCell<BTreeSet<NodeLife>>>;
+type Missing = Rc<RefCell<BTreeSet<Incarnation>>>;
 
 impl World {
     /// Revokes a token through `node`.
@@ -40,21 +40,21 @@ impl World {
         let deadline = self.local(at.node) + LIMIT;
         self.in_force(at, index, move |w| {
             let missing: Missing = Rc::new(RefCell::new(w.node(at.node).live().into_iter().collect()));
-            let others: Vec<NodeLife> = missing.borrow().iter().copied().collect();
-            missing.borrow_mut().retain(|life| life.node != at.node);
-            let all: Vec<NodeLife> = others.into_iter().filter(|life| life.node != at.node).collect();
-            for life in all {
-                w.ask_one(at, life, index, deadline, missing.clone());
+            let others: Vec<Incarnation> = missing.borrow().iter().copied().collect();
+            missing.borrow_mut().retain(|incarnation| incarnation.node != at.node);
+            let all: Vec<Incarnation> = others.into_iter().filter(|incarnation| incarnation.node != at.node).collect();
+            for incarnation in all {
+                w.ask_one(at, incarnation, index, deadline, missing.clone());
             }
             w.await_missing(at, deadline, missing, jti);
         });
     }
 
     fn await_missing(&mut self, at: Proc, deadline: Moment, missing: Missing, jti: String) {
-        let ended: Vec<NodeLife> = missing.borrow().iter().copied().collect();
+        let ended: Vec<Incarnation> = missing.borrow().iter().copied().collect();
         let meta = &self.node(at.node).meta;
-        let ended: Vec<NodeLife> = ended.into_iter().filter(|life| meta.is_expired(*life)).collect();
-        missing.borrow_mut().retain(|life| !ended.contains(life));
+        let ended: Vec<Incarnation> = ended.into_iter().filter(|incarnation| meta.is_expired(*incarnation)).collect();
+        missing.borrow_mut().retain(|incarnation| !ended.contains(incarnation));
         if missing.borrow().is_empty() {
             self.note(|| format!("admin: {jti} is revoked everywhere"));
             self.oracle.revoked.insert(jti);
@@ -65,25 +65,25 @@ impl World {
         }
     }
 
-    fn ask_one(&mut self, at: Proc, life: NodeLife, index: LogIndex, deadline: Moment, missing: Missing) {
-        if self.local(at.node) >= deadline || !missing.borrow().contains(&life) {
+    fn ask_one(&mut self, at: Proc, incarnation: Incarnation, index: LogIndex, deadline: Moment, missing: Missing) {
+        if self.local(at.node) >= deadline || !missing.borrow().contains(&incarnation) {
             return;
         }
         let again = missing.clone();
-        let answered = Once::new(move |w: &mut World, other: Option<NodeLife>| {
-            if other.is_some_and(|other| other >= life) {
-                missing.borrow_mut().remove(&life);
+        let answered = Once::new(move |w: &mut World, other: Option<Incarnation>| {
+            if other.is_some_and(|other| other >= incarnation) {
+                missing.borrow_mut().remove(&incarnation);
             } else {
-                w.later(at, PAUSE, move |w| w.ask_one(at, life, index, deadline, again));
+                w.later(at, PAUSE, move |w| w.ask_one(at, incarnation, index, deadline, again));
             }
         });
         let late = answered.clone();
         self.later(at, ATTEMPT, move |w| late.call(w, None));
-        self.datagram(at.node, life.node, "wait", move |w| {
-            let there = w.proc(life.node);
-            let Some(answer) = w.node(life.node).lease.life else { return };
+        self.datagram(at.node, incarnation.node, "wait", move |w| {
+            let there = w.proc(incarnation.node);
+            let Some(answer) = w.node(incarnation.node).lease.incarnation else { return };
             w.in_force(there, index, move |w| {
-                w.datagram(life.node, at.node, "waited", move |w| {
+                w.datagram(incarnation.node, at.node, "waited", move |w| {
                     if w.alive(at) {
                         answered.call(w, Some(answer));
                     }
@@ -102,19 +102,19 @@ impl World {
         if !self.alive(at) {
             return;
         }
-        let told = self.node(at.node).broker.as_ref().filter(|b| b.told >= index).map(|b| b.life);
-        let Some(life) = told else {
+        let told = self.node(at.node).broker.as_ref().filter(|b| b.told >= index).map(|b| b.incarnation);
+        let Some(incarnation) = told else {
             return self.after(Duration::from_millis(5), move |w| w.tell_workers(at, index, then));
         };
-        self.sync(life, 0, then);
+        self.sync(incarnation, 0, then);
     }
 
     /// One worker after the other has done what was posted before.
-    fn sync(&mut self, life: NodeLife, worker: u16, then: crate::world::Job) {
+    fn sync(&mut self, incarnation: Incarnation, worker: u16, then: crate::world::Job) {
         if worker == self.cfg.workers {
             return then(self);
         }
-        let next = Once::new(move |w: &mut World, ()| w.sync(life, worker + 1, then));
-        self.post(life, worker, Mail::Sync(next));
+        let next = Once::new(move |w: &mut World, ()| w.sync(incarnation, worker + 1, then));
+        self.post(incarnation, worker, Mail::Sync(next));
     }
 }

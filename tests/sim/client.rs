@@ -12,7 +12,7 @@ use rookery_broker::mqtt::codec::{
     Unsubscribe, Version, decode, encode, split,
 };
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, NodeId};
 
 use crate::keeper::WILLS;
 use crate::node::worker::Mail;
@@ -40,7 +40,7 @@ pub struct Sock {
     /// Its Receive Maximum.
     pub window: usize,
     // ---- the server's end ----
-    pub life: Option<NodeLife>,
+    pub incarnation: Option<Incarnation>,
     pub worker: u16,
     pub key: Option<ConnKey>,
     pub unread: BytesMut,
@@ -116,7 +116,7 @@ impl Sock {
             version,
             narrow: false,
             window: usize::from(u16::MAX),
-            life: None,
+            incarnation: None,
             worker: 0,
             key: None,
             unread: BytesMut::new(),
@@ -288,9 +288,9 @@ impl World {
                 Some(bytes) => sock.unread.extend_from_slice(&bytes),
                 None => sock.eof = true,
             }
-            if let Some(life) = sock.life {
+            if let Some(incarnation) = sock.incarnation {
                 let worker = sock.worker;
-                w.turn_soon(life, worker);
+                w.turn_soon(incarnation, worker);
             }
         });
     }
@@ -316,17 +316,17 @@ impl World {
     fn accept(&mut self, id: SockId, node: NodeId) {
         let worker = self.rng.below(u64::from(self.cfg.workers)) as u16;
         let it = self.node(node);
-        let life = it.broker.as_ref().map(|b| b.life).filter(|_| it.up);
-        let Some(life) = life else { return self.send_back(id, None) };
+        let incarnation = it.broker.as_ref().map(|b| b.incarnation).filter(|_| it.up);
+        let Some(incarnation) = incarnation else { return self.send_back(id, None) };
         let Some(sock) = self.sock(id) else { return };
-        (sock.life, sock.worker) = (Some(life), worker);
-        self.post(life, worker, Mail::Adopt(id));
+        (sock.incarnation, sock.worker) = (Some(incarnation), worker);
+        self.post(incarnation, worker, Mail::Adopt(id));
     }
 
     /// The worker takes the socket over.
-    pub fn adopt(&mut self, life: NodeLife, worker: u16, id: SockId) {
-        let now = self.local(life.node);
-        let Some(it) = self.worker(life, worker) else { return };
+    pub fn adopt(&mut self, incarnation: Incarnation, worker: u16, id: SockId) {
+        let now = self.local(incarnation.node);
+        let Some(it) = self.worker(incarnation, worker) else { return };
         let key = it.core.open(now, ([127, 0, 0, 1], 1).into(), None, Transport::Tcp);
         it.socks.insert(key, id);
         if let Some(sock) = self.sock(id) {
@@ -336,10 +336,10 @@ impl World {
 
     /// The node is gone: its clients hear of it, sooner or later.
     pub fn drop_socks_of(&mut self, node: NodeId) {
-        for id in self.socks.ids(|sock| sock.life.is_some_and(|l| l.node == node)) {
+        for id in self.socks.ids(|sock| sock.incarnation.is_some_and(|l| l.node == node)) {
             let now = self.now;
             if let Some(sock) = self.sock(id) {
-                (sock.life, sock.key, sock.gone) = (None, None, Some(now));
+                (sock.incarnation, sock.key, sock.gone) = (None, None, Some(now));
             }
             let notice = self.rng.millis(0, 800);
             self.after(notice, move |w| w.vanish(id));

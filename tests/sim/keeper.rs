@@ -11,7 +11,7 @@ use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, MessageProperties, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Unsubscribe, Version, Will,
 };
-use rookery_cluster::ids::{NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, NodeId};
 
 use crate::client::{Phase, SockId, msg_of};
 use crate::oracle::{Msg, MsgId, Retain};
@@ -57,7 +57,7 @@ pub struct Keepers {
     /// The keeper that published a message, and the number of its session.
     pub publishers: BTreeMap<MsgId, (Arc<str>, u64)>,
     /// Wills that are being published, by the node and token of the publish.
-    pub firing: BTreeMap<(NodeLife, u64), MsgId>,
+    pub firing: BTreeMap<(Incarnation, u64), MsgId>,
     wills: u64,
 }
 
@@ -82,7 +82,7 @@ pub struct Keeper {
     pub got: BTreeSet<MsgId>,
     /// Incarnations that hold the session's state, or are named as its home. If one of them ends, the state may be
     /// lost.
-    pub homes: BTreeSet<NodeLife>,
+    pub homes: BTreeSet<Incarnation>,
     /// Its home died, and the client was not served since.
     pub gap: bool,
     /// The server may reuse packet identifiers that are not released.
@@ -137,7 +137,7 @@ pub struct Conn {
     /// When the cluster ended the incarnation that served this connection. The node may learn of that later.
     pub lost: Option<Duration>,
     /// The incarnation that served it.
-    pub life: Option<NodeLife>,
+    pub incarnation: Option<Incarnation>,
     /// The shard may not know of the DISCONNECT, because the node died soon after it.
     pub unsure: bool,
     /// When its will was published, and when all nodes had accepted it.
@@ -207,7 +207,7 @@ impl World {
             taken_leave: None,
             told: false,
             lost: None,
-            life: None,
+            incarnation: None,
             unsure: false,
             fired: Vec::new(),
             accepted: None,

@@ -377,15 +377,15 @@ impl World {
 /// A proposal as it was before there were numbers.
 fn without_number(command: Bytes) -> Bytes {
     let Ok(
-        Command::Numbered(Numbered { life, what, .. })
-        | Command::Bounded(Bounded { numbered: Numbered { life, what, .. }, .. }),
+        Command::Numbered(Numbered { incarnation, what, .. })
+        | Command::Bounded(Bounded { numbered: Numbered { incarnation, what, .. }, .. }),
     ) = Command::decode(&command)
     else {
         return command;
     };
-    let by = |nonce| Claimant { life, nonce };
+    let by = |nonce| Claimant { incarnation, nonce };
     let bare = match what {
-        Proposal::Nothing => Command::Tick { by: life, millis: 0 },
+        Proposal::Nothing => Command::Tick { by: incarnation, millis: 0 },
         Proposal::Claim { key, nonce, clean_start, session_expiry, .. } => {
             Command::Claim { key, by: by(nonce), clean_start, session_expiry }
         }

@@ -20,7 +20,7 @@ use rookery_cluster::claims::protocol::views::ShardViews;
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::consensus::Applied;
 use rookery_cluster::ids::{
-    AccountId, ClusterId, GroupId, Incarnation, LogIndex, NamespaceId, NodeId, NodeLife, RequestId,
+    AccountId, ClusterId, GroupId, Incarnation, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId,
 };
 use rookery_cluster::limits::PROPOSE_TIMEOUT;
 use rookery_cluster::metadata::{self, Change, Command, CommandBody, Kid, Name, NewKey, Outcome, State};
@@ -56,9 +56,9 @@ pub struct Node {
     requests: u128,
 }
 
-/// What serves clients under one life.
+/// What serves clients under one incarnation.
 pub struct Broker {
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     pub workers: Vec<Worker>,
     pub forward: Forward,
     pub copying: Copying,
@@ -125,18 +125,18 @@ impl Node {
         groups.into_iter().for_each(|group| _ = self.update_view(group));
     }
 
-    pub fn live(&self) -> Vec<NodeLife> {
+    pub fn live(&self) -> Vec<Incarnation> {
         let live = self.meta.live_set().iter();
-        live.map(|(node, incarnation)| NodeLife { node: *node, incarnation: *incarnation }).collect()
+        live.map(|(node, incarnation)| Incarnation { node: *node, number: *incarnation }).collect()
     }
 
-    pub fn live_peers(&self) -> BTreeMap<NodeId, Incarnation> {
-        self.live().into_iter().filter(|l| l.node != self.id).map(|l| (l.node, l.incarnation)).collect()
+    pub fn live_peers(&self) -> BTreeMap<NodeId, IncarnationNumber> {
+        self.live().into_iter().filter(|l| l.node != self.id).map(|l| (l.node, l.number)).collect()
     }
 
-    /// Whether this node runs under `life` and serves clients.
-    pub fn serves_as(&self, life: NodeLife) -> bool {
-        self.up && self.broker.as_ref().is_some_and(|b| b.life == life)
+    /// Whether this node runs under `incarnation` and serves clients.
+    pub fn serves_as(&self, incarnation: Incarnation) -> bool {
+        self.up && self.broker.as_ref().is_some_and(|b| b.incarnation == incarnation)
     }
 }
 
@@ -224,8 +224,8 @@ impl World {
         }
         self.note(|| format!("node {id}: killed"));
         self.oracle.sharing.ended = self.now;
-        if let Some(life) = self.node(id).broker.as_ref().map(|b| b.life) {
-            self.kept_is_lost(life);
+        if let Some(incarnation) = self.node(id).broker.as_ref().map(|b| b.incarnation) {
+            self.kept_is_lost(incarnation);
         }
         self.node(id).broker = None;
         self.drop_socks_of(id);
@@ -242,11 +242,11 @@ impl World {
         true
     }
 
-    /// The cluster ended this node's life: everything is taken down and started anew, but
+    /// The cluster ended this node's incarnation: everything is taken down and started anew, but
     /// for what the process has open.
-    pub fn life_is_over(&mut self, at: Proc) {
-        let life = self.node(at.node).lease.life;
-        self.note(|| format!("node {}: life {life:?} is over", at.node));
+    pub fn incarnation_is_over(&mut self, at: Proc) {
+        let incarnation = self.node(at.node).lease.incarnation;
+        self.note(|| format!("node {}: incarnation {incarnation:?} is over", at.node));
         self.farewell(at.node);
         self.stop_node(at.node);
         let pause = self.rng.millis(5, 100);
@@ -254,27 +254,27 @@ impl World {
     }
 
     /// The lease is held for the first time: clients are served from here on.
-    pub fn begin_life(&mut self, at: Proc, life: NodeLife) {
-        if self.node(at.node).lease.life != Some(life) || self.node(at.node).broker.is_some() {
+    pub fn begin_incarnation(&mut self, at: Proc, incarnation: Incarnation) {
+        if self.node(at.node).lease.incarnation != Some(incarnation) || self.node(at.node).broker.is_some() {
             return;
         }
         self.linearize(at, GroupId::METADATA, move |w, read| {
             if !read {
-                return w.later(at, Duration::from_millis(50), move |w| w.begin_life(at, life));
+                return w.later(at, Duration::from_millis(50), move |w| w.begin_incarnation(at, incarnation));
             }
-            if w.node(at.node).lease.life != Some(life) || w.node(at.node).broker.is_some() {
+            if w.node(at.node).lease.incarnation != Some(incarnation) || w.node(at.node).broker.is_some() {
                 return;
             }
-            let workers = (0..w.cfg.workers).map(|id| Worker::new(id, life, w.rng.next())).collect();
+            let workers = (0..w.cfg.workers).map(|id| Worker::new(id, incarnation, w.rng.next())).collect();
             let forward = Forward::new(w.cfg.workers);
             let told = w.node(at.node).meta.applied();
             let copying = Copying::new(at.node);
-            w.node(at.node).broker = Some(Broker { life, workers, forward, copying, told });
-            w.begin_retained(life);
-            w.note(|| format!("node {}: serves as {life}", at.node));
+            w.node(at.node).broker = Some(Broker { incarnation, workers, forward, copying, told });
+            w.begin_retained(incarnation);
+            w.note(|| format!("node {}: serves as {incarnation}", at.node));
             let live = w.node(at.node).live_peers();
-            w.set_live(life, live);
-            (0..w.cfg.workers).for_each(|worker| w.start_worker(life, worker));
+            w.set_live(incarnation, live);
+            (0..w.cfg.workers).for_each(|worker| w.start_worker(incarnation, worker));
         });
     }
 
@@ -324,16 +324,16 @@ impl World {
         self.kept_by_the_ended(id);
         let node = self.node(id);
         if let Some(broker) = &mut node.broker {
-            let life = broker.life;
+            let incarnation = broker.incarnation;
             let restricts = match node.meta.changes_since(broker.told) {
                 Some(mut changes) => changes.any(|c| matches!(c, Change::Broker { restricts: true, .. })),
                 None => true,
             };
             broker.told = node.meta.applied();
             let live = node.live_peers();
-            self.set_live(life, live);
+            self.set_live(incarnation, live);
             if restricts && self.cfg.sabotage != crate::world::Sabotage::NoRecheck {
-                (0..self.cfg.workers).for_each(|worker| self.post(life, worker, Mail::Recheck));
+                (0..self.cfg.workers).for_each(|worker| self.post(incarnation, worker, Mail::Recheck));
             }
         }
         self.metadata_for_leader(id);

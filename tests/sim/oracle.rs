@@ -150,9 +150,10 @@ impl World {
     /// the node's own clock.
     pub fn serving(&mut self, id: SockId) -> bool {
         let sock = self.socks.get(id);
-        let (Some(life), Some(key), true, worker) = (sock.life, sock.key, sock.served, sock.worker) else {
+        let (Some(incarnation), Some(key), true, worker) = (sock.incarnation, sock.key, sock.served, sock.worker)
+        else {
             return false;
         };
-        self.lease_holds(life.node) && self.worker(life, worker).is_some_and(|it| !it.core.closing(key))
+        self.lease_holds(incarnation.node) && self.worker(incarnation, worker).is_some_and(|it| !it.core.closing(key))
     }
 }

@@ -118,8 +118,8 @@ fn finds_pages_that_are_not_renewed() {
 }
 
 #[test]
-fn finds_a_session_that_moves_without_a_fence() {
-    hunt_kept(Sabotage::NoFence, Mood::Streams, 300, "P5: ");
+fn finds_a_session_that_moves_without_a_drain() {
+    hunt_kept(Sabotage::NoDrain, Mood::Streams, 300, "P5: ");
 }
 
 #[test]

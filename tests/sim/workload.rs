@@ -83,10 +83,12 @@ impl World {
     fn some_return(&mut self) {
         let Some(id) = self.some_client() else { return };
         let sock = self.socks.get(id);
-        let (client, jti, Some(life)) = (sock.client.clone(), sock.jti.clone(), sock.life) else { return };
+        let (client, jti, Some(incarnation)) = (sock.client.clone(), sock.jti.clone(), sock.incarnation) else {
+            return;
+        };
         self.disconnect(id);
         let (pause, nodes) = (self.rng.millis(1, 300), self.all_nodes());
-        let node = if self.rng.percent(70) { life.node } else { self.rng.pick(&nodes) };
+        let node = if self.rng.percent(70) { incarnation.node } else { self.rng.pick(&nodes) };
         self.after(pause, move |w| {
             let id = w.connect_as(&client, node, Version::V5, &jti, None);
             if w.rng.percent(30) {

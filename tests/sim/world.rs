@@ -68,7 +68,7 @@ pub enum Sabotage {
     /// No worker of a receiving node chooses a member.
     NobodyServesShares,
     /// A session's state is fetched without waiting for the messages that are on their way to its home.
-    NoFence,
+    NoDrain,
     /// A session moves without its queue.
     ForgetQueue,
     /// SUBACK does not wait for the shard to have the subscription.

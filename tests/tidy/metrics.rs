@@ -7,7 +7,7 @@ use super::{files, is_test, report};
 
 const PAGE: &str = "docs/operations/metrics.md";
 /// The source files that name metrics.
-const SOURCES: &[&str] = &["src/node/", "src/telemetry/", "ingest/src/status.rs"];
+const SOURCES: &[&str] = &["src/features/", "src/metrics/", "src/node/", "src/telemetry/", "ingest/src/status.rs"];
 
 /// The words of `text` that begin with `rookery_`, except incomplete ones such as `rookery_listener_*`.
 fn names(text: &str) -> BTreeSet<&str> {

@@ -124,7 +124,7 @@ fn is_for(audience: &str, host: &str, path: &str) -> bool {
         && (own == path || own == url::decoded(path) || is_client())
 }
 
-/// What a genuine token says.
+/// What a correctly signed token says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Claims(Map<String, Value>);
 

@@ -1,7 +1,7 @@
 //! Delivers messages to this worker's clients.
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, ClientId, NodeLife, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, WorkerId};
 
 use super::clients::Skipped;
 use super::keys::TenantIndex;
@@ -9,7 +9,7 @@ use super::publish::publish_in;
 use super::tenants::Receiver;
 use super::{ConnKey, Core, DropReason};
 use crate::mqtt::codec::{PacketId, QoS};
-use crate::mqtt::session::{Delivery, Mark, Message};
+use crate::mqtt::session::{DedupKey, Delivery, Message};
 
 impl Core {
     /// Delivers a message to `to`. If a client cannot take it, the message is dropped and counted; nobody waits (R8).
@@ -36,7 +36,7 @@ impl Core {
                     Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
                     Err(Skipped::Gone) => ("dropped", "the client has left"),
                 };
-                self.note_delivery(tenant, receiver.conn, (message.topic, message.mark.value()), step, why);
+                self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
             }
             match result {
                 Ok(Delivery::Written | Delivery::Queued) => delivered += 1,
@@ -64,23 +64,23 @@ impl Core {
         });
         let receivers: Vec<Receiver> = receivers.collect();
         let mut message = Message::new(publish.topic, &publish);
-        message.mark = self.next_mark(publish.qos);
+        message.dedup_key = self.next_dedup_key(publish.qos);
         self.deliver(now, tenant, &receivers, None, &mut message);
     }
 
     /// The deduplication key of a new publish. Empty at QoS 0, which is never queued.
-    pub(super) fn next_mark(&mut self, qos: QoS) -> Mark {
+    pub(super) fn next_dedup_key(&mut self, qos: QoS) -> DedupKey {
         if qos == QoS::AtMostOnce {
-            return Mark::default();
+            return DedupKey::default();
         }
-        self.marked = self.marked.checked_add(1).unwrap_or(1);
-        Mark { origin: origin(self.life, self.worker), number: PacketId::new(self.marked) }
+        self.last_dedup_number = self.last_dedup_number.checked_add(1).unwrap_or(1);
+        DedupKey { origin: origin(self.incarnation, self.worker), number: PacketId::new(self.last_dedup_number) }
     }
 }
 
 /// Identifies a worker of one incarnation of a node, as the origin in deduplication keys. Only 48 bits are used.
-pub fn origin(life: NodeLife, worker: WorkerId) -> u64 {
-    let parts = [life.node.0, life.incarnation.0, u64::from(worker.0)];
+pub fn origin(incarnation: Incarnation, worker: WorkerId) -> u64 {
+    let parts = [incarnation.node.0, incarnation.number.0, u64::from(worker.0)];
     // FNV-1a by words. A session has messages of few origins at a time, so collisions are unlikely.
     parts.iter().fold(0xcbf2_9ce4_8422_2325, |hash: u64, part| (hash ^ part).wrapping_mul(0x0000_0100_0000_01b3))
 }

@@ -217,7 +217,7 @@ impl Core {
         self.tenants.give_connection(client.broker());
         if let Some(home) = arrives {
             // The session is kept here, and waits for its state.
-            self.moves.await_state(key, &client, home, self.life);
+            self.moves.await_state(key, &client, home, self.incarnation);
             self.park(key, client, None, out);
         } else {
             self.forget_subscriptions(key, &client, out);

@@ -13,7 +13,7 @@ use rookery_cluster::ids::{BrokerId, GroupId, WillName};
 use super::routes::Waiter;
 use super::{Core, Effect, View};
 use crate::mqtt::codec::{Forwardable, QoS};
-use crate::mqtt::session::{Message, WillMark};
+use crate::mqtt::session::{Message, WillKey};
 
 /// How long a broker's events wait after a node with subscribers to them has ended. Their sessions get another home
 /// meanwhile, and would otherwise miss the events about that node's clients.
@@ -86,7 +86,7 @@ impl Core {
             let topic = message::topic(&event.client);
             let payload = message::payload(event, &view.node_name(event.node), view.wall());
             let mut message = Message::own(&topic, QoS::ExactlyOnce, Forwardable::stored(&properties), &payload);
-            message.will = Some(WillMark { name: WillName::of_event(shard, *number), client: None });
+            message.will = Some(WillKey { name: WillName::of_event(shard, *number), client: None });
             // Later events must not overtake one that has to wait.
             let Some(used) = self.publish_own(now, tenant, &mut message) else { break };
             routes.extend(used);

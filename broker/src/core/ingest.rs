@@ -48,7 +48,7 @@ pub enum Logged {
 /// The messages that are on their way to logs.
 #[derive(Debug, Default)]
 pub(super) struct Ingests {
-    lanes: BTreeMap<IngestId, Lane>,
+    queues: BTreeMap<IngestId, Queue>,
     /// Batches that the driver has, by token.
     sent: BTreeMap<u64, Sent>,
     last: u64,
@@ -56,7 +56,7 @@ pub(super) struct Ingests {
 }
 
 #[derive(Debug, Default)]
-struct Lane {
+struct Queue {
     /// The batch for the next flush.
     next: IngestBatch,
     of_next: Sent,
@@ -73,7 +73,7 @@ struct Sent {
     acks: Vec<(ConnKey, u64)>,
 }
 
-impl Lane {
+impl Queue {
     fn has_room(&self) -> bool {
         !self.is_full && self.bytes < WINDOW_BYTES
     }
@@ -87,12 +87,12 @@ impl Ingests {
 
     /// Whether another message may be read for this ingest.
     pub fn has_room(&self, ingest: IngestId) -> bool {
-        self.lanes.get(&ingest).is_none_or(Lane::has_room)
+        self.queues.get(&ingest).is_none_or(Queue::has_room)
     }
 
     /// Adds a message to the next batch. Returns how many acceptances its acknowledgement `ack` must wait for.
     pub fn append(&mut self, ingest: IngestId, topic: &str, payload: &[u8], ack: Option<(ConnKey, u64)>) -> u16 {
-        let Lane { next, of_next, bytes, .. } = self.lanes.entry(ingest).or_default();
+        let Queue { next, of_next, bytes, .. } = self.queues.entry(ingest).or_default();
         next.topics.push_str(topic);
         next.payloads.extend_from_slice(payload);
         next.ends.push((next.topics.len(), next.payloads.len()));
@@ -109,10 +109,10 @@ impl Ingests {
         if !mem::take(&mut self.is_due) {
             return;
         }
-        for (&ingest, lane) in self.lanes.iter_mut().filter(|(_, lane)| !lane.next.ends.is_empty()) {
+        for (&ingest, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.next.ends.is_empty()) {
             self.last += 1;
-            self.sent.insert(self.last, mem::take(&mut lane.of_next));
-            out.push(Effect::Ingest { ingest, token: self.last, batch: mem::take(&mut lane.next) });
+            self.sent.insert(self.last, mem::take(&mut queue.of_next));
+            out.push(Effect::Ingest { ingest, token: self.last, batch: mem::take(&mut queue.next) });
         }
     }
 }
@@ -120,7 +120,7 @@ impl Ingests {
 impl Core {
     /// Stops reading from the connection until the log has room.
     pub(super) fn pause_for_log(&mut self, key: ConnKey, ingest: IngestId) {
-        self.ingests.lanes.entry(ingest).or_default().has_paused = true;
+        self.ingests.queues.entry(ingest).or_default().has_paused = true;
         self.stats.publishers_paused += 1;
         self.clients.pause_for_log(key);
     }
@@ -148,27 +148,27 @@ impl Core {
             }
             self.clients.send_due_acks(key);
         }
-        if let Some(lane) = self.ingests.lanes.get_mut(&ingest) {
-            lane.bytes -= bytes;
-            lane.is_full |= logged == Logged::Full;
+        if let Some(queue) = self.ingests.queues.get_mut(&ingest) {
+            queue.bytes -= bytes;
+            queue.is_full |= logged == Logged::Full;
         }
         self.resume_for_log(ingest);
     }
 
     pub(super) fn on_ingest_room(&mut self, ingest: IngestId) {
-        if let Some(lane) = self.ingests.lanes.get_mut(&ingest) {
-            lane.is_full = false;
+        if let Some(queue) = self.ingests.queues.get_mut(&ingest) {
+            queue.is_full = false;
         }
         self.resume_for_log(ingest);
     }
 
     fn resume_for_log(&mut self, ingest: IngestId) {
-        let Some(lane) = self.ingests.lanes.get_mut(&ingest).filter(|lane| lane.has_room()) else { return };
-        if mem::take(&mut lane.has_paused) {
+        let Some(queue) = self.ingests.queues.get_mut(&ingest).filter(|queue| queue.has_room()) else { return };
+        if mem::take(&mut queue.has_paused) {
             self.clients.resume_for_log(ingest);
         }
-        if lane.bytes == 0 {
-            self.ingests.lanes.remove(&ingest);
+        if queue.bytes == 0 {
+            self.ingests.queues.remove(&ingest);
         }
     }
 }

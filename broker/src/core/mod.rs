@@ -57,7 +57,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
-use rookery_cluster::ids::{NodeLife, WorkerId};
+use rookery_cluster::ids::{Incarnation, WorkerId};
 
 pub use self::backup::CopyCursor;
 use self::clients::Clients;
@@ -91,13 +91,13 @@ pub use self::view::{Admitted, AuthRequest, Certificate, Transport, Unkept, View
 use self::will::Wills;
 pub use crate::mqtt::codec::QoS;
 use crate::mqtt::codec::ReasonCode;
-pub use crate::mqtt::session::{HookTopics, Outbound, Settings, UserNameRule, WillPolicy};
+pub use crate::mqtt::session::{HookTopics, OutBuffer, Settings, UserNameRule, WillPolicy};
 
 /// One worker.
 #[derive(Debug)]
 pub struct Core {
     worker: WorkerId,
-    life: NodeLife,
+    incarnation: Incarnation,
     // The owners of the state: nothing else changes their fields.
     clients: Clients,
     tenants: Tenants,
@@ -121,8 +121,8 @@ pub struct Core {
     drained: Vec<u64>,
     /// Addresses of other nodes, while clients are told to use another server.
     elsewhere: BTreeMap<Transport, String>,
-    /// The last number in a deduplication key, see `mqtt::session::Mark`.
-    marked: u16,
+    /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
+    last_dedup_number: u16,
     /// Whether clients may publish. Requires `interest_known`, and that `awaits_homes` is false.
     interest_complete: bool,
     /// Whether the interest of all live nodes is known (R11).
@@ -141,10 +141,10 @@ pub struct Core {
 
 impl Core {
     /// A worker without connections. `seed` makes topic hashing unpredictable for clients.
-    pub fn new(worker: WorkerId, life: NodeLife, seed: u64) -> Self {
+    pub fn new(worker: WorkerId, incarnation: Incarnation, seed: u64) -> Self {
         Self {
             worker,
-            life,
+            incarnation,
             clients: Clients::default(),
             tenants: Tenants::new(seed),
             routes: Routes::default(),
@@ -163,7 +163,7 @@ impl Core {
             system: System::default(),
             drained: Vec::new(),
             elsewhere: BTreeMap::new(),
-            marked: 0,
+            last_dedup_number: 0,
             interest_complete: false,
             interest_known: false,
             awaits_homes: false,
@@ -307,7 +307,7 @@ impl Core {
     }
 
     /// The output that waits for a connection's socket; `None` if the connection is gone.
-    pub fn outbound(&mut self, key: ConnKey) -> Option<&mut Outbound> {
+    pub fn outbound(&mut self, key: ConnKey) -> Option<&mut OutBuffer> {
         self.clients.outbound(key)
     }
 

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rookery_cluster::handle::{Home, SessionAsked, Subscription};
-use rookery_cluster::ids::{BrokerId, ClientId, NodeLife, Nonce};
+use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, Nonce};
 
 use self::awaited::Awaited;
 use self::ended::Rounds;
@@ -118,7 +118,7 @@ impl Core {
     }
 
     fn ask_home(&mut self, key: ConnKey, home: Home, take: bool, out: &mut Vec<Effect>) {
-        let asked = self.clients.client(key).and_then(|client| ask(client, take, self.life));
+        let asked = self.clients.client(key).and_then(|client| ask(client, take, self.incarnation));
         out.extend(asked.map(|asked| Effect::Fetch { conn: key, home, asked }));
     }
 
@@ -269,8 +269,8 @@ impl Core {
 
 /// A request for the client's session: for its subscriptions, or with `take` for its state. `None` if the session ends
 /// with its connection.
-fn ask(client: &Client, take: bool, life: NodeLife) -> Option<SessionAsked> {
+fn ask(client: &Client, take: bool, incarnation: Incarnation) -> Option<SessionAsked> {
     let session = client.durable()?.id;
-    let (broker, epoch, by) = (client.broker(), client.epoch(), Some(life));
+    let (broker, epoch, by) = (client.broker(), client.epoch(), Some(incarnation));
     Some(SessionAsked { broker, client: client.id().clone(), session, take, epoch, by })
 }

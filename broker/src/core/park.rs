@@ -12,7 +12,7 @@ use super::{ConnKey, Core, Effect};
 impl Core {
     /// This worker, as the home of a session.
     pub(super) fn here(&self) -> Home {
-        Home { life: self.life, worker: self.worker }
+        Home { incarnation: self.incarnation, worker: self.worker }
     }
 
     /// Keeps the session of the closed connection `old`. Returns the session's new key.
@@ -79,7 +79,7 @@ impl Core {
         self.tenants[tenant].connection_ended(0);
         if kept {
             if let Some(home) = awaits {
-                self.moves.await_state(key, &client, home, self.life);
+                self.moves.await_state(key, &client, home, self.incarnation);
             }
             let key = self.park(key, client, None, out);
             self.moves.parked_without_state(key, lost_at);

@@ -71,13 +71,13 @@ impl Retention {
 
 /// The nodes that must keep a retained publish.
 #[derive(Debug)]
-pub(super) struct Keepers {
+pub(super) struct ReplicaRoutes {
     /// The routes to the other nodes, and the one to this node's store.
     routes: Vec<RouteIndex>,
     replicas: Arc<Replicas>,
 }
 
-impl Keepers {
+impl ReplicaRoutes {
     /// The routes to all of these nodes, including this node's store.
     pub fn routes(&self) -> &[RouteIndex] {
         &self.routes
@@ -115,11 +115,11 @@ impl Core {
     }
 
     /// The nodes that must keep a publish; `None` if it is not retained.
-    pub(super) fn keepers(&mut self, retain: bool) -> Option<Keepers> {
+    pub(super) fn replica_routes(&mut self, retain: bool) -> Option<ReplicaRoutes> {
         let replicas = self.retention.by.as_ref().filter(|_| retain)?.replicas();
         let peers = replicas.peers.iter().map(|&peer| Holder::Peer(peer));
         let routes = peers.chain([Holder::Store]).map(|holder| self.routes.to(holder)).collect();
-        Some(Keepers { routes, replicas })
+        Some(ReplicaRoutes { routes, replicas })
     }
 
     /// Whether a retained publish has to wait, because its time could be older than that of an acknowledged one (R15).
@@ -162,14 +162,14 @@ impl Core {
     pub(super) fn retained(
         &mut self,
         tenant: TenantIndex,
-        keepers: &Keepers,
+        replica_routes: &ReplicaRoutes,
         by: Option<Publisher>,
         message: &Message<'_>,
         at: Option<Time>,
     ) -> Result<Option<Arc<Retained>>, Ending> {
         let Some(retaining) = &self.retention.by else { return Ok(None) };
         let durable = message.qos != QoS::AtMostOnce;
-        if durable && !keepers.suffice() {
+        if durable && !replica_routes.suffice() {
             let why = "too few nodes are live to keep the message safely";
             return Err(Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, why));
         }
@@ -202,14 +202,14 @@ impl Core {
         now: Moment,
         waiter: Waiter,
         tenant: TenantIndex,
-        keepers: &Keepers,
+        replica_routes: &ReplicaRoutes,
         delivered: &[RouteIndex],
         message: &Arc<Retained>,
     ) -> u16 {
         let broker = self.tenants[tenant].broker();
         let waits = message.durable || matches!(waiter, Waiter::Will(_));
         let mut waiting = 0;
-        for &route in &keepers.routes {
+        for &route in &replica_routes.routes {
             if self.routes.is_stuck(route, now) {
                 self.count_dropped(tenant, DropReason::DestinationStuck, 1);
                 continue;

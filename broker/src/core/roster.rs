@@ -28,7 +28,7 @@ impl Core {
         let key = self.clients.serving_or_parked(client);
         ClientsFound {
             clients: key.and_then(|key| self.see(key, true)).into_iter().collect(),
-            ended: self.history.of(client, self.life.node),
+            ended: self.history.of(client, self.incarnation.node),
             ..ClientsFound::default()
         }
     }
@@ -52,7 +52,7 @@ impl Core {
         });
         Some(SeenClient {
             key: (client.broker(), client.id().clone()),
-            node: self.life.node,
+            node: self.incarnation.node,
             epoch: client.epoch(),
             connection,
             since: self.calendar.at(line.since),

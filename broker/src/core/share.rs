@@ -231,7 +231,7 @@ impl Core {
     }
 
     fn node_name(&self) -> u64 {
-        mix(self.life.node.0) | 1
+        mix(self.incarnation.node.0) | 1
     }
 
     /// Delivers the message to the chosen clients of this worker.
@@ -391,7 +391,7 @@ impl Core {
             Target::Route(route) => {
                 let selection = Selection { hops: selection.hops + 1, ..selection };
                 // For the receiver this worker is the origin of the message.
-                message.mark = self.next_mark(message.qos);
+                message.dedup_key = self.next_dedup_key(message.qos);
                 let chosen = Chosen { assigned: vec![assigned], selection };
                 self.append_for_members(tenant, route, false, &chosen, message);
                 self.stats.publishes_forwarded += 1;

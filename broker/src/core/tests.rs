@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Run};
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, NodeId, Nonce, SessionId};
+use rookery_cluster::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
 use rookery_cluster::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
 use rookery_cluster::topics::Acl;
 
@@ -92,8 +92,8 @@ impl World {
     }
 
     fn at(node: u64, worker: u16) -> Self {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-        let mut core = Core::new(WorkerId(worker), life, 7);
+        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(1) };
+        let mut core = Core::new(WorkerId(worker), incarnation, 7);
         core.interest_complete = true;
         let far = Moment(Duration::from_secs(3600));
         Self {

@@ -97,7 +97,7 @@ impl Core {
         &mut self,
         tenant: TenantIndex,
         client: &str,
-        (topic, mark): (&str, u64),
+        (topic, dedup_key): (&str, u64),
         step: &'static str,
         detail: &str,
     ) {
@@ -114,8 +114,8 @@ impl Core {
             trace.bytes += bytes;
             trace.steps.push(TracedStep {
                 at: self.calendar.at(self.clock),
-                node: self.life.node,
-                message: if mark == 0 { String::new() } else { format!("{mark:x}") },
+                node: self.incarnation.node,
+                message: if dedup_key == 0 { String::new() } else { format!("{dedup_key:x}") },
                 client: cut(client),
                 topic: cut(topic),
                 step: step.to_owned(),
@@ -144,8 +144,8 @@ impl Core {
     pub(super) fn note_acknowledged(&mut self, key: ConnKey, packet_id: PacketId) {
         let Some(client) = self.clients.served(key) else { return };
         let (tenant, id) = (client.tenant(), client.id().clone());
-        let Some((topic, mark)) = client.session().unacknowledged_publish(packet_id) else { return };
-        self.note_step(tenant, &id, (&topic, mark), "acknowledged", "");
+        let Some((topic, dedup_key)) = client.session().unacknowledged_publish(packet_id) else { return };
+        self.note_step(tenant, &id, (&topic, dedup_key), "acknowledged", "");
     }
 
     /// Records that a message was published.
@@ -169,7 +169,7 @@ impl Core {
         if groups > 0 {
             let _ = write!(detail, "; {groups} shared subscriptions");
         }
-        self.note_step(tenant, client, (message.topic, message.mark.value()), "published", &detail);
+        self.note_step(tenant, client, (message.topic, message.dedup_key.value()), "published", &detail);
     }
 
     /// Who would get a message with this topic from this worker now.
@@ -184,7 +184,7 @@ impl Core {
             }
             steps.push(TracedStep {
                 at: self.calendar.at(self.clock),
-                node: self.life.node,
+                node: self.incarnation.node,
                 message: String::new(),
                 client: cut(client),
                 topic: cut(topic),

@@ -17,7 +17,7 @@ use super::publish::{Origin, Source, publish_in};
 use super::retain::Publisher;
 use super::tenants::Receiver;
 use super::{ConnKey, Core, DropReason, Effect, HookTopics};
-use crate::mqtt::session::{Message, WillMark};
+use crate::mqtt::session::{Message, WillKey};
 
 /// Wills that this worker is publishing, and the names of delivered wills.
 #[derive(Debug, Default)]
@@ -59,10 +59,10 @@ impl Wills {
         now: Moment,
         clients: &Clients,
         broker: BrokerId,
-        will: Option<WillMark>,
+        will: Option<WillKey>,
         to: &'a [Receiver],
     ) -> Cow<'a, [Receiver]> {
-        let Some(WillMark { name, client }) = will else { return Cow::Borrowed(to) };
+        let Some(WillKey { name, client }) = will else { return Cow::Borrowed(to) };
         let mut receivers = match self.seen.arrives(now, broker, name) {
             None => Cow::Borrowed(to),
             Some(before) => Cow::Owned(moved_here_since(clients, before, to)),
@@ -135,7 +135,7 @@ impl Core {
         }
         let (tenant, number) = (self.tenants.of(broker), self.wills.last.wrapping_add(1));
         let mut message = Message::new(publish.topic, &publish);
-        message.will = Some(WillMark { name: will.name, client: Some(Publisher::of(&will.client).hash()) });
+        message.will = Some(WillKey { name: will.name, client: Some(Publisher::of(&will.client).hash()) });
         let (from, strategy) = ((Source::Will(number), tenant), self.tenants[tenant].strategy());
         let mut origin = Origin::client(from, &will.client, strategy, &message, self.traces.are_on());
         origin.time = will.time;

@@ -36,7 +36,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             }
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
             Mail::Local(batch) => {
-                let origin = origin(shared.config.life, batch.from);
+                let origin = origin(shared.config.incarnation, batch.from);
                 shared.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
                 accepted.insert(batch.from, batch.seq);
             }

@@ -58,7 +58,7 @@ pub struct GroupConfig {
     pub log: Arc<dyn GroupLog>,
     /// Its state machine, empty: it is filled from snapshot and log.
     pub machine: Box<dyn Replicated>,
-    /// The leader's heartbeat interval where a member is of a version that takes no beats.
+    /// The leader's heartbeat interval where a member is of a version that takes no node heartbeats.
     pub heartbeat: Duration,
     /// Low end of the election timeout; over three heartbeats.
     pub election_min: Duration,
@@ -103,7 +103,8 @@ impl GroupConfig {
         let ms = |d: Duration| u64::try_from(d.as_millis()).unwrap_or(u64::MAX);
         let config = Config {
             cluster_name: format!("group {}", self.group),
-            // `pulse` says when to beat and when to elect. These are deadlines of calls, which openraft derives from them.
+            // `pulse` says when to send heartbeats and when to elect. These are deadlines of calls, which openraft
+            // derives from them.
             enable_tick: false,
             heartbeat_interval: ms(HEARTBEAT_ANSWER),
             election_timeout_min: ms(VOTE_ANSWER),

@@ -14,7 +14,7 @@ const GROUP: GroupId = GroupId(1);
 /// Reads bytes and writes them again; nothing if they are none of the kind.
 type Again = fn(&Bytes) -> Option<Bytes>;
 
-/// What comes from other replicas, and from an earlier life's disk.
+/// What comes from other replicas, and from the disk after a restart.
 const KINDS: &[Again] = &[
     |bytes| Some(wire::append_to_bytes(&wire::append_from_bytes(bytes).ok()?)),
     |bytes| Some(wire::append_reply_to_bytes(&wire::append_reply_from_bytes(bytes).ok()?)),
@@ -29,7 +29,9 @@ const KINDS: &[Again] = &[
     |bytes| Some(codec::log_id_to_bytes(&codec::log_id_from_bytes(bytes).ok()?)),
     |bytes| Some(codec::meta_to_bytes(&codec::meta_from_bytes(bytes).ok()?)),
     file_again,
-    |bytes| wire::beat_from_bytes(bytes).ok().map(|(from, claims)| wire::beat_to_bytes(from, &claims)),
+    |bytes| {
+        wire::node_heartbeat_from_bytes(bytes).ok().map(|(from, claims)| wire::node_heartbeat_to_bytes(from, &claims))
+    },
     |bytes| Some(wire::strangers_to_bytes(&wire::strangers_from_bytes(bytes).ok()?)),
 ];
 

@@ -20,10 +20,10 @@ use tonic::service::RoutesBuilder;
 
 pub use self::leaders::Leader;
 use crate::batcher::Batcher;
-use crate::beats::{self, Beats, Replicas};
 use crate::config::{GroupConfig, InitError, Settings, StartError};
 use crate::net::service::RaftService;
 use crate::net::wire::{self, Answer};
+use crate::node_heartbeats::{self, NodeHeartbeats, Replicas};
 use crate::peers::Peers;
 use crate::reads::Rounds;
 use crate::replica::Replica;
@@ -43,7 +43,7 @@ pub(crate) struct Inner {
     runtime: Handle,
     peers: Peers,
     snapshots: PathBuf,
-    beats: Arc<Beats>,
+    node_heartbeats: Arc<NodeHeartbeats>,
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
     /// Counts how often a group was added, removed or routed.
     changes: watch::Sender<u64>,
@@ -86,8 +86,8 @@ impl Inner {
         &self.peers
     }
 
-    pub(crate) fn beats(&self) -> &Beats {
-        &self.beats
+    pub(crate) fn node_heartbeats(&self) -> &NodeHeartbeats {
+        &self.node_heartbeats
     }
 
     pub(crate) fn is_closing(&self) -> bool {
@@ -121,19 +121,19 @@ impl Groups {
     /// the callers of the other methods are on.
     pub fn start(settings: Settings) -> Self {
         let runtime = Handle::current();
-        let beats = Arc::new(Beats::new(settings.node, settings.clock, settings.rng));
+        let node_heartbeats = Arc::new(NodeHeartbeats::new(settings.node, settings.clock, settings.rng));
         let inner = Arc::new(Inner {
             me: settings.node,
             peers: Peers::new(runtime.clone(), settings.peers),
             runtime: runtime.clone(),
             snapshots: settings.snapshots,
-            beats: beats.clone(),
+            node_heartbeats: node_heartbeats.clone(),
             groups: RwLock::default(),
             changes: watch::Sender::new(0),
             closing: watch::Sender::new(false),
             votes: RwLock::default(),
         });
-        runtime.spawn(beats::run(Arc::downgrade(&inner), beats));
+        runtime.spawn(node_heartbeats::run(Arc::downgrade(&inner), node_heartbeats));
         Self(inner)
     }
 
@@ -156,11 +156,11 @@ impl Groups {
             return Err(StartError::Running(id));
         }
         let times = config.times();
-        let (dir, peers, beats) = (&inner.snapshots, inner.peers.clone(), inner.beats.clone());
-        let replica = Replica::start(inner.me, config, dir, peers, beats, &inner.runtime).await?;
-        inner.beats.add(id, times);
+        let (dir, peers, node_heartbeats) = (&inner.snapshots, inner.peers.clone(), inner.node_heartbeats.clone());
+        let replica = Replica::start(inner.me, config, dir, peers, node_heartbeats, &inner.runtime).await?;
+        inner.node_heartbeats.add(id, times);
         inner.put(id, Some(replica), known.map_or_else(Arc::default, |group| group.route.clone()));
-        inner.beats.hurry();
+        inner.node_heartbeats.hurry();
         Ok(())
     }
 
@@ -170,7 +170,7 @@ impl Groups {
         let Some(known) = self.0.group(group) else { return };
         let Some(replica) = &known.replica else { return };
         self.0.put(group, None, known.route.clone());
-        self.0.beats.remove(group);
+        self.0.node_heartbeats.remove(group);
         replica.leave().await;
     }
 
@@ -196,7 +196,7 @@ impl Groups {
             (Some(groups), Some(group)) => drop(groups.insert(group)),
             (votes, _) => *votes = None,
         }
-        self.0.beats.hurry();
+        self.0.node_heartbeats.hurry();
     }
 
     /// Whether this node votes in `group`.

@@ -6,11 +6,11 @@
 //!
 //! Inside: `codec` (bytes of entries and votes), `store` (openraft's log over a `GroupLog`), `machine` and
 //! `snapshot` (openraft's state machine over a `Replicated`, in memory, with a snapshot file), `replica` (one
-//! group here), `pulse` (when leaders beat and followers stand for election; pure) and its driver `beats`, `batcher` (proposals
-//! become entries and find the leader), `replay` (a state from its files alone), `net` (calls between nodes).
+//! group here), `pulse` (when leaders send heartbeats and followers stand for election; pure) and its driver
+//! `node_heartbeats`, `batcher` (proposals become entries and find the leader), `replay` (a state from its files
+//! alone), `net` (calls between nodes).
 
 mod batcher;
-mod beats;
 mod codec;
 mod config;
 #[doc(hidden)]
@@ -18,6 +18,7 @@ pub mod fuzz;
 mod groups;
 mod machine;
 mod net;
+mod node_heartbeats;
 mod peers;
 mod pulse;
 mod reads;

@@ -10,8 +10,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
+use rookery_cluster::blocking::run_blocking;
 use rookery_cluster::consensus::{Replicated, UnknownCommand};
-use rookery_cluster::heavy::heavy;
 use rookery_cluster::ids::{GroupId, LogIndex};
 use tokio::sync::Notify;
 
@@ -184,7 +184,8 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         let state = self.state.get_mut();
-        let bytes = guard(|| Ok(heavy(|| state.snapshot()))).map_err(|e| self.signals.stop(self.group, e.to_string()));
+        let bytes =
+            guard(|| Ok(run_blocking(|| state.snapshot()))).map_err(|e| self.signals.stop(self.group, e.to_string()));
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Builder { meta, state: Some(bytes), file: self.file.clone(), signals: self.signals.clone() }
     }

@@ -1,40 +1,44 @@
-//! Who leads which group, as far as this node hears. One small *beat* a node takes the place of a heartbeat a group.
+//! Who leads which group, as far as this node hears. One small *node heartbeat* a node takes the place of a heartbeat a
+//! group.
 //!
-//! A node that leads groups sends a beat to each node that has a replica of them; the beat names the groups. A follower
-//! trusts its leader while beats name it. When they stop, it stands for election, after the times of its group. Terms, votes
-//! and logs remain with openraft, so what is decided here can cost time and never correctness.
+//! A node that leads groups sends a node heartbeat to each node that has a replica of them; the node heartbeat names
+//! the groups. A follower trusts its leader while node heartbeats name it. When they stop, it stands for election,
+//! after the times of its group. Terms, votes and logs remain with openraft, so what is decided here can cost time and
+//! never correctness.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::{META_BEAT, META_ELECTION_MAX, ROUND_TRIP_MOST, SHARD_BEAT};
+use rookery_cluster::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
 
-/// Between two heartbeats of a group whose members all take beats. The answers tell openraft's leader that it still leads, and
-/// whether a follower's log lacks entries.
+/// Between two heartbeats of a group whose members all take node heartbeats. The answers tell openraft's leader that it
+/// still leads, and whether a follower's log lacks entries.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The same while the node is calm, and a majority has answered all that the group's leader sent.
 pub(crate) const IDLE_HEARTBEAT: Duration = Duration::from_secs(8);
 /// A leader whose calls no majority has answered for this long leads no more: the node is heard, its replica hangs.
 const HANGS: Duration = Duration::from_secs(7);
-/// A beat that is sent or answered later than this is a sign of distance, lost packets or a busy machine.
+/// A node heartbeat that is sent or answered later than this is a sign of distance, lost packets or a busy machine.
 const PROMPT: Duration = Duration::from_millis(100);
-/// A peer that has not answered a beat for this long, besides the round trip, is handed no leadership.
+/// A peer that has not answered a node heartbeat for this long, besides the round trip, is handed no leadership.
 const SILENT: Duration = Duration::from_secs(1);
-/// A node is calm when all its beats were sent and answered promptly for this long.
+/// A node is calm when all its node heartbeats were sent and answered promptly for this long.
 const CALM_AFTER: Duration = Duration::from_secs(10);
-/// A calm node waits this many times as long between two beats. Its beats are not delayed, so followers need fewer.
+/// A calm node waits this many times as long between two node heartbeats. Its node heartbeats are not delayed, so
+/// followers need fewer.
 const CALM_FACTOR: u32 = 2;
 
 const _: () = assert!(3 * HEARTBEAT.as_millis() < HANGS.as_millis());
-const _: () =
-    assert!(META_BEAT.as_millis() * CALM_FACTOR as u128 + 2 * PROMPT.as_millis() < META_ELECTION_MAX.as_millis());
+const _: () = assert!(
+    META_NODE_HEARTBEAT.as_millis() * CALM_FACTOR as u128 + 2 * PROMPT.as_millis() < META_ELECTION_MAX.as_millis()
+);
 
 /// The times of a group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Times {
-    /// Between two heartbeats, if a member takes no beats.
+    /// Between two heartbeats, if a member takes no node heartbeats.
     pub(crate) heartbeat: Duration,
     /// A follower that trusts no leader stands for election after this and a random time, at most the difference to
     /// `election_max`.
@@ -49,9 +53,9 @@ impl Times {
         self.election_min + self.election_max
     }
 
-    /// Between two beats of the leader. Followers trust it for longer than three of them take.
-    fn beat(&self) -> Duration {
-        if 3 * SHARD_BEAT < self.election_max { SHARD_BEAT } else { META_BEAT }
+    /// Between two node heartbeats of the leader. Followers trust it for longer than three of them take.
+    fn node_heartbeat(&self) -> Duration {
+        if 3 * SHARD_NODE_HEARTBEAT < self.election_max { SHARD_NODE_HEARTBEAT } else { META_NODE_HEARTBEAT }
     }
 }
 
@@ -85,7 +89,7 @@ impl Standing {
     }
 }
 
-/// What a beat says of a group that its sender leads.
+/// What a node heartbeat says of a group that its sender leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) group: GroupId,
@@ -97,7 +101,7 @@ pub(crate) struct Claim {
 /// What is to be done now.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Due {
-    pub(crate) beats: BTreeMap<NodeId, Vec<Claim>>,
+    pub(crate) node_heartbeats: BTreeMap<NodeId, Vec<Claim>>,
     /// Groups whose replica here sends a heartbeat to all members.
     pub(crate) heartbeats: Vec<GroupId>,
     /// Groups whose replica here stands for election.
@@ -137,10 +141,10 @@ struct Group {
 struct Peer {
     /// When its last answer came in.
     answered: Option<Moment>,
-    /// When the first beat since that answer was sent.
+    /// When the first node heartbeat since that answer was sent.
     asked: Option<Moment>,
-    /// Whether it takes beats. None until it answered one.
-    takes_beats: Option<bool>,
+    /// Whether it takes node heartbeats. None until it answered one.
+    takes_node_heartbeats: Option<bool>,
 }
 
 /// The leaders of all groups that have a replica here.
@@ -148,10 +152,10 @@ pub(crate) struct Pulse {
     me: NodeId,
     groups: BTreeMap<GroupId, Group>,
     peers: BTreeMap<NodeId, Peer>,
-    /// When the next beats are due: to the followers of a group with short times, and to all.
-    beat: Moment,
-    beat_all: Moment,
-    /// When groups send their next heartbeats, together and with a beat: those in use, and all.
+    /// When the next node heartbeats are due: to the followers of a group with short times, and to all.
+    node_heartbeat: Moment,
+    node_heartbeat_all: Moment,
+    /// When groups send their next heartbeats, together and with a node heartbeat: those in use, and all.
     heartbeat: Moment,
     heartbeat_all: Moment,
     /// When the next turn is due.
@@ -164,8 +168,9 @@ pub(crate) struct Pulse {
 
 impl Pulse {
     pub(crate) fn new(me: NodeId) -> Self {
-        let (groups, peers, beat, beat_all, heartbeat, heartbeat_all, next, calm_from, far) = Default::default();
-        Self { me, groups, peers, beat, beat_all, heartbeat, heartbeat_all, next, calm_from, far }
+        let (groups, peers, node_heartbeat, node_heartbeat_all, heartbeat, heartbeat_all, next, calm_from, far) =
+            Default::default();
+        Self { me, groups, peers, node_heartbeat, node_heartbeat_all, heartbeat, heartbeat_all, next, calm_from, far }
     }
 
     pub(crate) fn add(&mut self, group: GroupId, times: Times, now: Moment, draw: u64) {
@@ -226,11 +231,11 @@ impl Pulse {
     pub(crate) fn turn(&mut self, now: Moment, draw: u64) -> Due {
         let calm = self.is_calm(now);
         let factor = if calm { CALM_FACTOR } else { 1 };
-        let beats = has_come(&mut self.beat, META_BEAT * factor, now);
-        let all = has_come(&mut self.beat_all, SHARD_BEAT * factor, now);
+        let node_heartbeats = has_come(&mut self.node_heartbeat, META_NODE_HEARTBEAT * factor, now);
+        let all = has_come(&mut self.node_heartbeat_all, SHARD_NODE_HEARTBEAT * factor, now);
         let heartbeats = has_come(&mut self.heartbeat, HEARTBEAT, now);
         let all_heartbeats = has_come(&mut self.heartbeat_all, IDLE_HEARTBEAT, now);
-        let mut due = Due { next: self.beat_all, ..Due::default() };
+        let mut due = Due { next: self.node_heartbeat_all, ..Due::default() };
         let mut hurried = BTreeSet::new();
         for (id, group) in &mut self.groups {
             if group.standing.leads {
@@ -252,10 +257,10 @@ impl Pulse {
                     due.next = due.next.min(last + group.times.heartbeat);
                 }
                 let claim = Claim { group: *id, term: group.standing.term, holds };
-                others.iter().for_each(|peer| due.beats.entry(*peer).or_default().push(claim));
-                if group.times.beat() == META_BEAT {
-                    due.next = due.next.min(self.beat);
-                    hurried.extend(others.into_iter().filter(|_| beats));
+                others.iter().for_each(|peer| due.node_heartbeats.entry(*peer).or_default().push(claim));
+                if group.times.node_heartbeat() == META_NODE_HEARTBEAT {
+                    due.next = due.next.min(self.node_heartbeat);
+                    hurried.extend(others.into_iter().filter(|_| node_heartbeats));
                 }
             } else if group.standing.votes(self.me) {
                 if now >= group.stands_at(self.me, self.far) {
@@ -266,13 +271,14 @@ impl Pulse {
                 due.next = due.next.min(group.stands_at(self.me, self.far));
             }
         }
-        due.beats.retain(|peer, _| all || hurried.contains(peer));
-        due.beats.keys().for_each(|peer| _ = self.peers.entry(*peer).or_default().asked.get_or_insert(now));
+        due.node_heartbeats.retain(|peer, _| all || hurried.contains(peer));
+        due.node_heartbeats.keys().for_each(|peer| _ = self.peers.entry(*peer).or_default().asked.get_or_insert(now));
         self.next = due.next;
         due
     }
 
-    /// Whether this node has lately run in time, and the followers of its groups have answered each beat promptly.
+    /// Whether this node has lately run in time, and the followers of its groups have answered each node heartbeat
+    /// promptly.
     fn is_calm(&mut self, now: Moment) -> bool {
         let follows =
             |id| self.groups.values().any(|group| group.standing.leads && group.standing.members.contains(id));
@@ -309,9 +315,9 @@ impl Pulse {
         group.into_iter().for_each(|group| (group.waits, group.heard, group.yielded) = (now, None, true));
     }
 
-    /// Takes in a beat. Returns the groups whose local replica does not follow the sender in the claimed term. The
-    /// sender then sends a Raft heartbeat for each of these groups, which settles who leads.
-    pub(crate) fn beaten(&mut self, from: NodeId, claims: &[Claim], now: Moment) -> Vec<GroupId> {
+    /// Takes in a node heartbeat. Returns the groups whose local replica does not follow the sender in the claimed
+    /// term. The sender then sends a Raft heartbeat for each of these groups, which settles who leads.
+    pub(crate) fn on_node_heartbeat(&mut self, from: NodeId, claims: &[Claim], now: Moment) -> Vec<GroupId> {
         let mut strangers = Vec::new();
         for claim in claims {
             let Some(group) = self.groups.get_mut(&claim.group) else { continue };
@@ -327,17 +333,18 @@ impl Pulse {
         strangers
     }
 
-    /// `peer` answered a beat; `strangers` are the groups in which it does not follow this node. None if it is of a version
-    /// that takes no beats. Returns the groups that send a heartbeat.
+    /// `peer` answered a node heartbeat; `strangers` are the groups in which it does not follow this node. None if it
+    /// is of a version that takes no node heartbeats. Returns the groups that send a heartbeat.
     pub(crate) fn answered(&mut self, peer: NodeId, strangers: Option<Vec<GroupId>>, now: Moment) -> Vec<GroupId> {
         let known = self.peers.entry(peer).or_default();
         if known.is_late(now) || strangers.as_ref().is_none_or(|groups| !groups.is_empty()) {
             self.calm_from = now + CALM_AFTER;
         }
-        // A calm node skips every second beat. The skipped one counts as answered, or a short stall would end its lead.
-        let left_out = if now >= self.calm_from { META_BEAT * (CALM_FACTOR - 1) } else { Duration::ZERO };
+        // A calm node skips every second node heartbeat. The skipped one counts as answered, or a short stall would end
+        // its lead.
+        let left_out = if now >= self.calm_from { META_NODE_HEARTBEAT * (CALM_FACTOR - 1) } else { Duration::ZERO };
         (known.answered, known.asked) = (Some(now + left_out), None);
-        known.takes_beats = Some(strangers.is_some());
+        known.takes_node_heartbeats = Some(strangers.is_some());
         let leads = |id: &GroupId| self.groups.get(id).is_some_and(|group| group.standing.leads);
         strangers.unwrap_or_default().into_iter().filter(leads).collect()
     }
@@ -357,7 +364,7 @@ impl Pulse {
         group.is_none_or(|group| !group.standing.leads || group.holds(self.me, &self.peers, now))
     }
 
-    /// Whether `peer` has left no beat of this node unanswered for long.
+    /// Whether `peer` has left no node heartbeat of this node unanswered for long.
     pub(crate) fn answers(&self, peer: NodeId, now: Moment) -> bool {
         self.peers.get(&peer).and_then(|peer| peer.asked).is_none_or(|asked| now.since(asked) < SILENT + self.far)
     }
@@ -385,7 +392,7 @@ impl Peer {
 }
 
 fn takes_none(peers: &BTreeMap<NodeId, Peer>, id: NodeId) -> bool {
-    peers.get(&id).is_some_and(|peer| peer.takes_beats == Some(false))
+    peers.get(&id).is_some_and(|peer| peer.takes_node_heartbeats == Some(false))
 }
 
 impl Group {

@@ -20,11 +20,11 @@ use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use crate::beats::Beats;
 use crate::config::{GroupConfig, InitError, StartError};
 use crate::machine::{Machine, Signals};
 use crate::net::client::Network;
 use crate::net::wire::Answer;
+use crate::node_heartbeats::NodeHeartbeats;
 use crate::peers::Peers;
 use crate::snapshot::SnapshotFile;
 use crate::store::Store;
@@ -40,7 +40,7 @@ pub(crate) struct Replica {
     group: GroupId,
     pub(crate) raft: Raft,
     signals: Arc<Signals>,
-    beats: Arc<Beats>,
+    node_heartbeats: Arc<NodeHeartbeats>,
 }
 
 /// Where a replica stands.
@@ -73,7 +73,7 @@ impl Replica {
         config: GroupConfig,
         dir: &Path,
         peers: Peers,
-        beats: Arc<Beats>,
+        node_heartbeats: Arc<NodeHeartbeats>,
         runtime: &Handle,
     ) -> Result<Self, StartError> {
         let group = config.group;
@@ -88,8 +88,8 @@ impl Replica {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        runtime.spawn(watch(raft.clone(), signals.clone(), beats.clone()));
-        Ok(Self { me, group, raft, signals, beats })
+        runtime.spawn(watch(raft.clone(), signals.clone(), node_heartbeats.clone()));
+        Ok(Self { me, group, raft, signals, node_heartbeats })
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -104,7 +104,7 @@ impl Replica {
             // Proposals that were queued before find the leader like those of any other node.
             Some(_) if self.signals.left.load(Ordering::Acquire) => Standing::Follows(None),
             Some(why) => Standing::Stopped(why),
-            None if self.leads_by(&metrics) && self.beats.holds(self.group) => Standing::Leads,
+            None if self.leads_by(&metrics) && self.node_heartbeats.holds(self.group) => Standing::Leads,
             None => Standing::Follows(metrics.current_leader.map(NodeId).filter(|leader| *leader != self.me)),
         }
     }
@@ -163,7 +163,7 @@ impl Replica {
 
     /// Hands commands to the Raft core, in the order of these calls.
     pub(crate) async fn write(&self, commands: Vec<Bytes>) -> Result<Written, ProposeError> {
-        self.beats.used(self.group);
+        self.node_heartbeats.used(self.group);
         let (responder, done) = ProgressResponder::complete_only();
         match self.raft.client_write_ff(Batch(commands), Some(responder)).await {
             Ok(()) => Ok(Written(done)),
@@ -173,10 +173,10 @@ impl Replica {
 
     /// A read index that a fresh quorum round confirmed; only where this node leads.
     pub(crate) async fn read_index(&self) -> Result<Answer, ProposeError> {
-        if !self.beats.holds(self.group) {
+        if !self.node_heartbeats.holds(self.group) {
             return Ok(Answer::NotLeader(None));
         }
-        self.beats.used(self.group);
+        self.node_heartbeats.used(self.group);
         let confirmed = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(READ_ROUND);
         match self.raft.get_read_linearizer(confirmed).await {
             Ok(linearizer) => Ok(Answer::Done(linearizer.read_log_id().index(), Vec::new())),
@@ -239,9 +239,9 @@ fn check_gap(config: &GroupConfig, file: &SnapshotFile) -> Result<(), StartError
     Err(StartError::Gap { group: config.group, path: file.path().to_owned(), purged, snapshot })
 }
 
-/// Asks for a snapshot each time that the state machine says that one is due, and tells `beats` when the role of the
-/// replica or the members change.
-async fn watch(raft: Raft, signals: Arc<Signals>, beats: Arc<Beats>) {
+/// Asks for a snapshot each time that the state machine says that one is due, and tells `node_heartbeats` when the role
+/// of the replica or the members change.
+async fn watch(raft: Raft, signals: Arc<Signals>, node_heartbeats: Arc<NodeHeartbeats>) {
     let mut role = raft.server_metrics();
     loop {
         tokio::select! {
@@ -251,7 +251,7 @@ async fn watch(raft: Raft, signals: Arc<Signals>, beats: Arc<Beats>) {
                 }
             }
             changed = role.changed() => match changed {
-                Ok(()) => beats.hurry(),
+                Ok(()) => node_heartbeats.hurry(),
                 // The metrics end with the Raft core.
                 Err(_) => return,
             },

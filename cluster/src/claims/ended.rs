@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tracing::debug;
 
-use super::Sessions;
+use super::Claims;
 use crate::handle::{ClaimEvent, KeptSession};
 use crate::ids::{GroupId, SessionId, WorkerId};
 
-impl Sessions {
+impl Claims {
     /// Posts a [`ClaimEvent::Discard`] to `worker` for each of these sessions that has ended. If a shard does not
     /// answer, the worker must ask again.
     pub fn find_ended(&self, worker: WorkerId, kept: Vec<KeptSession>) {
@@ -81,7 +81,7 @@ mod tests {
             }
             two.claim_session("c", 1, 100);
             let epoch = two.granted().await;
-            let home = two.lease.life().map(|life| Home { life, worker: WorkerId(0) });
+            let home = two.lease.incarnation().map(|incarnation| Home { incarnation, worker: WorkerId(0) });
             let leave = Leave { keep: Some(Keep { expiry: Some(100), home }), fire_will: false };
             two.sessions.release(BROKER, "c".into(), epoch, Nonce(1), leave);
             let kept = |name: Epoch| KeptSession { broker: BROKER, client: "c".into(), session: SessionId(name.0) };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Sessions;
+use super::Claims;
 use crate::consensus::ProposeError;
 use crate::handle::{Home, KeptSession, Subscription};
 use crate::ids::{Epoch, GroupId, Nonce};
@@ -28,7 +28,7 @@ pub enum Rehomed {
     Unknown,
 }
 
-impl Sessions {
+impl Claims {
     /// Up to `max` sessions without a connection or a home, with their last home. Only of shards that this node leads.
     pub fn homeless(&self, max: usize) -> Vec<(KeptSession, Option<Home>)> {
         let mut found = Vec::new();
@@ -96,8 +96,8 @@ impl Sessions {
         if self.0.meta.level() < Level::THIRD {
             return Err(ProposeError::Unavailable);
         }
-        let life = self.0.lease.life().ok_or(ProposeError::Unavailable)?;
-        self.propose_and_wait(key, Claimant { life, nonce: Nonce(0) }, what).await
+        let incarnation = self.0.lease.incarnation().ok_or(ProposeError::Unavailable)?;
+        self.propose_and_wait(key, Claimant { incarnation, nonce: Nonce(0) }, what).await
     }
 }
 

@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering;
 
 use tracing::debug;
 
-use super::Sessions;
+use super::Claims;
 use super::protocol::leader::{Action, Leader, LedShards, Metadata};
 use crate::control::{ClaimsPort, ControlError, MetaPort, Notice};
 use crate::handle::{ClusterEvent, EventsPublished};
-use crate::ids::{BrokerId, GroupId, NodeId, NodeLife, Nonce, WorkerId};
+use crate::ids::{BrokerId, GroupId, Incarnation, NodeId, Nonce, WorkerId};
 use crate::level::Level;
 use crate::retained::Time;
 use crate::sessions::{Claimant, Command, ShardView};
@@ -17,8 +17,8 @@ use crate::sessions::{Claimant, Command, ShardView};
 struct AppliedMetadata<'a>(&'a dyn MetaPort);
 
 impl Metadata for AppliedMetadata<'_> {
-    fn has_ended(&self, life: NodeLife) -> bool {
-        self.0.has_ended(life)
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.0.has_ended(incarnation)
     }
     fn has_broker(&self, broker: BrokerId) -> bool {
         self.0.shard_limits(broker).is_some()
@@ -28,7 +28,7 @@ impl Metadata for AppliedMetadata<'_> {
     }
 }
 
-impl Sessions {
+impl Claims {
     /// Runs for ever.
     pub(super) async fn lead(self) {
         let it = &*self.0;
@@ -57,8 +57,8 @@ impl Sessions {
         let (led, others): (LedShards, LedShards) =
             it.shards.views().into_iter().partition(|(group, _)| self.leads(*group));
         let others_wait = others.values().any(ShardView::waits);
-        let (now, life, meta) = (it.clock.now(), it.lease.life(), AppliedMetadata(&*it.meta));
-        self.update_leader(|leader| leader.check(now, life, &led, others_wait, &meta));
+        let (now, incarnation, meta) = (it.clock.now(), it.lease.incarnation(), AppliedMetadata(&*it.meta));
+        self.update_leader(|leader| leader.check(now, incarnation, &led, others_wait, &meta));
     }
 
     fn leads(&self, group: GroupId) -> bool {
@@ -107,11 +107,11 @@ impl Sessions {
         match action {
             Action::Notify(_) | Action::PublishWill { .. } | Action::PublishEvents(_) => {}
             Action::Propose(group, command) => _ = self.propose_as_leader(group, &command).await,
-            Action::ProposeEnd(group, life) => {
-                self.propose_as_leader(group, &Command::Expire { life }).await;
-                it.leader.lock().end_proposed(group, life);
+            Action::ProposeEnd(group, incarnation) => {
+                self.propose_as_leader(group, &Command::Expire { incarnation }).await;
+                it.leader.lock().end_proposed(group, incarnation);
             }
-            Action::ReportStuck(group, life) => self.report_stuck(group, life).await,
+            Action::ReportStuck(group, incarnation) => self.report_stuck(group, incarnation).await,
             Action::ReadWills(group, wills) => {
                 let view = self.read_as_leader(group).await;
                 self.update_leader(|leader| leader.wills_read(group, wills, view.as_ref()));
@@ -121,9 +121,9 @@ impl Sessions {
                 self.update_leader(|leader| leader.events_read(group, brokers, view.as_ref()));
             }
             Action::ProposeForWill { token, key, proposal } => {
-                let committed = match it.lease.life() {
-                    Some(life) => {
-                        let by = Claimant { life, nonce: Nonce(0) };
+                let committed = match it.lease.incarnation() {
+                    Some(incarnation) => {
+                        let by = Claimant { incarnation, nonce: Nonce(0) };
                         self.propose_and_wait(&key, by, proposal).await.is_ok()
                     }
                     None => false,
@@ -161,21 +161,21 @@ impl Sessions {
         proposed.is_ok()
     }
 
-    async fn report_stuck(&self, group: GroupId, life: NodeLife) {
+    async fn report_stuck(&self, group: GroupId, incarnation: Incarnation) {
         let it = &*self.0;
         if it.consensus.confirm_leadership(group).await.is_err() {
             return;
         }
         let result = match it.consensus.status(GroupId::METADATA).leader {
             Some(leader) if leader == it.node => {
-                it.lease.stuck(life, it.node);
+                it.lease.stuck(incarnation, it.node);
                 Ok(())
             }
-            Some(leader) => it.control.report_stuck(leader, life).await,
+            Some(leader) => it.control.report_stuck(leader, incarnation).await,
             None => Err(ControlError::Unreachable),
         };
         if let Err(why) = result {
-            debug!(%life, %why, "a stuck node was not reported; it will be again");
+            debug!(%incarnation, %why, "a stuck node was not reported; it will be again");
         }
     }
 
@@ -184,7 +184,7 @@ impl Sessions {
     fn notify(&self, notices: Vec<Notice>) {
         let mut by_node: BTreeMap<NodeId, Vec<Notice>> = BTreeMap::new();
         for notice in notices {
-            by_node.entry(notice.to.life.node).or_default().push(notice);
+            by_node.entry(notice.to.incarnation.node).or_default().push(notice);
         }
         for (node, notices) in by_node {
             if node == self.0.node {

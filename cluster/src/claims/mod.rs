@@ -1,4 +1,4 @@
-//! Driver of the claims protocol: workers claim client IDs through [`Sessions`], and the leader of each shard revokes
+//! Driver of the claims protocol: workers claim client IDs through [`Claims`], and the leader of each shard revokes
 //! claims and publishes wills (R4, R5). The decisions are made in [`protocol`], without I/O.
 //!
 //! A claim of a free client ID costs one commit, shared with other claims of the same moment. A takeover costs the
@@ -65,7 +65,7 @@ pub struct ClaimStats {
 /// The claims of this node's connections, and the shards that it leads. Cheap to clone. Methods that are not async
 /// never block.
 #[derive(Clone)]
-pub struct Sessions(Arc<Inner>);
+pub struct Claims(Arc<Inner>);
 
 struct Inner {
     node: NodeId,
@@ -92,7 +92,7 @@ struct Inner {
     tasks: Mutex<JoinSet<()>>,
 }
 
-impl Sessions {
+impl Claims {
     /// Starts the driver on the current tokio runtime, which must be that of the control plane (R18). `shards` must
     /// have created the replicas of this node's shards.
     pub fn start(
@@ -127,7 +127,7 @@ impl Sessions {
         };
         let sessions = Self(Arc::new(inner));
         let mut tasks = sessions.0.tasks.lock();
-        tasks.spawn(sessions.clone().watch_life());
+        tasks.spawn(sessions.clone().watch_incarnation());
         tasks.spawn(sessions.clone().lead());
         tasks.spawn(sessions.clone().run_timer());
         tasks.spawn(sessions.clone().post_outgoing());
@@ -148,8 +148,8 @@ impl Sessions {
     /// Claims a client ID for a connection. The worker gets one [`ClaimEvent`], `Granted` or `Refused`, within
     /// `limits::CLAIM_TIMEOUT`, or `limits::CLAIM_TIMEOUT_IN_STORM`.
     pub fn claim(&self, request: ClaimRequest) {
-        let life = self.0.lease.life();
-        self.update(|registry, now| registry.claim(now, life, request));
+        let incarnation = self.0.lease.incarnation();
+        self.update(|registry, now| registry.claim(now, incarnation, request));
     }
 
     /// The connection, whose claim was granted, has ended.
@@ -199,11 +199,11 @@ impl Sessions {
     }
 
     /// Tells the registry when this node's incarnation changes.
-    async fn watch_life(self) {
+    async fn watch_incarnation(self) {
         let mut status = self.0.lease.status();
         loop {
-            let life = status.borrow_and_update().life;
-            self.update(|registry, _| registry.set_life(life));
+            let incarnation = status.borrow_and_update().incarnation;
+            self.update(|registry, _| registry.set_incarnation(incarnation));
             if status.changed().await.is_err() {
                 return;
             }
@@ -242,11 +242,11 @@ impl Sessions {
         }
     }
 
-    fn propose_for_connection(&self, Request { life, key, proposal, urgency, purpose }: Request) {
+    fn propose_for_connection(&self, Request { incarnation, key, proposal, urgency, purpose }: Request) {
         let group = self.0.meta.group_of(key.broker, &key.client);
         let (sessions, returned) = (self.clone(), purpose.clone());
         let waiter = Box::new(move |answer| sessions.update(|registry, now| registry.answered(now, returned, answer)));
-        match (self.0.streams.push(life, group, proposal, urgency, waiter), purpose) {
+        match (self.0.streams.push(incarnation, group, proposal, urgency, waiter), purpose) {
             (Ok(ticket), Purpose::Claim(_, by)) => self.0.registry.lock().queued(by, group, ticket),
             (Ok(_), _) => {}
             (Err(why), purpose) => self.update(|registry, now| registry.answered(now, purpose, Err(why))),
@@ -292,7 +292,7 @@ impl Sessions {
     }
 }
 
-impl ClaimsPort for Sessions {
+impl ClaimsPort for Claims {
     fn notices(&self, notices: Vec<Notice>) {
         notices.into_iter().for_each(|notice| self.update(|registry, now| registry.notice(now, notice)));
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Sessions;
+use super::Claims;
 use super::protocol::query::{Query, Step};
 use crate::consensus::ProposeError;
 use crate::handle::{ClaimEvent, SubscriptionChanges};
@@ -14,7 +14,7 @@ use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal};
 /// How long a proposal may take.
 const ANSWER_WITHIN: Duration = CLAIM_TIMEOUT;
 
-impl Sessions {
+impl Claims {
     /// Stores changes of a session's subscriptions in its shard. Answered by [`ClaimEvent::Persisted`] or
     /// [`ClaimEvent::OverQuota`].
     pub fn persist(&self, changes: SubscriptionChanges) {
@@ -53,7 +53,7 @@ impl Sessions {
         proposal: Proposal,
     ) -> Result<Outcome, ProposeError> {
         let group = self.0.meta.group_of(key.broker, &key.client);
-        let mut pending = self.0.streams.propose(by.life, group, proposal)?;
+        let mut pending = self.0.streams.propose(by.incarnation, group, proposal)?;
         tokio::time::timeout(ANSWER_WITHIN, pending.outcome()).await.unwrap_or(Err(ProposeError::Unknown))
     }
 }

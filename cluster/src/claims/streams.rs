@@ -19,7 +19,7 @@ use super::{BOUNDS, LocalShards, sleep};
 use crate::clock::SharedClock;
 use crate::consensus::{BoxFuture, ProposeError, SharedConsensus};
 use crate::control::SharedMeta;
-use crate::ids::{Epoch, GroupId, NodeLife, Sequence};
+use crate::ids::{Epoch, GroupId, Incarnation, Sequence};
 use crate::limits::PROPOSAL_QUEUE;
 use crate::sessions::{Proposal, Round, Ticket};
 
@@ -89,33 +89,33 @@ impl Streams {
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
 
-    /// Queues an urgent proposal of the incarnation `life`.
+    /// Queues an urgent proposal of the incarnation `incarnation`.
     pub(super) fn propose(
         &self,
-        life: NodeLife,
+        incarnation: Incarnation,
         group: GroupId,
         proposal: Proposal,
     ) -> Result<PendingProposal, ProposeError> {
         let (sender, answer) = oneshot::channel();
         let waiter = Box::new(move |answer| drop(sender.send(answer)));
-        let stream = self.stream(group, life);
-        let ticket = stream.push(life, proposal, Urgency::Now, waiter)?;
+        let stream = self.stream(group, incarnation);
+        let ticket = stream.push(incarnation, proposal, Urgency::Now, waiter)?;
         Ok(PendingProposal { stream, ticket, answer })
     }
 
-    /// Queues a proposal of the incarnation `life`.
+    /// Queues a proposal of the incarnation `incarnation`.
     ///
     /// # Errors
     /// The proposal was not queued, and `waiter` is not called.
     pub(super) fn push(
         &self,
-        life: NodeLife,
+        incarnation: Incarnation,
         group: GroupId,
         proposal: Proposal,
         urgency: Urgency,
         waiter: Waiter,
     ) -> Result<Ticket, ProposeError> {
-        self.stream(group, life).push(life, proposal, urgency, waiter)
+        self.stream(group, incarnation).push(incarnation, proposal, urgency, waiter)
     }
 
     /// Gives a proposal up. Its waiter is not called, unless that happens at this moment. True if the proposal was sent
@@ -145,10 +145,10 @@ impl Streams {
         self.by_group.lock().get(&group).cloned()
     }
 
-    fn stream(&self, group: GroupId, life: NodeLife) -> Arc<ShardStream> {
+    fn stream(&self, group: GroupId, incarnation: Incarnation) -> Arc<ShardStream> {
         let mut streams = self.by_group.lock();
         let stream = streams.entry(group).or_insert_with(|| {
-            let state = Mutex::new(Stream::new(life, WINDOW, MAX_QUEUED));
+            let state = Mutex::new(Stream::new(incarnation, WINDOW, MAX_QUEUED));
             let stream = Arc::new(ShardStream { group, context: self.context.clone(), state, changed: Notify::new() });
             self.tasks.lock().spawn_on(stream.clone().run(), &self.runtime);
             stream
@@ -206,7 +206,7 @@ type InFlight = FuturesUnordered<BoxFuture<'static, Ended>>;
 impl ShardStream {
     fn push(
         self: &Arc<Self>,
-        life: NodeLife,
+        incarnation: Incarnation,
         mut proposal: Proposal,
         urgency: Urgency,
         waiter: Waiter,
@@ -216,7 +216,7 @@ impl ShardStream {
         let applied = if proposal.heard_mut().is_some() { shards.epoch(self.group) } else { Epoch(0) };
         let now = clock.now();
         let mut state = self.state.lock();
-        let earlier = state.begin_life(life)?;
+        let earlier = state.begin_incarnation(incarnation)?;
         let pushed = state.push(now, applied, proposal, urgency, waiter);
         drop(state);
         earlier.into_iter().for_each(|waiter| waiter(Err(ProposeError::Unknown)));

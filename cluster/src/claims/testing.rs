@@ -11,12 +11,14 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use super::{LocalShards, Sessions};
+use super::{Claims, LocalShards};
 use crate::clock::{Clock, Moment, SharedClock, UnixMillis};
 use crate::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use crate::control::{AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, SharedMeta};
 use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
-use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, NodeLife, Nonce, SessionId, WorkerId};
+use crate::ids::{
+    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
+};
 use crate::leases::driver::Lease;
 use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
@@ -49,7 +51,7 @@ struct Group {
 #[derive(Clone, Default)]
 struct Meta {
     index: u64,
-    nodes: BTreeMap<NodeId, (Incarnation, bool)>,
+    nodes: BTreeMap<NodeId, (IncarnationNumber, bool)>,
     lease_term: u64,
 }
 
@@ -71,10 +73,10 @@ pub struct World {
     /// Sessions that a broker may have in a shard. 0: no limit.
     pub max_sessions: AtomicU32,
     /// The metadata of a node lacks the node's own incarnations up to this one.
-    pub hidden_lives: AtomicU64,
+    pub hidden_incarnations: AtomicU64,
     /// The numbers of subscribers that each node reports.
     pub subscribers: Mutex<BTreeMap<NodeId, Vec<u32>>>,
-    nodes: Mutex<BTreeMap<NodeId, (Lease, Sessions)>>,
+    nodes: Mutex<BTreeMap<NodeId, (Lease, Claims)>>,
 }
 
 impl World {
@@ -92,7 +94,7 @@ impl World {
             drained: Mutex::default(),
             deleted: Mutex::default(),
             max_sessions: AtomicU32::new(0),
-            hidden_lives: AtomicU64::new(0),
+            hidden_incarnations: AtomicU64::new(0),
             subscribers: Mutex::default(),
             nodes: Mutex::default(),
         })
@@ -220,8 +222,8 @@ impl Consensus for SharedLog {
 
 struct SharedMetadata(Arc<World>, NodeId);
 impl SharedMetadata {
-    fn has_heard_of(&self, life: NodeLife) -> bool {
-        life.node != self.1 || life.incarnation.0 > self.0.hidden_lives.load(Ordering::Relaxed)
+    fn has_heard_of(&self, incarnation: Incarnation) -> bool {
+        incarnation.node != self.1 || incarnation.number.0 > self.0.hidden_incarnations.load(Ordering::Relaxed)
     }
 }
 impl MetaPort for SharedMetadata {
@@ -243,24 +245,24 @@ impl MetaPort for SharedMetadata {
     fn level(&self) -> Level {
         Level::LATEST
     }
-    fn live(&self) -> Vec<NodeLife> {
+    fn live(&self) -> Vec<Incarnation> {
         let meta = self.0.meta.borrow();
         let live = meta.nodes.iter().filter(|(_, (_, live))| *live);
-        let live = live.map(|(node, (incarnation, _))| NodeLife { node: *node, incarnation: *incarnation });
-        live.filter(|life| self.has_heard_of(*life)).collect()
+        let live = live.map(|(node, (incarnation, _))| Incarnation { node: *node, number: *incarnation });
+        live.filter(|incarnation| self.has_heard_of(*incarnation)).collect()
     }
-    fn has_ended(&self, life: NodeLife) -> bool {
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
         let meta = self.0.meta.borrow();
-        let of = meta.nodes.get(&life.node);
-        let ended = of.is_some_and(|(last, live)| life.incarnation < *last || life.incarnation == *last && !live);
-        ended && self.has_heard_of(life)
+        let of = meta.nodes.get(&incarnation.node);
+        let ended = of.is_some_and(|(last, live)| incarnation.number < *last || incarnation.number == *last && !live);
+        ended && self.has_heard_of(incarnation)
     }
     fn replicas(&self, group: GroupId) -> Vec<NodeId> {
         self.0.groups.lock().get(&group).map_or_else(Vec::new, |it| it.replicas.keys().copied().collect())
     }
-    fn newest(&self, node: NodeId) -> Option<NodeLife> {
+    fn newest(&self, node: NodeId) -> Option<Incarnation> {
         let meta = self.0.meta.borrow();
-        meta.nodes.get(&node).map(|(incarnation, _)| NodeLife { node, incarnation: *incarnation })
+        meta.nodes.get(&node).map(|(incarnation, _)| Incarnation { node, number: *incarnation })
     }
     fn is_drained(&self, node: NodeId) -> bool {
         self.0.drained.lock().contains(&node)
@@ -275,28 +277,28 @@ impl MetaPort for SharedMetadata {
         }
         .boxed()
     }
-    fn register(&self) -> BoxFuture<'_, Result<NodeLife, ProposeError>> {
+    fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>> {
         async move {
             tokio::time::sleep(HOP).await;
-            let mut life = NodeLife { node: self.1, incarnation: Incarnation(0) };
+            let mut incarnation = Incarnation { node: self.1, number: IncarnationNumber(0) };
             self.0.change(self.1, |meta| {
                 let of = meta.nodes.entry(self.1).or_default();
-                *of = (Incarnation(of.0.0 + 1), true);
-                life.incarnation = of.0;
+                *of = (IncarnationNumber(of.0.0 + 1), true);
+                incarnation.number = of.0;
             })?;
-            Ok(life)
+            Ok(incarnation)
         }
         .boxed()
     }
     fn lead_leases(&self, term: u64) -> BoxFuture<'_, Result<(), ProposeError>> {
         async move { self.0.change(self.1, |meta| meta.lease_term = meta.lease_term.max(term)) }.boxed()
     }
-    fn expire(&self, life: NodeLife, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn expire(&self, incarnation: Incarnation, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>> {
         async move {
             self.0.change(self.1, |meta| {
                 let current = term.is_none_or(|t| t >= meta.lease_term);
-                let of = meta.nodes.entry(life.node).or_default();
-                if current && of.0 == life.incarnation {
+                let of = meta.nodes.entry(incarnation.node).or_default();
+                if current && of.0 == incarnation.number {
                     of.1 = false;
                 }
             })
@@ -307,7 +309,7 @@ impl MetaPort for SharedMetadata {
 
 struct Network(Arc<World>, NodeId);
 impl Network {
-    async fn to(&self, node: NodeId) -> Result<(Lease, Sessions), ControlError> {
+    async fn to(&self, node: NodeId) -> Result<(Lease, Claims), ControlError> {
         tokio::time::sleep(HOP).await;
         let far = self.0.nodes.lock().get(&node).cloned();
         far.filter(|_| self.0.reach(self.1, node)).ok_or(ControlError::Unreachable)
@@ -338,7 +340,7 @@ impl ControlClient for Network {
     fn subscribers(
         &self,
         node: NodeId,
-        _: NodeLife,
+        _: Incarnation,
         _: BrokerId,
         _: Arc<[Arc<str>]>,
     ) -> BoxFuture<'_, Result<Vec<u32>, ControlError>> {
@@ -348,18 +350,24 @@ impl ControlClient for Network {
         }
         .boxed()
     }
-    fn report_stuck(&self, leader: NodeId, life: NodeLife) -> BoxFuture<'_, Result<(), ControlError>> {
+    fn report_stuck(&self, leader: NodeId, incarnation: Incarnation) -> BoxFuture<'_, Result<(), ControlError>> {
         async move {
-            self.to(leader).await?.0.stuck(life, self.1);
+            self.to(leader).await?.0.stuck(incarnation, self.1);
             Ok(())
         }
         .boxed()
     }
-    fn wait_applied(&self, node: NodeId, _: LogIndex, _: Duration) -> BoxFuture<'_, Result<NodeLife, ControlError>> {
-        async move { self.to(node).await?.0.life().ok_or(ControlError::Unreachable) }.boxed()
+    fn wait_applied(&self, node: NodeId, _: LogIndex, _: Duration) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
+        async move { self.to(node).await?.0.incarnation().ok_or(ControlError::Unreachable) }.boxed()
     }
-    fn drain(&self, node: NodeId, _: BrokerId, _: Home, _: Duration) -> BoxFuture<'_, Result<NodeLife, ControlError>> {
-        async move { self.to(node).await?.0.life().ok_or(ControlError::Unreachable) }.boxed()
+    fn drain(
+        &self,
+        node: NodeId,
+        _: BrokerId,
+        _: Home,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
+        async move { self.to(node).await?.0.incarnation().ok_or(ControlError::Unreachable) }.boxed()
     }
 }
 
@@ -384,7 +392,7 @@ impl WorkerPort for Mailbox {
 pub struct Node {
     pub id: NodeId,
     pub lease: Lease,
-    pub sessions: Sessions,
+    pub sessions: Claims,
     pub events: mpsc::Receiver<ClaimEvent>,
     pub meta: SharedMeta,
     pub control: Arc<dyn ControlClient>,
@@ -408,7 +416,7 @@ impl Node {
         let control: Arc<dyn ControlClient> = Arc::new(Network(world.clone(), id));
         let clock = world.clock.clone();
         let lease = Lease::start(id, clock.clone(), consensus.clone(), meta.clone(), control.clone());
-        let sessions = Sessions::start(id, clock, consensus, meta.clone(), control.clone(), lease.clone(), shards);
+        let sessions = Claims::start(id, clock, consensus, meta.clone(), control.clone(), lease.clone(), shards);
         let (port, events) = mpsc::channel(65_536);
         sessions.attach(WorkerId(0), Arc::new(Mailbox(port)));
         world.nodes.lock().insert(id, (lease.clone(), sessions.clone()));

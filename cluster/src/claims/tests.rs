@@ -128,14 +128,14 @@ async fn a_partitioned_node_stops_before_its_claims_are_free_and_returns_in_a_ne
     let (mut one, mut two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
     two.claim("c", 1);
     two.granted().await;
-    let life = two.lease.life().unwrap();
+    let incarnation = two.lease.incarnation().unwrap();
     world.cut(NodeId(2));
     one.claim("c", 1);
     two.lease.status().wait_for(|s| !s.held).await.unwrap();
     assert_eq!(one.sessions.counts(), (0, 1), "the lease lapses before another node gets the claim");
     one.granted().await;
     world.heal(NodeId(2));
-    two.lease.status().wait_for(|s| s.held && s.life > Some(life)).await.unwrap();
+    two.lease.status().wait_for(|s| s.held && s.incarnation > Some(incarnation)).await.unwrap();
     assert_eq!(two.sessions.counts(), (0, 0));
     two.claim("d", 2);
     two.granted().await;
@@ -282,7 +282,7 @@ async fn many_takeovers_at_once() {
 async fn a_lease_outlives_a_change_of_leader_but_not_a_long_absence() {
     let world = World::new();
     let (_one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let life = two.lease.life();
+    let incarnation = two.lease.incarnation();
     world.set_leader(GroupId::METADATA, None);
     tokio::time::sleep(LEASE / 2).await;
     assert!(two.lease.may_serve());
@@ -296,7 +296,7 @@ async fn a_lease_outlives_a_change_of_leader_but_not_a_long_absence() {
     assert!(!two.lease.may_serve());
     world.set_leader(GroupId::METADATA, Some(NodeId(1)));
     two.lease.status().wait_for(|s| s.held).await.unwrap();
-    assert_eq!(two.lease.life(), life, "the metadata group did not end it");
+    assert_eq!(two.lease.incarnation(), incarnation, "the metadata group did not end it");
 }
 
 #[tokio::test(start_paused = true)]
@@ -347,9 +347,9 @@ async fn shards_forget_deleted_brokers() {
 async fn a_node_with_a_stuck_worker_loses_its_lease() {
     let world = World::new();
     let (_one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let life = two.lease.life();
+    let incarnation = two.lease.incarnation();
     let _stuck = two.lease.worker_progress(WorkerId(0));
-    two.lease.status().wait_for(|s| s.life > life).await.unwrap();
+    two.lease.status().wait_for(|s| s.incarnation > incarnation).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -384,7 +384,7 @@ async fn a_process_that_another_one_replaced_does_not_register_again() {
     let mut status = two.lease.status();
     let other = two.meta.register().await.unwrap();
     let ended = *status.wait_for(|s| s.superseded.is_some()).await.unwrap();
-    assert_eq!((ended.superseded, ended.life, ended.held), (Some(other), None, false));
+    assert_eq!((ended.superseded, ended.incarnation, ended.held), (Some(other), None, false));
     tokio::time::sleep(4 * LEASE).await;
     assert_eq!(two.meta.newest(NodeId(2)), Some(other), "it does not register again");
     assert!(!two.lease.may_serve());
@@ -394,12 +394,12 @@ async fn a_process_that_another_one_replaced_does_not_register_again() {
 async fn a_drained_nodes_lease_runs_out() {
     let world = World::new();
     let (one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let life = two.lease.life().unwrap();
+    let incarnation = two.lease.incarnation().unwrap();
     world.drained.lock().insert(NodeId(2));
     let mut status = two.lease.status();
     status.wait_for(|s| !s.held).await.unwrap();
-    assert!(!one.meta.has_ended(life), "it stops serving before its claims are free");
-    while !one.meta.has_ended(life) {
+    assert!(!one.meta.has_ended(incarnation), "it stops serving before its claims are free");
+    while !one.meta.has_ended(incarnation) {
         one.meta.changed(one.meta.applied()).await;
     }
 }
@@ -409,7 +409,7 @@ async fn a_drained_nodes_lease_runs_out() {
 async fn a_node_that_the_metadata_does_not_reach_registers_again() {
     let world = World::new();
     let _leader = Node::start(&world, 1).await;
-    world.hidden_lives.store(2, Ordering::Relaxed);
+    world.hidden_incarnations.store(2, Ordering::Relaxed);
     let late = Node::start(&world, 2).await;
-    assert_eq!(late.lease.life().unwrap().incarnation.0, 3);
+    assert_eq!(late.lease.incarnation().unwrap().number.0, 3);
 }

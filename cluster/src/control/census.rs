@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use super::ports::until;
 use super::{SharedControl, SharedMeta};
 use crate::backoff::Backoff;
-use crate::ids::{BrokerId, NodeLife};
+use crate::ids::{BrokerId, Incarnation};
 use crate::limits::SUBACK_BARRIER;
 
 /// Pauses after attempts that failed at once.
@@ -18,30 +18,30 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_
 /// counted its own subscribers before. An incarnation that ends meanwhile counts as 0. `None` if a live node does not
 /// answer within `limits::SUBACK_BARRIER`.
 pub async fn subscribers_elsewhere(
-    own: NodeLife,
+    own: Incarnation,
     meta: &SharedMeta,
     control: &SharedControl,
     broker: BrokerId,
     filters: Arc<[Arc<str>]>,
 ) -> Option<Vec<u32>> {
-    let others = meta.live().into_iter().filter(|life| life.node != own.node);
-    let all = join_all(others.map(|life| one(own, meta, control, life, broker, &filters)));
+    let others = meta.live().into_iter().filter(|incarnation| incarnation.node != own.node);
+    let all = join_all(others.map(|incarnation| one(own, meta, control, incarnation, broker, &filters)));
     let counts = tokio::time::timeout(SUBACK_BARRIER, all).await.ok()?;
     let sum = |at: usize| counts.iter().fold(0, |sum: u32, of| sum.saturating_add(of.get(at).copied().unwrap_or(0)));
     Some((0..filters.len()).map(sum).collect())
 }
 
 async fn one(
-    own: NodeLife,
+    own: Incarnation,
     meta: &SharedMeta,
     control: &SharedControl,
-    life: NodeLife,
+    incarnation: Incarnation,
     broker: BrokerId,
     filters: &Arc<[Arc<str>]>,
 ) -> Vec<u32> {
     let (backoff, mut failures) = (BACKOFF.with_jitter(own.node.0), 0);
-    while !meta.has_ended(life) {
-        if let Ok(counts) = control.subscribers(life.node, own, broker, filters.clone()).await {
+    while !meta.has_ended(incarnation) {
+        if let Ok(counts) = control.subscribers(incarnation.node, own, broker, filters.clone()).await {
             return counts;
         }
         tokio::time::sleep(backoff.fail(&mut failures)).await;
@@ -52,7 +52,7 @@ async fn one(
 /// Waits until this node knows the incarnation `by`, or knows that it has ended. From then on, this node also asks that
 /// node for its counts. So if two clients subscribe at the same moment, at least one of their nodes counts both, even
 /// if the other node has just joined.
-pub(super) async fn knows(meta: &SharedMeta, by: NodeLife) {
+pub(super) async fn knows(meta: &SharedMeta, by: Incarnation) {
     until(meta, |meta| meta.live().contains(&by) || meta.has_ended(by)).await;
 }
 
@@ -73,7 +73,7 @@ mod tests {
             (NodeId(2), vec![1, 0]),
             (NodeId(3), vec![4, 2]),
         ]);
-        let own = one.lease.life().expect("a life");
+        let own = one.lease.incarnation().expect("an incarnation");
         let ask = || subscribers_elsewhere(own, &one.meta, &one.control, BROKER, filters.clone());
         assert_eq!(ask().await, Some(vec![5, 2]));
         world.cut(NodeId(3));

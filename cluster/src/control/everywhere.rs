@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 
 use super::ports::until;
 use super::{AppliedPort, SharedControl, SharedMeta, service};
-use crate::ids::{LogIndex, NodeId, NodeLife};
+use crate::ids::{Incarnation, LogIndex, NodeId};
 use crate::limits::{LEASE, LEASE_DRIFT_MARGIN};
 
 /// A node that does not answer has ended after this time: its lease, both clock margins, and time to commit its end,
@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Some nodes neither answered nor ended in time. The change is committed, and reaches them when they catch up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the change is committed, but nodes {0:?} have not applied it yet")]
-pub struct NotEverywhere(pub Vec<NodeLife>);
+pub struct NotEverywhere(pub Vec<Incarnation>);
 
 /// Waits until every live incarnation applies the metadata of `index`, or has ended. Incarnations that register later
 /// know `index` before they serve.
@@ -33,26 +33,26 @@ pub async fn await_everywhere(
 ) -> Result<(), NotEverywhere> {
     let local = tokio::time::timeout(LIMIT, service::applied(meta, workers, index)).await.is_ok();
     let live = meta.live();
-    let waits = live.into_iter().map(|life| async move {
-        let done = match life.node == me {
+    let waits = live.into_iter().map(|incarnation| async move {
+        let done = match incarnation.node == me {
             true => local,
-            false => tokio::time::timeout(LIMIT, one(meta, control, life, index)).await.is_ok(),
+            false => tokio::time::timeout(LIMIT, one(meta, control, incarnation, index)).await.is_ok(),
         };
-        (!done).then_some(life)
+        (!done).then_some(incarnation)
     });
-    let missing: Vec<NodeLife> = join_all(waits).await.into_iter().flatten().collect();
+    let missing: Vec<Incarnation> = join_all(waits).await.into_iter().flatten().collect();
     if missing.is_empty() { Ok(()) } else { Err(NotEverywhere(missing)) }
 }
 
-async fn one(meta: &SharedMeta, control: &SharedControl, life: NodeLife, index: LogIndex) {
+async fn one(meta: &SharedMeta, control: &SharedControl, incarnation: Incarnation, index: LogIndex) {
     tokio::select! {
-        () = answered(control, life, index) => {}
-        () = until(meta, |meta| meta.has_ended(life)) => {}
+        () = answered(control, incarnation, index) => {}
+        () = until(meta, |meta| meta.has_ended(incarnation)) => {}
     }
 }
 
-async fn answered(control: &SharedControl, life: NodeLife, index: LogIndex) {
-    while !control.wait_applied(life.node, index, ATTEMPT).await.is_ok_and(|other| other >= life) {
+async fn answered(control: &SharedControl, incarnation: Incarnation, index: LogIndex) {
+    while !control.wait_applied(incarnation.node, index, ATTEMPT).await.is_ok_and(|other| other >= incarnation) {
         tokio::time::sleep(PAUSE).await;
     }
 }

@@ -11,7 +11,9 @@ use tonic::{Code, Request, Status};
 use super::{ControlClient, ControlError, Notice, NoticeKind, handover};
 use crate::consensus::BoxFuture;
 use crate::handle::{Home, SessionGrant};
-use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, NodeLife, Nonce, SessionId, WorkerId};
+use crate::ids::{
+    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
+};
 use crate::leases::{Renewal, Verdict};
 use crate::limits::{LEASE_ANSWER, MAX_GRPC_MESSAGE_BYTES};
 use crate::net::{Purpose, SharedPeers, answer_of};
@@ -45,7 +47,7 @@ impl ControlClient for GrpcControl {
     fn renew(&self, leader: NodeId, renewal: Renewal) -> BoxFuture<'_, Result<Verdict, ControlError>> {
         Box::pin(async move {
             let message = wire::RenewLeaseRequest {
-                life: Some(life_to_wire(renewal.life)),
+                incarnation: Some(incarnation_to_wire(renewal.incarnation)),
                 disk_hangs: renewal.disk_hangs,
                 follows_in_term: renewal.follows.unwrap_or(0),
             };
@@ -83,13 +85,13 @@ impl ControlClient for GrpcControl {
     fn subscribers(
         &self,
         node: NodeId,
-        own: NodeLife,
+        own: Incarnation,
         broker: BrokerId,
         filters: Arc<[Arc<str>]>,
     ) -> BoxFuture<'_, Result<Vec<u32>, ControlError>> {
         Box::pin(async move {
             let message = wire::CountSubscribersRequest {
-                by: Some(life_to_wire(own)),
+                by: Some(incarnation_to_wire(own)),
                 broker: bytes::Bytes::copy_from_slice(&broker.0.to_be_bytes()),
                 filters: filters.iter().map(|filter| filter.to_string()).collect(),
             };
@@ -102,9 +104,9 @@ impl ControlClient for GrpcControl {
         })
     }
 
-    fn report_stuck(&self, leader: NodeId, life: NodeLife) -> BoxFuture<'_, Result<(), ControlError>> {
+    fn report_stuck(&self, leader: NodeId, incarnation: Incarnation) -> BoxFuture<'_, Result<(), ControlError>> {
         Box::pin(async move {
-            let message = wire::ReportStuckRequest { life: Some(life_to_wire(life)) };
+            let message = wire::ReportStuckRequest { incarnation: Some(incarnation_to_wire(incarnation)) };
             self.client(leader)?.report_stuck(within(message, CALL_TIMEOUT)).await.map_err(failed)?;
             Ok(())
         })
@@ -115,11 +117,11 @@ impl ControlClient for GrpcControl {
         node: NodeId,
         index: LogIndex,
         limit: Duration,
-    ) -> BoxFuture<'_, Result<NodeLife, ControlError>> {
+    ) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
         Box::pin(async move {
             let message = wire::WaitAppliedRequest { index: index.0 };
             let answer = self.client(node)?.wait_applied(within(message, limit)).await.map_err(failed)?;
-            life_from_wire(answer.into_inner().life).map_err(failed)
+            incarnation_from_wire(answer.into_inner().incarnation).map_err(failed)
         })
     }
 
@@ -129,11 +131,11 @@ impl ControlClient for GrpcControl {
         broker: BrokerId,
         home: Home,
         limit: Duration,
-    ) -> BoxFuture<'_, Result<NodeLife, ControlError>> {
+    ) -> BoxFuture<'_, Result<Incarnation, ControlError>> {
         Box::pin(async move {
             let message = handover::drain_to_wire(broker, home);
             let answer = self.client(node)?.drain(within(message, limit)).await.map_err(failed)?;
-            life_from_wire(answer.into_inner().life).map_err(failed)
+            incarnation_from_wire(answer.into_inner().incarnation).map_err(failed)
         })
     }
 }
@@ -151,13 +153,13 @@ fn failed(status: Status) -> ControlError {
     }
 }
 
-pub(super) fn life_to_wire(life: NodeLife) -> wire::Life {
-    wire::Life { node: life.node.0, incarnation: life.incarnation.0 }
+pub(super) fn incarnation_to_wire(incarnation: Incarnation) -> wire::Incarnation {
+    wire::Incarnation { node: incarnation.node.0, number: incarnation.number.0 }
 }
 
-pub(super) fn life_from_wire(life: Option<wire::Life>) -> Result<NodeLife, Status> {
-    let life = life.ok_or_else(|| Status::invalid_argument("the incarnation is missing"))?;
-    Ok(NodeLife { node: NodeId(life.node), incarnation: Incarnation(life.incarnation) })
+pub(super) fn incarnation_from_wire(incarnation: Option<wire::Incarnation>) -> Result<Incarnation, Status> {
+    let incarnation = incarnation.ok_or_else(|| Status::invalid_argument("the incarnation is missing"))?;
+    Ok(Incarnation { node: NodeId(incarnation.node), number: IncarnationNumber(incarnation.number) })
 }
 
 /// # Errors
@@ -204,7 +206,7 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
         NoticeKind::Granted { session: Some(grant), .. } => Some(wire::Session {
             id: grant.id.0,
             present: grant.present,
-            home: grant.home.map(|home| life_to_wire(home.life)),
+            home: grant.home.map(|home| incarnation_to_wire(home.incarnation)),
             worker: grant.home.map_or(0, |home| u32::from(home.worker.0)),
         }),
         NoticeKind::Discard { session, worker } => {
@@ -213,7 +215,7 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
         _ => None,
     };
     wire::Notice {
-        to: Some(life_to_wire(notice.to.life)),
+        to: Some(incarnation_to_wire(notice.to.incarnation)),
         nonce: notice.to.nonce.0,
         broker: bytes::Bytes::copy_from_slice(&notice.key.broker.0.to_be_bytes()),
         client: notice.key.client.to_string(),
@@ -226,7 +228,11 @@ pub(super) fn notice_to_wire(notice: &Notice) -> wire::Notice {
 fn session_from_wire(session: wire::Session) -> Result<(SessionGrant, WorkerId), Status> {
     let worker = u16::try_from(session.worker).map_err(|_| Status::invalid_argument("a worker id has 16 bits"))?;
     let worker = WorkerId(worker);
-    let home = session.home.map(|life| life_from_wire(Some(life))).transpose()?.map(|life| Home { life, worker });
+    let home = session
+        .home
+        .map(|incarnation| incarnation_from_wire(Some(incarnation)))
+        .transpose()?
+        .map(|incarnation| Home { incarnation, worker });
     Ok((SessionGrant { id: SessionId(session.id), present: session.present, home }, worker))
 }
 
@@ -248,7 +254,7 @@ pub(super) fn notice_from_wire(notice: wire::Notice) -> Result<Notice, Status> {
         Kind::Outdated => NoticeKind::Refused(Refusal::Outdated),
         Kind::Unspecified => return Err(Status::invalid_argument("the notice has an unknown kind")),
     };
-    let to = Claimant { life: life_from_wire(notice.to)?, nonce: Nonce(notice.nonce) };
+    let to = Claimant { incarnation: incarnation_from_wire(notice.to)?, nonce: Nonce(notice.nonce) };
     let key = ClaimKey { broker: broker_from_wire(&notice.broker)?, client: notice.client.into() };
     Ok(Notice { to, key, kind })
 }
@@ -259,7 +265,7 @@ mod tests {
 
     #[test]
     fn notices_survive_the_wire() {
-        let life = NodeLife { node: NodeId(3), incarnation: Incarnation(9) };
+        let incarnation = Incarnation { node: NodeId(3), number: IncarnationNumber(9) };
         let kinds = [
             NoticeKind::Granted { epoch: Epoch(4), session: None },
             NoticeKind::Granted {
@@ -267,7 +273,7 @@ mod tests {
                 session: Some(SessionGrant {
                     id: SessionId(2),
                     present: true,
-                    home: Some(Home { life, worker: WorkerId(3) }),
+                    home: Some(Home { incarnation, worker: WorkerId(3) }),
                 }),
             },
             NoticeKind::Granted {
@@ -284,7 +290,7 @@ mod tests {
         ];
         for kind in kinds {
             let key = ClaimKey { broker: BrokerId(u128::MAX - 1), client: "c".into() };
-            let notice = Notice { to: Claimant { life, nonce: Nonce(8) }, key, kind };
+            let notice = Notice { to: Claimant { incarnation, nonce: Nonce(8) }, key, kind };
             assert_eq!(notice_from_wire(notice_to_wire(&notice)).ok(), Some(notice));
         }
     }

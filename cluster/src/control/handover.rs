@@ -10,18 +10,18 @@ use rookery_proto::control::control_client::ControlClient as Client;
 use rookery_proto::control::fetch_session_response::Kind;
 use tonic::{Request, Status};
 
-use super::grpc::{broker_from_wire, life_from_wire, life_to_wire};
+use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
 use super::{ControlError, SessionReply};
 use crate::handle::{Home, SessionAsked, Subscription};
 use crate::ids::{BrokerId, Epoch, SessionId, WorkerId};
-use crate::limits::{MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES, SESSION_FENCE_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use crate::limits::{MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES, SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
 use crate::net::{Purpose, SharedPeers};
 
 /// Size of a piece, bytes. Much less than `limits::MAX_GRPC_MESSAGE_BYTES`.
 const PIECE_BYTES: usize = 1 << 20;
 const _: () = assert!(2 * PIECE_BYTES < MAX_GRPC_MESSAGE_BYTES);
 /// Time limit for fetching a session.
-const FETCH_WITHIN: Duration = SESSION_FETCH_TIMEOUT.saturating_sub(SESSION_FENCE_TIMEOUT);
+const FETCH_WITHIN: Duration = SESSION_FETCH_TIMEOUT.saturating_sub(SESSION_DRAIN_TIMEOUT);
 
 pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<wire::FetchSessionResponse, Status>> + Send>>;
 
@@ -43,7 +43,7 @@ impl Handover {
     /// The node cannot be reached, or the answer is incomplete. Then it is unknown whether the node still has the
     /// session.
     pub async fn fetch(&self, home: Home, asked: &SessionAsked) -> Result<SessionReply, ControlError> {
-        let channel = self.peers.channel(home.life.node, Purpose::Control).ok_or(ControlError::Unreachable)?;
+        let channel = self.peers.channel(home.incarnation.node, Purpose::Control).ok_or(ControlError::Unreachable)?;
         let mut client = Client::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let answer = async {
             let stream = client.fetch_session(Request::new(asked_to_wire(home, asked))).await?;
@@ -59,27 +59,27 @@ impl Handover {
 
 pub(super) fn asked_to_wire(home: Home, asked: &SessionAsked) -> wire::FetchSessionRequest {
     wire::FetchSessionRequest {
-        home: Some(life_to_wire(home.life)),
+        home: Some(incarnation_to_wire(home.incarnation)),
         worker: u32::from(home.worker.0),
         broker: Bytes::copy_from_slice(&asked.broker.0.to_be_bytes()),
         client: asked.client.to_string(),
         session: asked.session.0,
         take: asked.take,
         epoch: asked.epoch.0,
-        by: asked.by.map(life_to_wire),
+        by: asked.by.map(incarnation_to_wire),
     }
 }
 
 pub(super) fn asked_from_wire(request: wire::FetchSessionRequest) -> Result<(Home, SessionAsked), Status> {
     let (broker, home) = home_from_wire(&request.broker, request.home, request.worker)?;
     let (client, session) = (request.client.into(), SessionId(request.session));
-    let by = request.by.map(|by| life_from_wire(Some(by))).transpose()?;
+    let by = request.by.map(|by| incarnation_from_wire(Some(by))).transpose()?;
     Ok((home, SessionAsked { broker, client, session, take: request.take, epoch: Epoch(request.epoch), by }))
 }
 
 pub(super) fn drain_to_wire(broker: BrokerId, home: Home) -> wire::DrainRequest {
     wire::DrainRequest {
-        home: Some(life_to_wire(home.life)),
+        home: Some(incarnation_to_wire(home.incarnation)),
         worker: u32::from(home.worker.0),
         broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()),
     }
@@ -89,9 +89,13 @@ pub(super) fn drain_from_wire(request: wire::DrainRequest) -> Result<(BrokerId, 
     home_from_wire(&request.broker, request.home, request.worker)
 }
 
-fn home_from_wire(broker: &[u8], life: Option<wire::Life>, worker: u32) -> Result<(BrokerId, Home), Status> {
+fn home_from_wire(
+    broker: &[u8],
+    incarnation: Option<wire::Incarnation>,
+    worker: u32,
+) -> Result<(BrokerId, Home), Status> {
     let worker = u16::try_from(worker).map_err(|_| Status::invalid_argument("a worker id has 16 bits"))?;
-    Ok((broker_from_wire(broker)?, Home { life: life_from_wire(life)?, worker: WorkerId(worker) }))
+    Ok((broker_from_wire(broker)?, Home { incarnation: incarnation_from_wire(incarnation)?, worker: WorkerId(worker) }))
 }
 
 /// Splits a reply into pieces.

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::MetaPort;
 use crate::consensus::{BoxFuture, ProposeError};
-use crate::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, NodeLife};
+use crate::ids::{BrokerId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
 use crate::level::Level;
 use crate::metadata::{CommandBody, Metadata, NodeCard, Outcome, State};
 use crate::sessions::ShardLimits;
@@ -27,7 +27,7 @@ pub struct NodeMetadata {
 
 /// Records on disk, before it returns, that the node is about to register. Gets the last incarnation in the metadata
 /// and the new one.
-pub type Begin = Arc<dyn Fn(Incarnation, Incarnation) -> io::Result<()> + Send + Sync>;
+pub type Begin = Arc<dyn Fn(IncarnationNumber, IncarnationNumber) -> io::Result<()> + Send + Sync>;
 
 /// The incarnations that this process has tried to register.
 ///
@@ -45,9 +45,9 @@ const MAX_STEP: u32 = 16;
 
 impl Offers {
     /// The next incarnation to offer. `known` is the last one in this node's metadata.
-    fn next(&mut self, known: Incarnation) -> Incarnation {
+    fn next(&mut self, known: IncarnationNumber) -> IncarnationNumber {
         self.highest = self.highest.max(known.0) + (1 << self.refusals.min(MAX_STEP));
-        Incarnation(self.highest)
+        IncarnationNumber(self.highest)
     }
 
     /// Counts refusals.
@@ -56,7 +56,7 @@ impl Offers {
     }
 
     /// `offered` was certainly not written, so it can be offered again.
-    fn unwritten(&mut self, offered: Incarnation) {
+    fn unwritten(&mut self, offered: IncarnationNumber) {
         self.highest = offered.0 - 1;
     }
 }
@@ -84,7 +84,7 @@ impl NodeMetadata {
         }
     }
 
-    async fn begin(&self, last: Incarnation, next: Incarnation) -> Result<(), ProposeError> {
+    async fn begin(&self, last: IncarnationNumber, next: IncarnationNumber) -> Result<(), ProposeError> {
         let begin = self.begin.clone();
         match tokio::task::spawn_blocking(move || begin(last, next)).await {
             Ok(Ok(())) => Ok(()),
@@ -132,21 +132,21 @@ impl MetaPort for NodeMetadata {
         self.metadata.view().level()
     }
 
-    fn live(&self) -> Vec<NodeLife> {
+    fn live(&self) -> Vec<Incarnation> {
         let view = self.metadata.view();
-        view.live_set().iter().map(|(node, incarnation)| NodeLife { node: *node, incarnation: *incarnation }).collect()
+        view.live_set().iter().map(|(node, incarnation)| Incarnation { node: *node, number: *incarnation }).collect()
     }
 
     fn replicas(&self, group: GroupId) -> Vec<NodeId> {
         self.metadata.view().replicas(group).to_vec()
     }
 
-    fn has_ended(&self, life: NodeLife) -> bool {
-        self.metadata.view().is_expired(life)
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.metadata.view().is_expired(incarnation)
     }
 
-    fn newest(&self, node: NodeId) -> Option<NodeLife> {
-        self.metadata.view().node(node).map(|record| record.life())
+    fn newest(&self, node: NodeId) -> Option<Incarnation> {
+        self.metadata.view().node(node).map(|record| record.incarnation())
     }
 
     fn is_drained(&self, node: NodeId) -> bool {
@@ -168,10 +168,10 @@ impl MetaPort for NodeMetadata {
         .boxed()
     }
 
-    fn register(&self) -> BoxFuture<'_, Result<NodeLife, ProposeError>> {
+    fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>> {
         async move {
             let view = self.caught_up().await?;
-            let last = view.node(self.node).map_or(Incarnation(0), |record| record.incarnation);
+            let last = view.node(self.node).map_or(IncarnationNumber(0), |record| record.incarnation);
             let incarnation = self.offers.lock().next(last);
             self.begin(last, incarnation).await?;
             let card = self.card.clone();
@@ -189,7 +189,7 @@ impl MetaPort for NodeMetadata {
                 }
                 Err(error) => return Err(error),
             }
-            Ok(NodeLife { node: self.node, incarnation })
+            Ok(Incarnation { node: self.node, number: incarnation })
         }
         .boxed()
     }
@@ -198,10 +198,10 @@ impl MetaPort for NodeMetadata {
         self.propose(CommandBody::LeadLeases { term }).boxed()
     }
 
-    fn expire(&self, life: NodeLife, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>> {
+    fn expire(&self, incarnation: Incarnation, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>> {
         let body = match term {
-            Some(term) => CommandBody::ExpireLeaseInTerm { life, term },
-            None => CommandBody::ExpireLease { life },
+            Some(term) => CommandBody::ExpireLeaseInTerm { incarnation, term },
+            None => CommandBody::ExpireLease { incarnation },
         };
         self.propose(body).boxed()
     }

@@ -4,8 +4,8 @@
 mod census;
 mod clients;
 mod copies;
+mod drain;
 mod everywhere;
-mod fence;
 pub mod fuzz;
 mod grpc;
 mod handover;
@@ -16,8 +16,8 @@ mod service;
 
 pub use census::subscribers_elsewhere;
 pub use copies::SessionCopies;
+pub use drain::{drain, drain_at_last};
 pub use everywhere::{NotEverywhere, await_everywhere};
-pub use fence::{fence, fence_at_last};
 pub use grpc::GrpcControl;
 pub use handover::Handover;
 pub use metadata::{Begin, NodeMetadata};

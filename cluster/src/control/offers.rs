@@ -7,7 +7,7 @@ use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
 use tonic::{Request, Status};
 
-use super::grpc::{broker_from_wire, life_from_wire, life_to_wire};
+use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
 use super::{ControlError, Handover};
 use crate::handle::{Home, KeptSession, SessionOffer};
 use crate::ids::{NodeId, SessionId, WorkerId};
@@ -40,9 +40,9 @@ fn to_wire(offer: &SessionOffer) -> wire::OfferedSession {
         broker: Bytes::copy_from_slice(&broker.0.to_be_bytes()),
         client: client.to_string(),
         session: session.0,
-        at: Some(life_to_wire(at.life)),
+        at: Some(incarnation_to_wire(at.incarnation)),
         at_worker: u32::from(at.worker.0),
-        from: Some(life_to_wire(from.life)),
+        from: Some(incarnation_to_wire(from.incarnation)),
         from_worker: u32::from(from.worker.0),
         to_worker: to.map(|worker| u32::from(worker.0)),
     }
@@ -50,7 +50,9 @@ fn to_wire(offer: &SessionOffer) -> wire::OfferedSession {
 
 pub(super) fn from_wire(offer: wire::OfferedSession) -> Result<SessionOffer, Status> {
     let worker = |id| u16::try_from(id).map(WorkerId).map_err(|_| Status::invalid_argument("a worker id has 16 bits"));
-    let home = |life, id| Ok::<_, Status>(Home { life: life_from_wire(life)?, worker: worker(id)? });
+    let home = |incarnation, id| {
+        Ok::<_, Status>(Home { incarnation: incarnation_from_wire(incarnation)?, worker: worker(id)? })
+    };
     let (broker, client) = (broker_from_wire(&offer.broker)?, offer.client.into());
     Ok(SessionOffer {
         session: KeptSession { broker, client, session: SessionId(offer.session) },
@@ -63,12 +65,12 @@ pub(super) fn from_wire(offer: wire::OfferedSession) -> Result<SessionOffer, Sta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{BrokerId, Incarnation, NodeLife};
+    use crate::ids::{BrokerId, Incarnation, IncarnationNumber};
 
     #[test]
     fn offers_survive_the_wire() {
         let home = |incarnation, worker| Home {
-            life: NodeLife { node: NodeId(3), incarnation: Incarnation(incarnation) },
+            incarnation: Incarnation { node: NodeId(3), number: IncarnationNumber(incarnation) },
             worker: WorkerId(worker),
         };
         let session = KeptSession { broker: BrokerId(u128::MAX - 1), client: "c".into(), session: SessionId(4) };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::SessionCopies;
 use crate::consensus::{BoxFuture, ProposeError};
 use crate::handle::{ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription};
-use crate::ids::{BrokerId, Epoch, GroupId, LogIndex, NodeId, NodeLife, SessionId, WorkerId};
+use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
 use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
 use crate::sessions::{ClaimKey, Claimant, Refusal, ShardLimits};
@@ -25,13 +25,13 @@ pub trait MetaPort: Send + Sync + 'static {
     /// The committed level (R17).
     fn level(&self) -> Level;
     /// The live set: every incarnation whose lease has not expired in group 0.
-    fn live(&self) -> Vec<NodeLife>;
-    /// Whether group 0 has committed the end of `life`: its lease expired, or its node registered a later one.
-    fn has_ended(&self, life: NodeLife) -> bool;
+    fn live(&self) -> Vec<Incarnation>;
+    /// Whether group 0 has committed the end of `incarnation`: its lease expired, or its node registered a later one.
+    fn has_ended(&self, incarnation: Incarnation) -> bool;
     /// The nodes that should hold a group.
     fn replicas(&self, group: GroupId) -> Vec<NodeId>;
     /// The latest incarnation of a node, as far as this node knows.
-    fn newest(&self, node: NodeId) -> Option<NodeLife>;
+    fn newest(&self, node: NodeId) -> Option<Incarnation>;
     /// Whether this node is being removed and no group needs it any more. Then its lease is not renewed.
     fn is_drained(&self, node: NodeId) -> bool;
     /// The last log index of group 0 that this node has applied.
@@ -39,12 +39,12 @@ pub trait MetaPort: Send + Sync + 'static {
     /// Waits until this node has applied an index after `seen`.
     fn changed(&self, seen: LogIndex) -> BoxFuture<'_, ()>;
     /// Registers a new incarnation of this node, which ends all earlier ones (R3).
-    fn register(&self) -> BoxFuture<'_, Result<NodeLife, ProposeError>>;
+    fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>>;
     /// Called by the leader of group 0 in `term`. From now on, leaders of earlier terms cannot end incarnations. Their
     /// proposals may arrive late, and would end a lease that the new leader has renewed.
     fn lead_leases(&self, term: u64) -> BoxFuture<'_, Result<(), ProposeError>>;
-    /// Ends `life`. `term` is that of the leader of group 0. It is `None` if the node itself stops serving.
-    fn expire(&self, life: NodeLife, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>>;
+    /// Ends `incarnation`. `term` is that of the leader of group 0. It is `None` if the node itself stops serving.
+    fn expire(&self, incarnation: Incarnation, term: Option<u64>) -> BoxFuture<'_, Result<(), ProposeError>>;
 }
 
 /// The metadata, shared.
@@ -128,19 +128,19 @@ pub trait ControlClient: Send + Sync + 'static {
     fn subscribers(
         &self,
         node: NodeId,
-        own: NodeLife,
+        own: Incarnation,
         broker: BrokerId,
         filters: Arc<[Arc<str>]>,
     ) -> BoxFuture<'_, Result<Vec<u32>, ControlError>>;
     /// Tells the metadata leader that an incarnation does not carry out a revocation.
-    fn report_stuck(&self, leader: NodeId, life: NodeLife) -> BoxFuture<'_, Result<(), ControlError>>;
+    fn report_stuck(&self, leader: NodeId, incarnation: Incarnation) -> BoxFuture<'_, Result<(), ControlError>>;
     /// Waits until `node` applies the metadata up to `index`, and gives its incarnation.
     fn wait_applied(
         &self,
         node: NodeId,
         index: LogIndex,
         within: Duration,
-    ) -> BoxFuture<'_, Result<NodeLife, ControlError>>;
+    ) -> BoxFuture<'_, Result<Incarnation, ControlError>>;
     /// Waits until the workers of `node` have handed their messages of `broker` over to `home`, and gives its
     /// incarnation.
     fn drain(
@@ -149,7 +149,7 @@ pub trait ControlClient: Send + Sync + 'static {
         broker: BrokerId,
         home: Home,
         within: Duration,
-    ) -> BoxFuture<'_, Result<NodeLife, ControlError>>;
+    ) -> BoxFuture<'_, Result<Incarnation, ControlError>>;
 }
 
 /// A home's answer to a request for a session.

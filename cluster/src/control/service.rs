@@ -7,7 +7,7 @@ use rookery_proto::control::control_server::{Control, ControlServer};
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status};
 
-use super::grpc::{broker_from_wire, life_from_wire, life_to_wire, notice_from_wire, verdict_to_wire};
+use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire, notice_from_wire, verdict_to_wire};
 use super::ports::until;
 use super::{
     AppliedPort, ClaimsPort, KeptSessions, SessionReply, SharedMeta, SubscribersPort, census, clients, copies,
@@ -63,12 +63,12 @@ impl Control for ControlService {
         request: Request<wire::RenewLeaseRequest>,
     ) -> Result<Response<wire::RenewLeaseResponse>, Status> {
         let from = peer(&request)?;
-        let wire::RenewLeaseRequest { life, disk_hangs, follows_in_term } = request.into_inner();
-        let life = life_from_wire(life)?;
-        if life.node != from {
+        let wire::RenewLeaseRequest { incarnation, disk_hangs, follows_in_term } = request.into_inner();
+        let incarnation = incarnation_from_wire(incarnation)?;
+        if incarnation.node != from {
             return Err(Status::permission_denied("a node can renew only its own lease"));
         }
-        let renewal = Renewal { life, disk_hangs, follows: Some(follows_in_term).filter(|term| *term != 0) };
+        let renewal = Renewal { incarnation, disk_hangs, follows: Some(follows_in_term).filter(|term| *term != 0) };
         let verdict = verdict_to_wire(self.lease.renew_for(renewal).await);
         Ok(Response::new(wire::RenewLeaseResponse { verdict: verdict.into() }))
     }
@@ -88,8 +88,8 @@ impl Control for ControlService {
     ) -> Result<Response<Self::FetchSessionStream>, Status> {
         peer(&request)?;
         let (home, asked) = handover::asked_from_wire(request.into_inner())?;
-        let reply = match self.lease.life() {
-            Some(life) if life == home.life => {
+        let reply = match self.lease.incarnation() {
+            Some(incarnation) if incarnation == home.incarnation => {
                 let reply = self.kept.asked(home.worker, asked).await;
                 reply.ok_or_else(|| Status::unavailable("the worker cannot answer now; try again"))?
             }
@@ -111,11 +111,12 @@ impl Control for ControlService {
         peer(&request)?;
         let (broker, home) = handover::drain_from_wire(request.into_inner())?;
         // Read before the wait: this answer does not cover what a later incarnation publishes.
-        let life = self.lease.life().ok_or_else(|| Status::unavailable("this node has not registered yet"))?;
+        let incarnation =
+            self.lease.incarnation().ok_or_else(|| Status::unavailable("this node has not registered yet"))?;
         if !self.kept.drained(broker, home).await {
             return Err(Status::unavailable("a worker cannot answer now; try again"));
         }
-        Ok(Response::new(wire::DrainResponse { life: Some(life_to_wire(life)) }))
+        Ok(Response::new(wire::DrainResponse { incarnation: Some(incarnation_to_wire(incarnation)) }))
     }
 
     type CopySessionsStream = copies::Pieces;
@@ -155,7 +156,7 @@ impl Control for ControlService {
     ) -> Result<Response<wire::CountSubscribersResponse>, Status> {
         let from = peer(&request)?;
         let wire::CountSubscribersRequest { by, broker, filters } = request.into_inner();
-        let by = life_from_wire(by)?;
+        let by = incarnation_from_wire(by)?;
         if by.node != from {
             return Err(Status::permission_denied("a node can ask only for its own clients"));
         }
@@ -171,8 +172,8 @@ impl Control for ControlService {
         request: Request<wire::ReportStuckRequest>,
     ) -> Result<Response<wire::ReportStuckResponse>, Status> {
         let from = peer(&request)?;
-        let life = life_from_wire(request.into_inner().life)?;
-        self.lease.stuck(life, from);
+        let incarnation = incarnation_from_wire(request.into_inner().incarnation)?;
+        self.lease.stuck(incarnation, from);
         Ok(Response::new(wire::ReportStuckResponse {}))
     }
 
@@ -183,9 +184,10 @@ impl Control for ControlService {
         peer(&request)?;
         let index = LogIndex(request.into_inner().index);
         // Read before the wait: this answer does not cover an incarnation that registers meanwhile.
-        let life = self.lease.life().ok_or_else(|| Status::unavailable("this node has not registered yet"))?;
+        let incarnation =
+            self.lease.incarnation().ok_or_else(|| Status::unavailable("this node has not registered yet"))?;
         applied(&self.meta, &*self.applied, index).await;
-        Ok(Response::new(wire::WaitAppliedResponse { life: Some(life_to_wire(life)) }))
+        Ok(Response::new(wire::WaitAppliedResponse { incarnation: Some(incarnation_to_wire(incarnation)) }))
     }
 }
 
@@ -203,7 +205,7 @@ mod tests {
     use crate::claims::testing::{ImmediateWorkers, Node, World};
     use crate::consensus::BoxFuture;
     use crate::handle::{Home, SessionAsked};
-    use crate::ids::{BrokerId, Epoch, Incarnation, NodeLife, SessionId, WorkerId};
+    use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, SessionId, WorkerId};
     use wire::renew_lease_response::Verdict;
 
     /// Keeps session 5 at worker 2.
@@ -212,7 +214,7 @@ mod tests {
     impl KeptSessions for Nothing {
         fn asked(&self, worker: WorkerId, asked: SessionAsked) -> BoxFuture<'_, Option<SessionReply>> {
             let here = worker == WorkerId(2) && asked.session == SessionId(5);
-            let awaited = Home { life: NodeLife::default(), worker: WorkerId(3) };
+            let awaited = Home { incarnation: Incarnation::default(), worker: WorkerId(3) };
             let reply = match (here, asked.take) {
                 _ if asked.epoch == Epoch(1) => SessionReply::Superseded,
                 _ if asked.epoch == Epoch(2) => SessionReply::Awaits(awaited),
@@ -235,31 +237,31 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn subscribers_are_counted_for_a_life_that_is_known() {
+    async fn subscribers_are_counted_for_an_incarnation_that_is_known() {
         let world = World::new();
         let one = Node::start(&world, 1).await;
         let it = service(&one);
-        let count = async |from_node, by: NodeLife| {
+        let count = async |from_node, by: Incarnation| {
             let broker = BrokerId(9).0.to_be_bytes().to_vec().into();
             let filters = vec!["a".to_owned(), "a/#".to_owned()];
-            let request = wire::CountSubscribersRequest { by: Some(life_to_wire(by)), broker, filters };
+            let request = wire::CountSubscribersRequest { by: Some(incarnation_to_wire(by)), broker, filters };
             it.count_subscribers(from(from_node, request)).await.map(|reply| reply.into_inner().subscribers)
         };
-        let next = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+        let next = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
         let mut early = Box::pin(count(2, next));
         assert!(tokio::time::timeout(std::time::Duration::from_secs(1), &mut early).await.is_err());
         let two = Node::start(&world, 2).await;
-        assert_eq!(two.lease.life(), Some(next));
+        assert_eq!(two.lease.incarnation(), Some(next));
         assert_eq!(early.await.ok(), Some(vec![1, 3]));
         assert_eq!(count(3, next).await.map_err(|status| status.code()), Err(Code::PermissionDenied));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_is_given_by_the_life_that_keeps_it() {
+    async fn a_session_is_given_by_the_incarnation_that_keeps_it() {
         let world = World::new();
         let one = Node::start(&world, 1).await;
         let it = service(&one);
-        let life = one.lease.life().expect("a life");
+        let incarnation = one.lease.incarnation().expect("an incarnation");
         let fetch_by = async |home: Home, session: u64, take: bool, epoch: u64| {
             let (session, epoch) = (SessionId(session), Epoch(epoch));
             let asked = SessionAsked { broker: BrokerId(9), client: "c".into(), session, take, epoch, by: None };
@@ -267,29 +269,31 @@ mod tests {
             handover::gather(it.fetch_session(request).await.expect("answers").into_inner()).await
         };
         let fetch = async |home, session, take| fetch_by(home, session, take, 7).await;
-        let home = Home { life, worker: WorkerId(2) };
-        let awaited = Home { life: NodeLife::default(), worker: WorkerId(3) };
+        let home = Home { incarnation, worker: WorkerId(2) };
+        let awaited = Home { incarnation: Incarnation::default(), worker: WorkerId(3) };
         assert_eq!(fetch_by(home, 5, true, 1).await.ok(), Some(SessionReply::Superseded));
         assert_eq!(fetch_by(home, 5, true, 2).await.ok(), Some(SessionReply::Awaits(awaited)));
         assert_eq!(fetch(home, 5, false).await.ok(), Some(SessionReply::Subscriptions(vec![("a/+".into(), 7)])));
         assert_eq!(fetch(home, 5, true).await.ok(), Some(SessionReply::State(vec![3; 3 << 20].into())));
         assert_eq!(fetch(home, 6, true).await.ok(), Some(SessionReply::Gone));
-        let earlier = Home { life: NodeLife { incarnation: Incarnation(0), ..life }, ..home };
+        let earlier = Home { incarnation: Incarnation { number: IncarnationNumber(0), ..incarnation }, ..home };
         assert_eq!(fetch(earlier, 5, true).await.ok(), Some(SessionReply::Gone));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_says_under_which_life_it_has_handed_over_what_it_had() {
+    async fn a_node_says_under_which_incarnation_it_has_handed_over_what_it_had() {
         let world = World::new();
         let one = Node::start(&world, 1).await;
         let it = service(&one);
-        let life = NodeLife { node: NodeId(2), incarnation: Incarnation(4) };
+        let incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(4) };
         let drain = async |worker| {
-            let home = Home { life, worker: WorkerId(worker) };
-            it.drain(from(2, handover::drain_to_wire(BrokerId(9), home))).await.map(|reply| reply.into_inner().life)
+            let home = Home { incarnation, worker: WorkerId(worker) };
+            it.drain(from(2, handover::drain_to_wire(BrokerId(9), home)))
+                .await
+                .map(|reply| reply.into_inner().incarnation)
         };
-        let answered = drain(2).await.ok().and_then(|life| life_from_wire(life).ok());
-        assert_eq!(answered, one.lease.life());
+        let answered = drain(2).await.ok().and_then(|incarnation| incarnation_from_wire(incarnation).ok());
+        assert_eq!(answered, one.lease.incarnation());
         assert_eq!(drain(3).await.map_err(|status| status.code()).err(), Some(Code::Unavailable));
     }
 
@@ -322,8 +326,12 @@ mod tests {
     }
 
     fn renew(node: u64, incarnation: u64) -> wire::RenewLeaseRequest {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) };
-        wire::RenewLeaseRequest { life: Some(life_to_wire(life)), disk_hangs: false, follows_in_term: 0 }
+        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) };
+        wire::RenewLeaseRequest {
+            incarnation: Some(incarnation_to_wire(incarnation)),
+            disk_hangs: false,
+            follows_in_term: 0,
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -353,7 +361,7 @@ mod tests {
         let mut answer = it.wait_applied(from(2, wire::WaitAppliedRequest { index: index.0 }));
         assert!(futures_util::FutureExt::now_or_never(&mut answer).is_none());
         world.write();
-        let life = answer.await.unwrap().into_inner().life;
-        assert_eq!(life_from_wire(life).ok(), one.lease.life());
+        let incarnation = answer.await.unwrap().into_inner().incarnation;
+        assert_eq!(incarnation_from_wire(incarnation).ok(), one.lease.incarnation());
     }
 }

@@ -14,14 +14,14 @@ use super::inbox::{Arrival, Inbox};
 use super::outbox::cost;
 use super::wire;
 use crate::handle::{ClusterEvent, ForwardedBatch, Receipt, Run};
-use crate::ids::{NodeLife, WorkerId};
+use crate::ids::{Incarnation, WorkerId};
 
 /// While batches keep arriving, an acknowledgement is sent after this many.
 const BATCHES_PER_REPLY: u32 = 16;
 
 /// The state of one stream: it belongs to a worker and the incarnation of its node. It outlives connections.
 pub(super) struct Receiver {
-    origin: NodeLife,
+    origin: Incarnation,
     worker: WorkerId,
     /// Held while a batch is numbered and posted, so that batches of an old and a new connection keep their order. It
     /// is separate from `state`, because a worker may finish a batch while others are still being posted to.
@@ -41,7 +41,7 @@ struct State {
 }
 
 impl Receiver {
-    fn new(origin: NodeLife, worker: WorkerId, hello: &Hello) -> Self {
+    fn new(origin: Incarnation, worker: WorkerId, hello: &Hello) -> Self {
         let inbox = Inbox::new(hello.first);
         let state = State { inbox, stream: hello.stream, session: 0, wake: Arc::default(), closed: false };
         Self { origin, worker, delivery: Mutex::new(()), state: Mutex::new(state) }

@@ -14,13 +14,13 @@ use super::outbox::{Outbox, Progress};
 use super::stats::Counters;
 use super::wire;
 use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
-use crate::ids::{NodeLife, WorkerId};
+use crate::ids::{Incarnation, WorkerId};
 use crate::net::Purpose;
 
 /// Connects the worker that calls [`Sender::send`] with the task that sends.
 pub(super) struct Sender {
     worker: WorkerId,
-    peer: NodeLife,
+    peer: Incarnation,
     /// Number of the stream. A new one tells the receiver that batches are numbered from 1 again.
     stream: u64,
     state: Mutex<State>,
@@ -36,7 +36,7 @@ struct State {
 }
 
 impl Sender {
-    pub(super) fn new(worker: WorkerId, peer: NodeLife, stream: u64) -> Self {
+    pub(super) fn new(worker: WorkerId, peer: Incarnation, stream: u64) -> Self {
         let state = State { outbox: Outbox::default(), attempt: 0, wake: Arc::default(), closed: false };
         Self { worker, peer, stream, state: Mutex::new(state) }
     }
@@ -74,7 +74,7 @@ impl Sender {
         self.state.lock().wake.notify_one();
     }
 
-    fn begin(&self, own: NodeLife) -> (Hello, u64, Arc<Notify>) {
+    fn begin(&self, own: Incarnation) -> (Hello, u64, Arc<Notify>) {
         let mut state = self.state.lock();
         state.outbox.on_disconnected();
         state.attempt += 1;

@@ -22,7 +22,7 @@ use super::{ForwardConfig, ForwardStats, interest_out, wire};
 use crate::backoff::Backoff;
 use crate::clock::SharedClock;
 use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
-use crate::ids::{Incarnation, NodeId, NodeLife, WorkerId};
+use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::Input;
 use crate::limits;
 use crate::net::{PeerIdentity, Purpose, SharedPeers};
@@ -36,7 +36,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const _: () = assert!(BACKOFF.longest().as_millis() + ANSWER_TIMEOUT.as_millis() < limits::SUBACK_BARRIER.as_millis());
 
 pub(super) struct Inner {
-    pub(super) own: NodeLife,
+    pub(super) own: Incarnation,
     pub(super) ports: Vec<SharedWorkerPort>,
     pub(super) clock: SharedClock,
     pub(super) counters: Counters,
@@ -53,7 +53,7 @@ pub(super) struct Inner {
     pub(super) retained: Option<Retained>,
     workers: Vec<Worker>,
     /// Streams from peers, by sending worker.
-    pub(super) receivers: Mutex<BTreeMap<(NodeLife, WorkerId), Arc<Receiver>>>,
+    pub(super) receivers: Mutex<BTreeMap<(Incarnation, WorkerId), Arc<Receiver>>>,
     /// Numbers links and streams. Later ones are larger.
     numbers: AtomicU64,
     stopped: AtomicBool,
@@ -66,7 +66,7 @@ struct Live {
 }
 
 struct LivePeer {
-    incarnation: Incarnation,
+    incarnation: IncarnationNumber,
     tasks: Vec<AbortHandle>,
 }
 
@@ -83,7 +83,7 @@ struct Links {
     senders: BTreeMap<NodeId, Arc<Sender>>,
     /// For each peer, the interest list that ends its earlier incarnation. Until the worker has applied it, it cannot
     /// send to the new one.
-    fences: BTreeMap<NodeId, u64>,
+    awaited_tokens: BTreeMap<NodeId, u64>,
 }
 
 impl Inner {
@@ -117,7 +117,7 @@ impl Inner {
         inner
     }
 
-    pub(super) fn set_live(self: &Arc<Self>, new: BTreeMap<NodeId, Incarnation>) {
+    pub(super) fn set_live(self: &Arc<Self>, new: BTreeMap<NodeId, IncarnationNumber>) {
         let mut live = self.live.lock();
         if self.stopped.load(Ordering::Acquire) {
             return;
@@ -134,7 +134,7 @@ impl Inner {
         self.input(Input::Live(new.clone()));
         for (node, incarnation) in new {
             live.peers.entry(node).or_insert_with(|| {
-                let tasks = self.open(NodeLife { node, incarnation });
+                let tasks = self.open(Incarnation { node, number: incarnation });
                 LivePeer { incarnation, tasks }
             });
         }
@@ -145,9 +145,9 @@ impl Inner {
             return Err((SendError::NotLive, runs));
         };
         let links = own.links.read();
-        let fenced = links.fences.get(&peer).is_some_and(|token| own.seen.load(Ordering::Acquire) < *token);
+        let must_wait = links.awaited_tokens.get(&peer).is_some_and(|token| own.seen.load(Ordering::Acquire) < *token);
         match links.senders.get(&peer) {
-            Some(sender) if !fenced => sender.send(runs, &self.counters),
+            Some(sender) if !must_wait => sender.send(runs, &self.counters),
             _ => Err((SendError::NotLive, runs)),
         }
     }
@@ -188,7 +188,7 @@ impl Inner {
     }
 
     /// Ends an incarnation of a peer. Called with `interest` locked, before the workers get the list that clears it.
-    pub(super) fn expire(&self, peer: NodeLife, token: u64) {
+    pub(super) fn expire(&self, peer: Incarnation, token: u64) {
         self.receivers.lock().retain(|(origin, _), receiver| {
             if *origin == peer {
                 receiver.close();
@@ -197,7 +197,7 @@ impl Inner {
         });
         for (worker, port) in self.workers.iter().zip(&self.ports) {
             let mut links = worker.links.write();
-            links.fences.insert(peer.node, token);
+            links.awaited_tokens.insert(peer.node, token);
             // After this, no `Accepted` of that incarnation is posted.
             let sent = links.senders.remove(&peer.node).map_or(0, |sender| sender.close());
             port.post(ClusterEvent::PeerExpired { peer, sent });
@@ -219,7 +219,7 @@ impl Inner {
         &self,
         caller: &Extensions,
         hello: &Hello,
-        then: impl FnOnce(NodeLife) -> T,
+        then: impl FnOnce(Incarnation) -> T,
     ) -> Result<T, Status> {
         let origin = wire::origin(hello);
         match caller.get::<PeerIdentity>() {
@@ -234,8 +234,8 @@ impl Inner {
             return Err(Status::failed_precondition("the call is for another incarnation of this node"));
         }
         match live.peers.get(&origin.node) {
-            Some(peer) if peer.incarnation == origin.incarnation => Ok(then(origin)),
-            Some(peer) if peer.incarnation > origin.incarnation => {
+            Some(peer) if peer.incarnation == origin.number => Ok(then(origin)),
+            Some(peer) if peer.incarnation > origin.number => {
                 Err(Status::permission_denied("the caller's incarnation has ended"))
             }
             // This node has not heard of its lease yet, or the lease has expired.
@@ -247,7 +247,7 @@ impl Inner {
         self.numbers.fetch_add(1, Ordering::Relaxed)
     }
 
-    fn open(self: &Arc<Self>, peer: NodeLife) -> Vec<AbortHandle> {
+    fn open(self: &Arc<Self>, peer: Incarnation) -> Vec<AbortHandle> {
         let link = interest_out::run(Arc::clone(self), peer);
         let mut tasks = vec![self.control.spawn(link).abort_handle()];
         if self.retained.is_some() {
@@ -267,7 +267,7 @@ impl Inner {
     }
 
     /// Repeats `attempt` for ever, with pauses. The pauses start over after an attempt that was `answered`.
-    pub(super) async fn again<F>(&self, peer: NodeLife, purpose: Purpose, mut attempt: impl FnMut() -> F)
+    pub(super) async fn again<F>(&self, peer: Incarnation, purpose: Purpose, mut attempt: impl FnMut() -> F)
     where
         F: Future<Output = Ended>,
     {
@@ -282,7 +282,7 @@ impl Inner {
         }
     }
 
-    fn after(&self, peer: NodeLife, purpose: Purpose, why: &Status) {
+    fn after(&self, peer: Incarnation, purpose: Purpose, why: &Status) {
         match why.code() {
             // Another process has the address, or one that has stopped. Look up the address again, and reconnect.
             Code::FailedPrecondition => {

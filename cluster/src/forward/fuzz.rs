@@ -10,13 +10,13 @@ use super::outbox::{Outbox, cost};
 use super::{retained, wire};
 use crate::clock::Moment;
 use crate::handle::Run;
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
-use crate::interest::{Content, Hub, Input, Interest, Message, Output};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use crate::interest::{Content, Exchange, Input, Interest, Message, Output};
 use crate::limits::FORWARD_WINDOW_BYTES;
 use crate::retained::store::{Store, Write};
 use crate::retained::{Ask, Comparison, Next};
 
-const PEER: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+const PEER: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 const WORKERS: u16 = 2;
 
 /// The receiving end of batches. Gives the retained messages in them.
@@ -84,21 +84,21 @@ pub fn acknowledgements(replies: &[proto::DataReply]) -> Result<(), String> {
     Ok(())
 }
 
-/// The interest hub with messages of a peer.
+/// The interest exchange with messages of a peer.
 ///
 /// # Errors
 /// It acknowledges a message that was not sent, or has interest that was not sent.
 pub fn interest(requests: Vec<proto::InterestRequest>) -> Result<(), String> {
-    let (mut hub, mut said) = (Hub::new(WORKERS), 0);
+    let (mut exchange, mut said) = (Exchange::new(WORKERS), 0);
     let mut assembler = wire::Assembler::default();
-    step(&mut hub, Input::Live([(PEER.node, PEER.incarnation)].into()))?;
-    step(&mut hub, Input::Opened { peer: PEER, link: 1 })?;
+    step(&mut exchange, Input::Live([(PEER.node, PEER.number)].into()))?;
+    step(&mut exchange, Input::Opened { peer: PEER, link: 1 })?;
     for request in requests {
         let Some(interest_request::Kind::Part(part)) = request.kind else { return Ok(()) };
         let Ok(message) = assembler.take(part) else { return Ok(()) };
         let Some(message) = message else { continue };
         said = said.max(message.seq);
-        for output in step(&mut hub, Input::Received { peer: PEER, link: 1, message })? {
+        for output in step(&mut exchange, Input::Received { peer: PEER, link: 1, message })? {
             match output {
                 Output::Close { .. } => return Ok(()),
                 Output::Acknowledge { through, .. } => ensure(through <= said, || format!("{through} of {said}"))?,
@@ -109,14 +109,14 @@ pub fn interest(requests: Vec<proto::InterestRequest>) -> Result<(), String> {
     Ok(())
 }
 
-/// The interest hub with acknowledgements of a peer.
+/// The interest exchange with acknowledgements of a peer.
 ///
 /// # Errors
 /// A barrier ends before the peer has acknowledged the filter.
 pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
-    let mut hub = Hub::new(WORKERS);
-    step(&mut hub, Input::Live([(PEER.node, PEER.incarnation)].into()))?;
-    step(&mut hub, Input::Connected { peer: PEER, link: 1 })?;
+    let mut exchange = Exchange::new(WORKERS);
+    step(&mut exchange, Input::Live([(PEER.node, PEER.number)].into()))?;
+    step(&mut exchange, Input::Connected { peer: PEER, link: 1 })?;
     // The messages that were sent and acknowledged, and the one that contained each filter.
     let (mut sent, mut seen, mut told_in) = (1, 0, BTreeMap::new());
     for (token, reply) in (0_u64..).zip(replies) {
@@ -128,7 +128,7 @@ pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
             if matches!(input, Input::Acknowledged { .. }) && reply.seen <= sent {
                 seen = seen.max(reply.seen);
             }
-            for output in step(&mut hub, input)? {
+            for output in step(&mut exchange, input)? {
                 match output {
                     Output::Send { message: Message { seq, content: Content::Changes(changes) }, .. } => {
                         sent = seq;
@@ -147,12 +147,12 @@ pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
 }
 
 /// One input, and the workers' answers to its outputs.
-fn step(hub: &mut Hub, input: Input) -> Result<Vec<Output>, String> {
+fn step(exchange: &mut Exchange, input: Input) -> Result<Vec<Output>, String> {
     let now = Moment::default();
     let (mut all, mut waiting) = (Vec::new(), vec![input]);
     while let Some(input) = waiting.pop() {
         let mut out = Vec::new();
-        hub.step(now, input, &mut out);
+        exchange.step(now, input, &mut out);
         waiting.extend(out.iter().filter_map(|output| match output {
             Output::Interest { worker, token, .. } => Some(Input::Seen { worker: *worker, token: *token }),
             _ => None,

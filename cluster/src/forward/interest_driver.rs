@@ -1,4 +1,4 @@
-//! Performs the outputs of the interest hub.
+//! Performs the outputs of the interest exchange.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use super::driver::Inner;
 use super::interest_in::FromPeer;
 use super::interest_out::ToPeer;
 use crate::handle::{ClusterEvent, Run};
-use crate::ids::{BrokerId, NodeId, NodeLife, WorkerId};
-use crate::interest::{Hub, Input, Link, Output, Stats};
+use crate::ids::{BrokerId, Incarnation, NodeId, WorkerId};
+use crate::interest::{Exchange, Input, Link, Output, Stats};
 
-/// The hub, and the links that its outputs refer to.
+/// The exchange, and the links that its outputs refer to.
 pub(super) struct InterestState {
-    hub: Hub,
+    exchange: Exchange,
     outputs: Vec<Output>,
     to: BTreeMap<NodeId, (Link, Arc<ToPeer>)>,
     from: BTreeMap<NodeId, (Link, Arc<FromPeer>)>,
@@ -41,16 +41,16 @@ impl Serving {
 
 impl InterestState {
     pub(super) fn new(workers: u16) -> Self {
-        Self { hub: Hub::new(workers), outputs: Vec::new(), to: BTreeMap::new(), from: BTreeMap::new() }
+        Self { exchange: Exchange::new(workers), outputs: Vec::new(), to: BTreeMap::new(), from: BTreeMap::new() }
     }
 
     pub(super) fn stats(&self) -> Stats {
-        self.hub.stats()
+        self.exchange.stats()
     }
 
-    /// See [`Hub::heard_by`].
-    pub(super) fn heard_by(&self, peer: NodeLife) -> bool {
-        self.hub.heard_by(peer)
+    /// See [`Exchange::heard_by`].
+    pub(super) fn heard_by(&self, peer: Incarnation) -> bool {
+        self.exchange.heard_by(peer)
     }
 
     pub(super) fn close_all(&mut self) {
@@ -60,19 +60,19 @@ impl InterestState {
 }
 
 impl Inner {
-    /// Passes one input to the hub, and performs the outputs.
+    /// Passes one input to the exchange, and performs the outputs.
     pub(super) fn input(&self, input: Input) {
         let mut state = self.interest.lock();
         self.step(&mut state, input);
     }
 
-    pub(super) fn interest_connected(&self, peer: NodeLife, link: Link, to: Arc<ToPeer>) {
+    pub(super) fn interest_connected(&self, peer: Incarnation, link: Link, to: Arc<ToPeer>) {
         let mut state = self.interest.lock();
         state.to.insert(peer.node, (link, to));
         self.step(&mut state, Input::Connected { peer, link });
     }
 
-    pub(super) fn interest_opened(&self, peer: NodeLife, link: Link, from: Arc<FromPeer>) {
+    pub(super) fn interest_opened(&self, peer: Incarnation, link: Link, from: Arc<FromPeer>) {
         let mut state = self.interest.lock();
         if let Some((_, old)) = state.from.insert(peer.node, (link, from)) {
             old.close();
@@ -81,10 +81,10 @@ impl Inner {
     }
 
     fn step(&self, state: &mut InterestState, input: Input) {
-        let idle = state.hub.next_wakeup().is_none();
+        let idle = state.exchange.next_wakeup().is_none();
         let acknowledged = matches!(input, Input::Acknowledged { .. });
         let mut outputs = std::mem::take(&mut state.outputs);
-        state.hub.step(self.clock.now(), input, &mut outputs);
+        state.exchange.step(self.clock.now(), input, &mut outputs);
         for output in outputs.drain(..) {
             self.perform(state, output);
         }
@@ -92,7 +92,7 @@ impl Inner {
         if acknowledged {
             self.acknowledged.notify_waiters();
         }
-        if idle && state.hub.next_wakeup().is_some() {
+        if idle && state.exchange.next_wakeup().is_some() {
             self.barrier_began.notify_one();
         }
     }
@@ -151,10 +151,10 @@ impl Inner {
     }
 }
 
-/// Wakes the hub when a barrier times out.
+/// Wakes the exchange when a barrier times out.
 pub(super) async fn tick(inner: Arc<Inner>) {
     loop {
-        let next = inner.interest.lock().hub.next_wakeup();
+        let next = inner.interest.lock().exchange.next_wakeup();
         match next {
             // All barriers have the same timeout, so a later one never ends earlier.
             Some(at) => {

@@ -10,10 +10,10 @@ use tonic::{Request, Status, Streaming};
 use super::driver::{Inner, answer};
 use super::interest_driver::Latest;
 use super::wire::{Assembler, BadPart};
-use crate::ids::NodeLife;
+use crate::ids::Incarnation;
 use crate::interest::{Input, Link};
 
-/// Instructions of the hub to the link: the last message that all workers have applied, or to close.
+/// Instructions of the exchange to the link: the last message that all workers have applied, or to close.
 #[derive(Default)]
 pub(super) struct FromPeer(Latest);
 
@@ -48,7 +48,7 @@ pub(super) async fn serve(
 
 struct Served {
     inner: Arc<Inner>,
-    peer: NodeLife,
+    peer: Incarnation,
     link: Link,
     from: Arc<FromPeer>,
     requests: Streaming<InterestRequest>,

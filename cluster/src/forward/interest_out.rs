@@ -13,11 +13,11 @@ use tonic::Status;
 
 use super::driver::{Ended, Inner, answer, ended};
 use super::wire::{self, Parts};
-use crate::ids::NodeLife;
+use crate::ids::Incarnation;
 use crate::interest::{Input, Link, Message};
 use crate::net::Purpose;
 
-/// Messages that wait for the link: at most a snapshot and `interest::IN_FLIGHT` others, because the hub waits for
+/// Messages that wait for the link: at most a snapshot and `interest::IN_FLIGHT` others, because the exchange waits for
 /// acknowledgements.
 #[derive(Default)]
 pub(super) struct ToPeer {
@@ -42,7 +42,7 @@ impl ToPeer {
 }
 
 /// Keeps the link open until the task is aborted.
-pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
+pub(super) async fn run(inner: Arc<Inner>, peer: Incarnation) {
     let attempt = || async {
         let mut answered = false;
         let link = inner.number();
@@ -53,7 +53,7 @@ pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
     inner.again(peer, Purpose::Control, attempt).await;
 }
 
-async fn hold(inner: &Inner, peer: NodeLife, link: Link, answered: &mut bool) -> Result<Infallible, Status> {
+async fn hold(inner: &Inner, peer: Incarnation, link: Link, answered: &mut bool) -> Result<Infallible, Status> {
     let mut client = inner.client(peer.node, Purpose::Control)?;
     let to = Arc::new(ToPeer::default());
     let body = Body { to: Arc::clone(&to), parts: None };

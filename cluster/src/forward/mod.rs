@@ -1,5 +1,5 @@
-//! Forwards publishes and interest between nodes. This is the driver of [`interest::Hub`](crate::interest::Hub), and of
-//! an ordered stream of batches from each worker of a node to each live peer.
+//! Forwards publishes and interest between nodes. This is the driver of [`interest::Exchange`](crate::interest::Hub),
+//! and of an ordered stream of batches from each worker of a node to each live peer.
 //!
 //! **Publishes.** A worker's batches stay in an [`outbox::Outbox`] until the peer has accepted them (R8). One gRPC call
 //! for each worker and peer carries them. After an interruption, the next call continues where the receiver says. The
@@ -34,12 +34,12 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use service::{Door, Service};
+pub use service::{ForwardService, Service};
 pub use stats::ForwardStats;
 
 use crate::clock::SharedClock;
 use crate::handle::{Replicas, Run, SendError, SharedWorkerPort};
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Input, Interest};
 use crate::net::SharedPeers;
 use crate::retained::store::Store;
@@ -48,7 +48,7 @@ use driver::Inner;
 /// The parameters of [`Forward::start`].
 pub struct ForwardConfig {
     /// This node and its incarnation.
-    pub own: NodeLife,
+    pub own: Incarnation,
     /// The mailboxes of workers 0, 1, 2, ...
     pub workers: Vec<SharedWorkerPort>,
     /// Channels to the peers. Those of `Purpose::Data` should be configured with
@@ -76,22 +76,22 @@ impl Forward {
     /// [`PeerIdentity`](crate::net::PeerIdentity). Workers get no `InterestComplete` before the first
     /// [`Forward::set_live`].
     pub fn start(config: ForwardConfig) -> (Forward, Service) {
-        let door = Door::default();
-        (Self::start_behind(config, &door), service::service(door))
+        let forwarding = ForwardService::default();
+        (Self::start_behind(config, &forwarding), service::service(forwarding))
     }
 
-    /// Like [`Forward::start`], but connects to the service of `door`, which runs already: a node must answer its peers
-    /// before its incarnation is registered.
-    pub fn start_behind(config: ForwardConfig, door: &Door) -> Forward {
+    /// Like [`Forward::start`], but connects to the service of `forwarding`, which runs already: a node must answer its
+    /// peers before its incarnation is registered.
+    pub fn start_behind(config: ForwardConfig, forwarding: &ForwardService) -> Forward {
         let inner = Inner::start(config);
-        door.open(Arc::clone(&inner));
+        forwarding.open(Arc::clone(&inner));
         Forward { inner }
     }
 
     /// Sets the live peers, without this node. For peers that have left or have a new incarnation, workers get
     /// `ClusterEvent::PeerExpired`. Streams to new peers are opened. The first call must contain every node whose lease
     /// was granted before this node's own, so it needs a linearizable read (R11).
-    pub fn set_live(&self, live: BTreeMap<NodeId, Incarnation>) {
+    pub fn set_live(&self, live: BTreeMap<NodeId, IncarnationNumber>) {
         self.inner.set_live(live);
     }
 

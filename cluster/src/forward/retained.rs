@@ -18,10 +18,10 @@ use tonic::{Request, Status};
 
 use super::driver::{ANSWER_TIMEOUT, Inner};
 use super::wire;
+use crate::blocking::run_blocking;
 use crate::clock::{Moment, UnixMillis};
 use crate::handle::{ClusterEvent, ForwardedBatch, Replicas, Run};
-use crate::heavy::heavy;
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 use crate::limits;
 use crate::net::Purpose;
 use crate::retained::store::{Durable, Meeting, PeerTime, Store, Write};
@@ -138,7 +138,7 @@ impl Inner {
         self.check_retained();
     }
 
-    pub(super) fn retained_live(&self, live: &BTreeMap<NodeId, Incarnation>) {
+    pub(super) fn retained_live(&self, live: &BTreeMap<NodeId, IncarnationNumber>) {
         let Some(retained) = &self.retained else { return };
         retained.others_changed(|replication| replication.on_live(&live.keys().copied().collect()));
         let mut clocks = retained.clocks.lock();
@@ -167,7 +167,7 @@ impl Inner {
         retained.news.notify_one();
     }
 
-    async fn until_heard_by(&self, peer: NodeLife) {
+    async fn until_heard_by(&self, peer: Incarnation) {
         loop {
             let news = self.acknowledged.notified();
             tokio::pin!(news);
@@ -181,7 +181,7 @@ impl Inner {
 }
 
 /// Copies from a peer what this node lacks, at once and then regularly, until the task is aborted.
-pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
+pub(super) async fn run(inner: Arc<Inner>, peer: Incarnation) {
     let Some(retained) = &inner.retained else { return };
     inner.until_heard_by(peer).await;
     let mut failures = 0;
@@ -205,7 +205,7 @@ pub(super) async fn run(inner: Arc<Inner>, peer: NodeLife) {
     }
 }
 
-async fn copy(inner: &Inner, retained: &Retained, peer: NodeLife) -> Result<Copied, Status> {
+async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<Copied, Status> {
     let store = &retained.store;
     let mut client = inner.client(peer.node, Purpose::Control)?;
     let hello = Some(wire::hello(inner.own, peer));
@@ -280,7 +280,7 @@ pub(super) async fn tick(inner: Arc<Inner>) {
     retained.news.notified().await;
     loop {
         let confirmed = retained.replication.lock().confirmed(inner.clock.now());
-        heavy(|| retained.store.tick(confirmed));
+        run_blocking(|| retained.store.tick(confirmed));
         tokio::time::sleep(limits::RETAINED_COMPARE_EVERY).await;
         retained.store.caught_up();
     }

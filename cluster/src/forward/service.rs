@@ -17,13 +17,13 @@ use super::{data_in, interest_in, retained};
 use crate::limits;
 
 /// The service, to be added to the peer server.
-pub type Service = ForwardServer<Door>;
+pub type Service = ForwardServer<ForwardService>;
 
 /// Passes calls to the driver. Refuses them as unavailable until the driver has started.
 #[derive(Clone, Default)]
-pub struct Door(Arc<OnceLock<Arc<Inner>>>);
+pub struct ForwardService(Arc<OnceLock<Arc<Inner>>>);
 
-impl Door {
+impl ForwardService {
     /// Adds the gRPC service to those of the peer server.
     pub fn add_to(self, routes: &mut RoutesBuilder) {
         routes.add_service(service(self));
@@ -39,9 +39,9 @@ impl Door {
     }
 }
 
-/// The service of `door`.
-pub(super) fn service(door: Door) -> Service {
-    ForwardServer::new(door)
+/// The service of `forwarding`.
+pub(super) fn service(forwarding: ForwardService) -> Service {
+    ForwardServer::new(forwarding)
         .max_decoding_message_size(limits::MAX_GRPC_MESSAGE_BYTES)
         .max_encoding_message_size(limits::MAX_GRPC_MESSAGE_BYTES)
 }
@@ -49,7 +49,7 @@ pub(super) fn service(door: Door) -> Service {
 type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 #[tonic::async_trait]
-impl Forward for Door {
+impl Forward for ForwardService {
     type DataStream = Replies<DataReply>;
     type InterestStream = Replies<InterestReply>;
 

@@ -64,7 +64,7 @@ macro_rules! counters {
         pub(super) struct Counters { $(pub(super) $name: Counter,)* }
 
         impl Counters {
-            /// The current values. Those of the interest hub are zero.
+            /// The current values. Those of the interest exchange are zero.
             pub(super) fn read(&self) -> ForwardStats {
                 ForwardStats { $($name: self.$name.0.load(Ordering::Relaxed),)* ..ForwardStats::default() }
             }

@@ -10,7 +10,7 @@ use tonic::Status;
 use super::outbox::{Batch, Reply};
 use crate::clock::UnixMillis;
 use crate::handle::{Retained, Run};
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 use crate::interest::{Content, Interest, Interests, Message};
 use crate::limits::{INTEREST_MESSAGE_BYTES, INTEREST_MESSAGE_PARTS};
 use crate::retained::store::Write;
@@ -27,23 +27,23 @@ const CHANGE_OVERHEAD: usize = 32;
 // So the limit on parts never refuses a message that is small enough in bytes.
 const _: () = assert!(INTEREST_MESSAGE_PARTS * PART_BYTES >= INTEREST_MESSAGE_BYTES);
 
-pub(super) fn hello(own: NodeLife, target: NodeLife) -> proto::Hello {
+pub(super) fn hello(own: Incarnation, target: Incarnation) -> proto::Hello {
     proto::Hello {
         version: VERSION,
         node: own.node.0,
-        incarnation: own.incarnation.0,
+        incarnation: own.number.0,
         target_node: target.node.0,
-        target_incarnation: target.incarnation.0,
+        target_incarnation: target.number.0,
         ..proto::Hello::default()
     }
 }
 
-pub(super) fn origin(hello: &proto::Hello) -> NodeLife {
-    NodeLife { node: NodeId(hello.node), incarnation: Incarnation(hello.incarnation) }
+pub(super) fn origin(hello: &proto::Hello) -> Incarnation {
+    Incarnation { node: NodeId(hello.node), number: IncarnationNumber(hello.incarnation) }
 }
 
-pub(super) fn target(hello: &proto::Hello) -> NodeLife {
-    NodeLife { node: NodeId(hello.target_node), incarnation: Incarnation(hello.target_incarnation) }
+pub(super) fn target(hello: &proto::Hello) -> Incarnation {
+    Incarnation { node: NodeId(hello.target_node), number: IncarnationNumber(hello.target_incarnation) }
 }
 
 pub(super) fn batch(batch: &Batch) -> proto::DataRequest {

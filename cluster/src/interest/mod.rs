@@ -1,6 +1,6 @@
 //! PURE. Subscription interest: the filters that have subscribers on this node's workers and on each live peer, and the
-//! barrier that a SUBACK waits for (P8, R11). Each node has a [`Hub`], which takes [`Input`]s and returns [`Output`]s.
-//! The forwarding driver performs them.
+//! barrier that a SUBACK waits for (P8, R11). Each node has a [`Exchange`], which takes [`Input`]s and returns
+//! [`Output`]s. The forwarding driver performs them.
 //!
 //! Interest travels in two numbered streams:
 //! - To this node's **workers**: lists of changes, numbered by *tokens*. Each worker gets all lists that concern it, in
@@ -8,7 +8,7 @@
 //! - To each **peer**: messages with this node's filters. Every link begins with a snapshot, and changes follow. The
 //!   peer acknowledges a message when all its workers have applied it.
 //!
-//! The hub keeps only this node's filters. Those of peers pass through it, and only the workers keep them.
+//! The exchange keeps only this node's filters. Those of peers pass through it, and only the workers keep them.
 //!
 //! While a few messages are unacknowledged, further changes are collected, and only the last change of each filter is
 //! kept. So the backlog is bounded by the number of filters, and many SUBSCRIBEs cost few messages.
@@ -17,20 +17,20 @@
 //! began, and only the first one has to be checked.
 
 mod barrier;
-mod hub;
+mod exchange;
 mod inbound;
-mod outbound;
 mod own;
+mod sender;
 mod workers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub use hub::Hub;
+pub use exchange::Exchange;
 pub use own::Interests;
 
 use crate::handle::InterestChange;
-use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// Messages that may be unacknowledged on one link, and lists that a worker may not have applied. More would not be
 /// faster, because further changes are collected into one message.
@@ -66,12 +66,12 @@ pub struct Message {
 /// Number of a connection between two nodes, in one direction. The driver gives later ones larger numbers.
 pub type Link = u64;
 
-/// An event for [`Hub::step`].
+/// An event for [`Exchange::step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Input {
     /// The live set as this node knows it, without this node.
-    Live(BTreeMap<NodeId, Incarnation>),
+    Live(BTreeMap<NodeId, IncarnationNumber>),
     /// `worker` has a new subscription, and waits for a barrier that it calls `token`.
     Subscribe { worker: WorkerId, interest: Interest, token: u64 },
     /// `worker` has no subscribers to the filter any more.
@@ -79,16 +79,16 @@ pub enum Input {
     /// `worker` has applied all lists up to `token`.
     Seen { worker: WorkerId, token: u64 },
     /// The link that carries this node's interest to `peer` is up.
-    Connected { peer: NodeLife, link: Link },
+    Connected { peer: Incarnation, link: Link },
     /// That link is down.
-    Disconnected { peer: NodeLife, link: Link },
+    Disconnected { peer: Incarnation, link: Link },
     /// All workers of `peer` have applied all messages up to `through`.
-    Acknowledged { peer: NodeLife, link: Link, through: u64 },
+    Acknowledged { peer: Incarnation, link: Link, through: u64 },
     /// The link that carries the interest of `peer` to this node is up, and replaces an older one. There is no input
     /// for its end, because the peer's interest stays in force until then (R11).
-    Opened { peer: NodeLife, link: Link },
+    Opened { peer: Incarnation, link: Link },
     /// A message from `peer`.
-    Received { peer: NodeLife, link: Link, message: Message },
+    Received { peer: Incarnation, link: Link, message: Message },
     /// Time passed.
     Tick,
 }
@@ -107,13 +107,13 @@ pub enum Output {
     Complete,
     /// `peer` has left the live set: post `ClusterEvent::PeerExpired`, and close its links. A worker that has seen
     /// `token` has also seen that event.
-    Expired { peer: NodeLife, token: u64 },
+    Expired { peer: Incarnation, token: u64 },
     /// Send `message` on the link to `peer`.
-    Send { peer: NodeLife, link: Link, message: Message },
+    Send { peer: Incarnation, link: Link, message: Message },
     /// Tell `peer` that all workers have applied its messages up to `through`.
-    Acknowledge { peer: NodeLife, link: Link, through: u64 },
+    Acknowledge { peer: Incarnation, link: Link, through: u64 },
     /// Close the link from `peer`, which must connect again: it is not live, or a message was missing or out of order.
-    Close { peer: NodeLife, link: Link },
+    Close { peer: Incarnation, link: Link },
     /// From now on, deliver publishes of `broker` from other nodes only to these workers.
     Serving { broker: BrokerId, workers: Vec<WorkerId> },
 }

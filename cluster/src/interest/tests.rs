@@ -1,4 +1,4 @@
-//! Outputs of one hub for single inputs. `sim.rs` tests whole clusters.
+//! Outputs of one exchange for single inputs. `sim.rs` tests whole clusters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ mod sim;
 const W0: WorkerId = WorkerId(0);
 const W1: WorkerId = WorkerId(1);
 const B: BrokerId = BrokerId(7);
-const P2: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+const P2: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 
 fn interest(filter: &str) -> Interest {
     Interest { broker: B, filter: filter.into() }
@@ -39,18 +39,18 @@ fn at(millis: u64) -> Moment {
     Moment(Duration::from_millis(millis))
 }
 
-fn step(hub: &mut Hub, input: Input) -> Vec<Output> {
-    step_at(hub, 0, input)
+fn step(exchange: &mut Exchange, input: Input) -> Vec<Output> {
+    step_at(exchange, 0, input)
 }
 
-fn step_at(hub: &mut Hub, millis: u64, input: Input) -> Vec<Output> {
+fn step_at(exchange: &mut Exchange, millis: u64, input: Input) -> Vec<Output> {
     let mut out = Vec::new();
-    hub.step(at(millis), input, &mut out);
+    exchange.step(at(millis), input, &mut out);
     out
 }
 
 fn live(nodes: &[(u64, u64)]) -> Input {
-    Input::Live(nodes.iter().map(|(node, life)| (NodeId(*node), Incarnation(*life))).collect())
+    Input::Live(nodes.iter().map(|(node, incarnation)| (NodeId(*node), IncarnationNumber(*incarnation))).collect())
 }
 
 fn subscribe(worker: WorkerId, filter: &str, token: u64) -> Input {
@@ -65,9 +65,9 @@ fn serving(workers: &[WorkerId]) -> Output {
     Output::Serving { broker: B, workers: workers.to_vec() }
 }
 
-/// A hub with two workers and peer 2. Both links are up, and both snapshots were acknowledged.
-fn settled() -> Hub {
-    let mut hub = Hub::new(2);
+/// A exchange with two workers and peer 2. Both links are up, and both snapshots were acknowledged.
+fn settled() -> Exchange {
+    let mut exchange = Exchange::new(2);
     for input in [
         live(&[(2, 1)]),
         Input::Connected { peer: P2, link: 1 },
@@ -77,85 +77,88 @@ fn settled() -> Hub {
         seen(W0, 1),
         seen(W1, 1),
     ] {
-        step(&mut hub, input);
+        step(&mut exchange, input);
     }
-    hub
+    exchange
 }
 
 #[test]
 fn alone_with_one_worker_nothing_is_waited_for() {
-    let mut hub = Hub::new(1);
-    assert_eq!(step(&mut hub, live(&[])), [Output::Complete]);
+    let mut exchange = Exchange::new(1);
+    assert_eq!(step(&mut exchange, live(&[])), [Output::Complete]);
     assert_eq!(
-        step(&mut hub, subscribe(W0, "a", 9)),
+        step(&mut exchange, subscribe(W0, "a", 9)),
         [serving(&[W0]), Output::Barrier { worker: W0, token: 9, seen: true }]
     );
-    assert_eq!(step(&mut hub, Input::Unsubscribe { worker: W0, interest: interest("a") }), [serving(&[])]);
-    assert_eq!(hub.next_wakeup(), None);
+    assert_eq!(step(&mut exchange, Input::Unsubscribe { worker: W0, interest: interest("a") }), [serving(&[])]);
+    assert_eq!(exchange.next_wakeup(), None);
 }
 
 #[test]
 fn nothing_is_complete_before_the_live_set_is_known() {
-    let mut hub = Hub::new(1);
-    assert_eq!(step(&mut hub, Input::Tick), []);
+    let mut exchange = Exchange::new(1);
+    assert_eq!(step(&mut exchange, Input::Tick), []);
 }
 
 #[test]
 fn the_other_workers_see_a_filter_before_its_barrier_ends() {
-    let mut hub = Hub::new(2);
-    step(&mut hub, live(&[]));
-    assert_eq!(step(&mut hub, subscribe(W0, "a", 9)), [serving(&[W0]), list(W1, 1, &[add(Holder::Worker(W0), "a")])]);
-    assert_eq!(step(&mut hub, seen(W1, 1)), [Output::Barrier { worker: W0, token: 9, seen: true }]);
+    let mut exchange = Exchange::new(2);
+    step(&mut exchange, live(&[]));
+    assert_eq!(
+        step(&mut exchange, subscribe(W0, "a", 9)),
+        [serving(&[W0]), list(W1, 1, &[add(Holder::Worker(W0), "a")])]
+    );
+    assert_eq!(step(&mut exchange, seen(W1, 1)), [Output::Barrier { worker: W0, token: 9, seen: true }]);
 }
 
 #[test]
 fn a_live_peer_acknowledges_before_the_barrier_ends() {
-    let mut hub = settled();
+    let mut exchange = settled();
     assert_eq!(
-        step(&mut hub, subscribe(W0, "a", 9)),
+        step(&mut exchange, subscribe(W0, "a", 9)),
         [
             serving(&[W0]),
             list(W1, 2, &[add(Holder::Worker(W0), "a")]),
             Output::Send { peer: P2, link: 1, message: changes(2, &[("a", true)]) },
         ]
     );
-    assert_eq!(step(&mut hub, seen(W1, 2)), []);
+    assert_eq!(step(&mut exchange, seen(W1, 2)), []);
     assert_eq!(
-        step(&mut hub, Input::Acknowledged { peer: P2, link: 1, through: 2 }),
+        step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 2 }),
         [Output::Barrier { worker: W0, token: 9, seen: true }]
     );
     // The peer knows the filter already.
     assert_eq!(
-        step(&mut hub, subscribe(W1, "a", 4)),
+        step(&mut exchange, subscribe(W1, "a", 4)),
         [serving(&[W0, W1]), list(W0, 3, &[add(Holder::Worker(W1), "a")])]
     );
 }
 
 #[test]
 fn a_barrier_times_out_and_is_counted() {
-    let mut hub = settled();
-    step_at(&mut hub, 100, subscribe(W0, "a", 9));
+    let mut exchange = settled();
+    step_at(&mut exchange, 100, subscribe(W0, "a", 9));
     let deadline = at(100) + limits::SUBACK_BARRIER;
-    assert_eq!(hub.next_wakeup(), Some(deadline));
+    assert_eq!(exchange.next_wakeup(), Some(deadline));
     let mut out = Vec::new();
-    hub.step(deadline, Input::Tick, &mut out);
+    exchange.step(deadline, Input::Tick, &mut out);
     assert_eq!(out, [Output::Barrier { worker: W0, token: 9, seen: false }]);
-    assert_eq!(hub.stats(), Stats { barriers_timed_out: 1, ..Stats::default() });
+    assert_eq!(exchange.stats(), Stats { barriers_timed_out: 1, ..Stats::default() });
     // A late acknowledgement does not end the barrier twice.
-    step(&mut hub, seen(W1, 2));
-    assert_eq!(step(&mut hub, Input::Acknowledged { peer: P2, link: 1, through: 2 }), []);
+    step(&mut exchange, seen(W1, 2));
+    assert_eq!(step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 2 }), []);
 }
 
 #[test]
 fn a_peer_that_expires_is_no_longer_waited_for() {
-    let mut hub = settled();
-    step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(2, &[("x", true)]) });
-    step(&mut hub, seen(W0, 2));
-    step(&mut hub, subscribe(W0, "a", 9));
-    step(&mut hub, seen(W1, 3));
+    let mut exchange = settled();
+    step(&mut exchange, Input::Received { peer: P2, link: 1, message: changes(2, &[("x", true)]) });
+    step(&mut exchange, seen(W0, 2));
+    step(&mut exchange, subscribe(W0, "a", 9));
+    step(&mut exchange, seen(W1, 3));
     let clear = [InterestChange::Clear { holder: Holder::Peer(P2.node) }];
     assert_eq!(
-        step(&mut hub, live(&[(2, 2)])),
+        step(&mut exchange, live(&[(2, 2)])),
         [
             Output::Expired { peer: P2, token: 4 },
             list(W0, 4, &clear),
@@ -164,53 +167,56 @@ fn a_peer_that_expires_is_no_longer_waited_for() {
         ]
     );
     // The new incarnation is another peer. Messages on links of the old one are ignored.
-    assert_eq!(step(&mut hub, Input::Acknowledged { peer: P2, link: 1, through: 2 }), []);
-    assert_eq!(step(&mut hub, Input::Opened { peer: P2, link: 2 }), [Output::Close { peer: P2, link: 2 }]);
+    assert_eq!(step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 2 }), []);
+    assert_eq!(step(&mut exchange, Input::Opened { peer: P2, link: 2 }), [Output::Close { peer: P2, link: 2 }]);
 }
 
 #[test]
 fn a_message_is_acknowledged_when_all_workers_have_seen_it() {
-    let mut hub = Hub::new(2);
-    step(&mut hub, live(&[(2, 1)]));
-    step(&mut hub, Input::Opened { peer: P2, link: 1 });
+    let mut exchange = Exchange::new(2);
+    step(&mut exchange, live(&[(2, 1)]));
+    step(&mut exchange, Input::Opened { peer: P2, link: 1 });
     // All workers learn about the peer with its first snapshot.
     let x = [InterestChange::Clear { holder: Holder::Peer(P2.node) }, add(Holder::Peer(P2.node), "x")];
     assert_eq!(
-        step(&mut hub, Input::Received { peer: P2, link: 1, message: snapshot(1, &["x"]) }),
+        step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &["x"]) }),
         [list(W0, 1, &x), list(W1, 1, &x)]
     );
-    assert_eq!(step(&mut hub, seen(W1, 1)), []);
-    assert_eq!(step(&mut hub, seen(W0, 1)), [Output::Acknowledge { peer: P2, link: 1, through: 1 }, Output::Complete]);
+    assert_eq!(step(&mut exchange, seen(W1, 1)), []);
+    assert_eq!(
+        step(&mut exchange, seen(W0, 1)),
+        [Output::Acknowledge { peer: P2, link: 1, through: 1 }, Output::Complete]
+    );
     // A repeated message is acknowledged again, and changes nothing.
     assert_eq!(
-        step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(1, &[("x", false)]) }),
+        step(&mut exchange, Input::Received { peer: P2, link: 1, message: changes(1, &[("x", false)]) }),
         [Output::Acknowledge { peer: P2, link: 1, through: 1 }]
     );
     // A gap closes the link, but the known interest stays (R11).
     assert_eq!(
-        step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(3, &[("x", false)]) }),
+        step(&mut exchange, Input::Received { peer: P2, link: 1, message: changes(3, &[("x", false)]) }),
         [Output::Close { peer: P2, link: 1 }]
     );
     // The next link's snapshot replaces it, in one list.
-    step(&mut hub, Input::Opened { peer: P2, link: 2 });
-    let out = step(&mut hub, Input::Received { peer: P2, link: 2, message: snapshot(4, &["x", "y"]) });
+    step(&mut exchange, Input::Opened { peer: P2, link: 2 });
+    let out = step(&mut exchange, Input::Received { peer: P2, link: 2, message: snapshot(4, &["x", "y"]) });
     let holder = Holder::Peer(P2.node);
     assert_eq!(out[0], list(W0, 2, &[InterestChange::Replace { holder }, add(holder, "x"), add(holder, "y")]));
     // Messages of the replaced link are ignored.
-    assert_eq!(step(&mut hub, Input::Received { peer: P2, link: 1, message: changes(5, &[("x", false)]) }), []);
+    assert_eq!(step(&mut exchange, Input::Received { peer: P2, link: 1, message: changes(5, &[("x", false)]) }), []);
 }
 
 #[test]
 fn changes_gather_while_enough_is_in_flight() {
-    let mut hub = settled();
+    let mut exchange = settled();
     let mut sent = 0;
     for i in 0..20 {
-        let out = step(&mut hub, subscribe(W0, &format!("f{i}"), i));
+        let out = step(&mut exchange, subscribe(W0, &format!("f{i}"), i));
         sent += out.iter().filter(|o| matches!(o, Output::Send { .. })).count();
     }
     assert_eq!(sent as u64, IN_FLIGHT);
-    step(&mut hub, Input::Unsubscribe { worker: W0, interest: interest("f19") });
-    let out = step(&mut hub, Input::Acknowledged { peer: P2, link: 1, through: 5 });
+    step(&mut exchange, Input::Unsubscribe { worker: W0, interest: interest("f19") });
+    let out = step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 5 });
     let Some(Output::Send { message: Message { seq: 6, content: Content::Changes(changes) }, .. }) = out.first() else {
         panic!("{out:?}")
     };
@@ -220,32 +226,35 @@ fn changes_gather_while_enough_is_in_flight() {
 
 #[test]
 fn a_new_link_begins_with_a_snapshot() {
-    let mut hub = settled();
-    step(&mut hub, subscribe(W0, "a", 1));
-    step(&mut hub, Input::Disconnected { peer: P2, link: 1 });
-    step(&mut hub, subscribe(W0, "b", 2));
-    step(&mut hub, seen(W1, 3));
+    let mut exchange = settled();
+    step(&mut exchange, subscribe(W0, "a", 1));
+    step(&mut exchange, Input::Disconnected { peer: P2, link: 1 });
+    step(&mut exchange, subscribe(W0, "b", 2));
+    step(&mut exchange, seen(W1, 3));
     assert_eq!(
-        step(&mut hub, Input::Connected { peer: P2, link: 2 }),
+        step(&mut exchange, Input::Connected { peer: P2, link: 2 }),
         [Output::Send { peer: P2, link: 2, message: snapshot(3, &["a", "b"]) }]
     );
-    assert_eq!(step(&mut hub, Input::Acknowledged { peer: P2, link: 1, through: 3 }), []);
+    assert_eq!(step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 3 }), []);
     assert_eq!(
-        step(&mut hub, Input::Acknowledged { peer: P2, link: 2, through: 3 }),
+        step(&mut exchange, Input::Acknowledged { peer: P2, link: 2, through: 3 }),
         [1, 2].map(|token| Output::Barrier { worker: W0, token, seen: true })
     );
 }
 
 #[test]
 fn workers_hear_of_a_peer_that_wants_nothing() {
-    let mut hub = Hub::new(1);
-    step(&mut hub, live(&[(2, 1)]));
-    step(&mut hub, Input::Opened { peer: P2, link: 1 });
+    let mut exchange = Exchange::new(1);
+    step(&mut exchange, live(&[(2, 1)]));
+    step(&mut exchange, Input::Opened { peer: P2, link: 1 });
     let clear = [InterestChange::Clear { holder: Holder::Peer(P2.node) }];
     assert_eq!(
-        step(&mut hub, Input::Received { peer: P2, link: 1, message: snapshot(1, &[]) }),
+        step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &[]) }),
         [list(W0, 1, &clear)],
         "the workers must first forward what they collected without the peer"
     );
-    assert_eq!(step(&mut hub, seen(W0, 1)), [Output::Acknowledge { peer: P2, link: 1, through: 1 }, Output::Complete]);
+    assert_eq!(
+        step(&mut exchange, seen(W0, 1)),
+        [Output::Acknowledge { peer: P2, link: 1, through: 1 }, Output::Complete]
+    );
 }

@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 
 use super::{JoinError, JoinToken, NodeFiles, Standing};
 use crate::clock::SharedClock;
-use crate::ids::{ClusterId, Incarnation, NodeId};
+use crate::ids::{ClusterId, IncarnationNumber, NodeId};
 use crate::net::{BoxStream, Net, plain};
 use crate::pki::{ALPN_JOIN, CaHash, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, join_client_config, node_of};
 
@@ -113,7 +113,7 @@ pub async fn standing(
             let reply = answer.into_inner();
             Ok(match reply.standing() {
                 Wire::Member => {
-                    let incarnation = Incarnation(reply.incarnation);
+                    let incarnation = IncarnationNumber(reply.incarnation);
                     Standing::Member { incarnation, live: reply.live, address: reply.address }
                 }
                 Wire::Removed => Standing::Removed,

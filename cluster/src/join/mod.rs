@@ -25,7 +25,7 @@ pub use server::join_service;
 pub use token::{BadToken, JoinToken, secret_hash};
 
 use crate::consensus::BoxFuture;
-use crate::ids::{ClusterId, Incarnation, NodeId};
+use crate::ids::{ClusterId, IncarnationNumber, NodeId};
 use crate::pki::{ClusterSecrets, PkiError};
 
 /// The entry of a node's peer port in `addresses`.
@@ -97,7 +97,7 @@ pub enum Standing {
     /// It is a member.
     Member {
         /// Its latest incarnation; 0 before the first.
-        incarnation: Incarnation,
+        incarnation: IncarnationNumber,
         /// Whether the lease of that incarnation is live.
         live: bool,
         /// The peer port with which it registered: `host:port`.

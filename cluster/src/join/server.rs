@@ -22,17 +22,17 @@ const MAX_REQUEST_BYTES: usize = 64 << 10;
 
 /// The service for joining nodes (`net::PeerServer::joins`).
 pub fn join_service(authority: Arc<dyn JoinAuthority>) -> JoinServer<impl Join> {
-    let door = JoinDoor { authority, turns: Semaphore::new(CONCURRENT) };
-    JoinServer::new(door).max_decoding_message_size(MAX_REQUEST_BYTES)
+    let service = JoinService { authority, turns: Semaphore::new(CONCURRENT) };
+    JoinServer::new(service).max_decoding_message_size(MAX_REQUEST_BYTES)
 }
 
-struct JoinDoor {
+struct JoinService {
     authority: Arc<dyn JoinAuthority>,
     turns: Semaphore,
 }
 
 #[tonic::async_trait]
-impl Join for JoinDoor {
+impl Join for JoinService {
     async fn join(&self, request: Request<proto::JoinRequest>) -> Result<Response<proto::JoinReply>, Status> {
         let Some(JoinSource(from)) = request.extensions().get().copied() else {
             return Err(Status::internal("not on the join protocol"));

@@ -53,7 +53,7 @@ impl JoinAuthority for Authority {
 
     fn standing(&self, node: NodeId) -> Standing {
         match node.0 {
-            1 => Standing::Member { incarnation: Incarnation(4), live: true, address: "one:1".to_owned() },
+            1 => Standing::Member { incarnation: IncarnationNumber(4), live: true, address: "one:1".to_owned() },
             2..10 => Standing::Removed,
             _ => Standing::Unknown,
         }
@@ -65,7 +65,7 @@ async fn anybody_may_ask_whether_a_node_was_removed() {
     let cluster = cluster().await;
     let name = |node, cluster| crate::pki::NodeName { node: NodeId(node), cluster };
     let ask = async |node| standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(node, CLUSTER)).await;
-    let member = Standing::Member { incarnation: Incarnation(4), live: true, address: "one:1".to_owned() };
+    let member = Standing::Member { incarnation: IncarnationNumber(4), live: true, address: "one:1".to_owned() };
     assert_eq!(ask(1).await.unwrap(), member);
     assert_eq!(ask(9).await.unwrap(), Standing::Removed);
     assert_eq!(ask(100).await.unwrap(), Standing::Unknown);

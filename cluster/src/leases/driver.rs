@@ -17,7 +17,7 @@ use super::{Ask, Holder, LeaseTable, Renewal, Verdict};
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::SharedConsensus;
 use crate::control::{SharedControl, SharedMeta};
-use crate::ids::{GroupId, NodeId, NodeLife, WorkerId};
+use crate::ids::{GroupId, Incarnation, NodeId, WorkerId};
 use crate::limits::{DISK_HANGS, LEASE, LEASE_ANSWER, LEASE_ASKS, LEASE_RENEW_EVERY, PROPOSE_TIMEOUT};
 use crate::names::named;
 
@@ -33,12 +33,12 @@ const _: () = assert!(RETRY.as_millis() * 4 < LEASE_RENEW_EVERY.as_millis());
 pub struct LeaseStatus {
     /// The registered incarnation. When it changes, all claims of the last one are void, and all connections must be
     /// closed.
-    pub life: Option<NodeLife>,
+    pub incarnation: Option<Incarnation>,
     /// Whether the lease is held. When it lapses, connections of strict brokers must be closed. If it is renewed before
     /// group 0 ends it, the incarnation continues.
     pub held: bool,
     /// A later incarnation that another process registered for this node. This process renews no lease any more.
-    pub superseded: Option<NodeLife>,
+    pub superseded: Option<Incarnation>,
 }
 
 /// Counts since the start.
@@ -126,14 +126,22 @@ impl Lease {
         Moment(Duration::from_nanos(self.0.until.load(Ordering::Acquire)))
     }
 
+    /// As [`Lease::serving_until`], for what runs under `incarnation`. The lease of the next incarnation is not theirs,
+    /// and their claims are void by then (R3).
+    pub fn serving_until_as(&self, incarnation: Option<Incarnation>) -> Moment {
+        // The order matters: a lease is granted after its incarnation is known.
+        let until = self.serving_until();
+        if self.incarnation() == incarnation { until } else { Moment::default() }
+    }
+
     /// Whether this node may serve now.
     pub fn may_serve(&self) -> bool {
         self.0.clock.now() < self.serving_until()
     }
 
     /// The registered incarnation.
-    pub fn life(&self) -> Option<NodeLife> {
-        self.0.status.borrow().life
+    pub fn incarnation(&self) -> Option<Incarnation> {
+        self.0.status.borrow().incarnation
     }
 
     /// The state of the lease, and its changes.
@@ -176,10 +184,10 @@ impl Lease {
         }
         self.0.until.store(0, Ordering::Release);
         let status = self.0.status.send_replace(LeaseStatus::default());
-        if let Some(life) = status.life
-            && let Err(why) = self.0.meta.expire(life, None).await
+        if let Some(incarnation) = status.incarnation
+            && let Err(why) = self.0.meta.expire(incarnation, None).await
         {
-            warn!(%life, %why, "this node's lease could not be ended; it runs out by itself");
+            warn!(%incarnation, %why, "this node's lease could not be ended; it runs out by itself");
         }
     }
 
@@ -190,37 +198,37 @@ impl Lease {
 
     async fn hold(self) {
         loop {
-            let life = self.register().await;
-            info!(%life, "registered");
-            self.0.status.send_replace(LeaseStatus { life: Some(life), ..LeaseStatus::default() });
-            self.keep(life).await;
+            let incarnation = self.register().await;
+            info!(%incarnation, "registered");
+            self.0.status.send_replace(LeaseStatus { incarnation: Some(incarnation), ..LeaseStatus::default() });
+            self.keep(incarnation).await;
             self.0.until.store(0, Ordering::Release);
             // The next incarnation opens the stores again, which must wait until the disk works.
             while self.check_disk() {
                 tokio::time::sleep(RETRY).await;
             }
-            let superseded = self.superseded(life).await;
+            let superseded = self.superseded(incarnation).await;
             self.0.status.send_replace(LeaseStatus { superseded, ..LeaseStatus::default() });
             if let Some(other) = superseded {
-                error!(%life, %other, "another process runs as this node; this one serves no more");
+                error!(%incarnation, %other, "another process runs as this node; this one serves no more");
                 return;
             }
-            warn!(%life, "the cluster ended this node's lease; registering again");
+            warn!(%incarnation, "the cluster ended this node's lease; registering again");
         }
     }
 
-    /// The later incarnation of another process, if that is what ended `life`. (This process registers none before the
-    /// last one has ended.)
-    async fn superseded(&self, life: NodeLife) -> Option<NodeLife> {
+    /// The later incarnation of another process, if that is what ended `incarnation`. (This process registers none
+    /// before the last one has ended.)
+    async fn superseded(&self, incarnation: Incarnation) -> Option<Incarnation> {
         // The metadata leader may know of the end before this node does.
-        let _known_or_not = tokio::time::timeout(PROPOSE_TIMEOUT, self.ended(life)).await;
-        self.0.meta.newest(life.node).filter(|newest| *newest > life)
+        let _known_or_not = tokio::time::timeout(PROPOSE_TIMEOUT, self.ended(incarnation)).await;
+        self.0.meta.newest(incarnation.node).filter(|newest| *newest > incarnation)
     }
 
-    async fn ended(&self, life: NodeLife) {
+    async fn ended(&self, incarnation: Incarnation) {
         loop {
             let applied = self.0.meta.applied();
-            if self.0.meta.has_ended(life) {
+            if self.0.meta.has_ended(incarnation) {
                 return;
             }
             self.0.meta.changed(applied).await;
@@ -229,12 +237,12 @@ impl Lease {
 
     /// Registers an incarnation, and waits until this node has applied that. Then the node knows every revocation that
     /// was acknowledged while it was away (P2).
-    async fn register(&self) -> NodeLife {
+    async fn register(&self) -> Incarnation {
         loop {
             match self.0.meta.register().await {
-                Ok(life) => match tokio::time::timeout(APPLY_WITHIN, self.seen(life)).await {
-                    Ok(()) => return life,
-                    Err(_) => info!(%life, "registered, but the metadata does not arrive; registering again"),
+                Ok(incarnation) => match tokio::time::timeout(APPLY_WITHIN, self.seen(incarnation)).await {
+                    Ok(()) => return incarnation,
+                    Err(_) => info!(%incarnation, "registered, but the metadata does not arrive; registering again"),
                 },
                 Err(why) => {
                     info!("not registered with the cluster yet: {why}");
@@ -244,19 +252,19 @@ impl Lease {
         }
     }
 
-    async fn seen(&self, life: NodeLife) {
+    async fn seen(&self, incarnation: Incarnation) {
         loop {
             let applied = self.0.meta.applied();
-            if self.0.meta.live().contains(&life) || self.0.meta.has_ended(life) {
+            if self.0.meta.live().contains(&incarnation) || self.0.meta.has_ended(incarnation) {
                 return;
             }
             self.0.meta.changed(applied).await;
         }
     }
 
-    /// Renews the lease of `life` until group 0 has ended it.
-    async fn keep(&self, life: NodeLife) {
-        let mut holder = Holder::new(life);
+    /// Renews the lease of `incarnation` until group 0 has ended it.
+    async fn keep(&self, incarnation: Incarnation) {
+        let mut holder = Holder::new(incarnation);
         let mut asks = FuturesUnordered::new();
         let mut leader = self.0.consensus.status(GroupId::METADATA).leader;
         loop {
@@ -274,11 +282,11 @@ impl Lease {
                     return;
                 },
                 () = tokio::time::sleep(wait), if asks.len() < LEASE_ASKS => {
-                    if self.0.meta.has_ended(life) {
+                    if self.0.meta.has_ended(incarnation) {
                         return;
                     }
                     if let Some(sent) = self.may_ask(&mut holder) {
-                        asks.push(async move { (sent, self.ask(life).await) });
+                        asks.push(async move { (sent, self.ask(incarnation).await) });
                     }
                 }
             }
@@ -342,10 +350,10 @@ impl Lease {
         hangs.is_some()
     }
 
-    async fn ask(&self, life: NodeLife) -> Verdict {
+    async fn ask(&self, incarnation: Incarnation) -> Verdict {
         let disk_hangs = self.check_disk();
         let Some(leader) = self.0.consensus.status(GroupId::METADATA).leader else { return Verdict::NotLeader };
-        let renewal = Renewal { life, disk_hangs, follows: None };
+        let renewal = Renewal { incarnation, disk_hangs, follows: None };
         if leader == self.0.node {
             let answer = tokio::time::timeout(LEASE_ANSWER, self.renew_for(renewal)).await;
             return answer.unwrap_or(Verdict::NotLeader);

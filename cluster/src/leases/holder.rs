@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::ids::{NodeLife, WorkerId};
+use crate::ids::{Incarnation, WorkerId};
 use crate::limits::{LEASE, LEASE_ASKS, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
 
 /// A node that is at least this far from the metadata leader renews twice as often. When the leader is lost, the
@@ -16,7 +16,7 @@ const FAR: Duration = Duration::from_millis(30);
 /// second on a loaded machine.
 #[derive(Clone, Debug)]
 pub struct Holder {
-    life: NodeLife,
+    incarnation: Incarnation,
     until: Moment,
     next: Moment,
     /// The time between two requests.
@@ -45,9 +45,9 @@ pub enum Ask {
 
 impl Holder {
     /// The lease of an incarnation that was just registered. It is not held yet.
-    pub fn new(life: NodeLife) -> Self {
+    pub fn new(incarnation: Incarnation) -> Self {
         Self {
-            life,
+            incarnation,
             until: Moment::default(),
             next: Moment::default(),
             every: LEASE_RENEW_EVERY,
@@ -57,8 +57,8 @@ impl Holder {
     }
 
     /// The incarnation that has the lease.
-    pub fn life(&self) -> NodeLife {
-        self.life
+    pub fn incarnation(&self) -> Incarnation {
+        self.incarnation
     }
 
     /// The node may serve strictly before this moment. Never moves back.
@@ -125,14 +125,14 @@ impl Holder {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Incarnation, NodeId};
+    use crate::ids::{IncarnationNumber, NodeId};
 
     fn at(millis: u64) -> Moment {
         Moment(Duration::from_millis(millis))
     }
 
     fn holder() -> Holder {
-        Holder::new(NodeLife { node: NodeId(1), incarnation: Incarnation(1) })
+        Holder::new(Incarnation { node: NodeId(1), number: IncarnationNumber(1) })
     }
 
     #[test]

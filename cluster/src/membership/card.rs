@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::distance::RoundTrip;
-use crate::ids::NodeLife;
+use crate::ids::Incarnation;
 
 /// Largest encoded card, bytes. It shares a datagram with a SWIM packet.
 pub const MAX_CARD_BYTES: usize = 512;
@@ -14,7 +14,7 @@ pub const MAX_CARD_BYTES: usize = 512;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeCard {
     /// The node and its incarnation.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// Number of the card's latest change in that incarnation. The highest revision counts.
     pub revision: u64,
     /// Region, from the node's configuration.

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::ids::{Incarnation, NodeId, NodeLife};
+use crate::ids::{Incarnation, IncarnationNumber, NodeId};
 
 /// An incarnation of a node, at an address. Of two identities of one node, the later incarnation wins, then the higher
 /// number of renewals. A running node that is considered down renews its identity.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     /// The node and its incarnation.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// How often this incarnation refuted that it was down.
     pub renewals: u16,
     /// Its address for SWIM datagrams.
@@ -19,13 +19,13 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub(super) fn new(life: NodeLife, address: SocketAddr) -> Self {
-        Self { life, renewals: 0, address }
+    pub(super) fn new(incarnation: Incarnation, address: SocketAddr) -> Self {
+        Self { incarnation, renewals: 0, address }
     }
 
     /// Stands for the unknown node at `address`, to announce this node to it.
     pub(super) fn unknown_at(address: SocketAddr) -> Self {
-        Self::new(NodeLife { node: UNKNOWN, incarnation: Incarnation(0) }, address)
+        Self::new(Incarnation { node: UNKNOWN, number: IncarnationNumber(0) }, address)
     }
 }
 
@@ -50,10 +50,10 @@ impl foca::Identity for Identity {
     }
 
     fn addr(&self) -> Slot {
-        Slot(self.life.node)
+        Slot(self.incarnation.node)
     }
 
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        (self.life.incarnation, self.renewals) > (adversary.life.incarnation, adversary.renewals)
+        (self.incarnation.number, self.renewals) > (adversary.incarnation.number, adversary.renewals)
     }
 }

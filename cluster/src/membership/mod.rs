@@ -29,7 +29,7 @@ pub use identity::Identity;
 
 use crate::clock::Moment;
 use crate::distance::RoundTrip;
-use crate::ids::{NodeId, NodeLife};
+use crate::ids::{Incarnation, NodeId};
 use crate::limits;
 
 /// The interval between two [`Input::Tick`].
@@ -83,9 +83,9 @@ pub enum Output {
         timer: Timer,
     },
     /// The node is up: for the first time, again, or in a new incarnation.
-    Up(NodeLife, SocketAddr),
+    Up(Incarnation, SocketAddr),
     /// No node reaches this incarnation, or it has left.
-    Down(NodeLife),
+    Down(Incarnation),
     /// A node's card is new or has changed.
     Card(NodeCard),
     /// Other nodes had considered this node down. It has refuted that and joined again.
@@ -128,7 +128,7 @@ pub enum MemberState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     /// The node and its incarnation.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// Its address for SWIM datagrams.
     pub address: SocketAddr,
     /// Its state.
@@ -165,14 +165,14 @@ impl Membership {
     ///
     /// # Errors
     /// The card is larger than [`MAX_CARD_BYTES`].
-    pub fn new(life: NodeLife, address: SocketAddr, card: NodeCard, seed: u64) -> Result<Self, BadCard> {
-        let card = NodeCard { life, revision: 1, ..card };
+    pub fn new(incarnation: Incarnation, address: SocketAddr, card: NodeCard, seed: u64) -> Result<Self, BadCard> {
+        let card = NodeCard { incarnation, revision: 1, ..card };
         card.check()?;
-        let identity = Identity::new(life, address);
+        let identity = Identity::new(incarnation, address);
         Ok(Self {
             core: Foca::new(identity, config(), StdRng::seed_from_u64(seed), PostcardCodec),
             effects: AccumulatingRuntime::new(),
-            cards: BTreeMap::from([(life.node, Arc::new(card))]),
+            cards: BTreeMap::from([(incarnation.node, Arc::new(card))]),
             next_card: NodeId(0),
             seeds: Vec::new(),
             left: false,
@@ -203,12 +203,12 @@ impl Membership {
     pub fn members(&self) -> Vec<Member> {
         let own = (self.core.identity(), if self.left { MemberState::Down } else { MemberState::Up });
         // Another node may have heard of this incarnation at another address. That entry is not a member.
-        let others = self.core.iter_membership_state().filter(|m| m.id().life.node != self.own().node);
+        let others = self.core.iter_membership_state().filter(|m| m.id().incarnation.node != self.own().node);
         let others = others.map(|m| (m.id(), state(m.state())));
         let mut all: Vec<_> = others.chain([own]).map(|(id, state)| (id.renewals, self.member(id, state))).collect();
         // A node may be listed twice after a forged datagram. The latest entry counts.
-        all.sort_by_key(|(renewals, member)| std::cmp::Reverse((member.life, *renewals)));
-        all.dedup_by_key(|(_, member)| member.life.node);
+        all.sort_by_key(|(renewals, member)| std::cmp::Reverse((member.incarnation, *renewals)));
+        all.dedup_by_key(|(_, member)| member.incarnation.node);
         all.into_iter().rev().map(|(_, member)| member).collect()
     }
 
@@ -218,8 +218,8 @@ impl Membership {
     }
 
     fn member(&self, id: &Identity, state: MemberState) -> Member {
-        let card = self.cards.get(&id.life.node).filter(|card| card.life == id.life).cloned();
-        Member { life: id.life, address: id.address, state, card }
+        let card = self.cards.get(&id.incarnation.node).filter(|card| card.incarnation == id.incarnation).cloned();
+        Member { incarnation: id.incarnation, address: id.address, state, card }
     }
 
     fn on_datagram(&mut self, datagram: &[u8], out: &mut Vec<Output>) -> Result<(), foca::Error> {
@@ -228,15 +228,15 @@ impl Membership {
             self.on_card(card, out);
         }
         if let Some(Header { src, message: Message::Ack(number), .. }) = header(packet) {
-            out.push(Output::Answered(src.life.node, number));
+            out.push(Output::Answered(src.incarnation.node, number));
         }
         self.core.handle_data(packet, &mut self.effects)
     }
 
     fn on_card(&mut self, card: NodeCard, out: &mut Vec<Output>) {
-        let known = self.cards.get(&card.life.node);
-        if card.life.node == self.own().node
-            || known.is_some_and(|k| (k.life, k.revision) >= (card.life, card.revision))
+        let known = self.cards.get(&card.incarnation.node);
+        if card.incarnation.node == self.own().node
+            || known.is_some_and(|k| (k.incarnation, k.revision) >= (card.incarnation, card.revision))
         {
             return;
         }
@@ -244,7 +244,7 @@ impl Membership {
             self.stats.cards_dropped += 1;
             return;
         }
-        self.cards.insert(card.life.node, Arc::new(card.clone()));
+        self.cards.insert(card.incarnation.node, Arc::new(card.clone()));
         out.push(Output::Card(card));
     }
 
@@ -254,7 +254,7 @@ impl Membership {
         card.set_round_trips(round_trips);
         // A longer revision may make the card too large for the others.
         if card.check().is_ok() {
-            self.cards.insert(card.life.node, Arc::new(card));
+            self.cards.insert(card.incarnation.node, Arc::new(card));
         }
     }
 
@@ -289,8 +289,8 @@ impl Membership {
             .try_for_each(|address| self.core.announce(Identity::unknown_at(address), &mut self.effects))
     }
 
-    fn own(&self) -> NodeLife {
-        self.core.identity().life
+    fn own(&self) -> Incarnation {
+        self.core.identity().incarnation
     }
 
     fn count(&mut self, error: &foca::Error) {
@@ -305,7 +305,7 @@ impl Membership {
     fn drain(&mut self, out: &mut Vec<Output>) {
         while let Some((to, packet)) = self.effects.to_send() {
             if let Some(Header { message: Message::Ping(number), .. }) = header(&packet) {
-                out.push(Output::Probed(to.life.node, number));
+                out.push(Output::Probed(to.incarnation.node, number));
             }
             let card = self.card_to_send();
             out.push(Output::Send { to: to.address, datagram: envelope::close(&packet, card) });
@@ -316,16 +316,18 @@ impl Membership {
         while let Some(note) = self.effects.to_notify() {
             match note {
                 OwnedNotification::MemberUp(id) | OwnedNotification::MemberDown(id)
-                    if id.life.node == self.own().node => {}
+                    if id.incarnation.node == self.own().node => {}
                 OwnedNotification::MemberUp(id) => {
                     // When a node returns in a new incarnation, foca may report it twice in one step.
-                    let up = Output::Up(id.life, id.address);
+                    let up = Output::Up(id.incarnation, id.address);
                     out.extend((!out.contains(&up)).then_some(up));
                 }
-                OwnedNotification::MemberDown(id) => out.push(Output::Down(id.life)),
-                OwnedNotification::Rename(_, new) if new.life.node == self.own().node => {}
-                OwnedNotification::Rename(old, new) if old.life != new.life || old.address != new.address => {
-                    out.extend(self.is_up(&new).then_some(Output::Up(new.life, new.address)));
+                OwnedNotification::MemberDown(id) => out.push(Output::Down(id.incarnation)),
+                OwnedNotification::Rename(_, new) if new.incarnation.node == self.own().node => {}
+                OwnedNotification::Rename(old, new)
+                    if old.incarnation != new.incarnation || old.address != new.address =>
+                {
+                    out.extend(self.is_up(&new).then_some(Output::Up(new.incarnation, new.address)));
                 }
                 OwnedNotification::Rejoin(_) => out.push(Output::Rejoined),
                 _ => {}
@@ -341,7 +343,7 @@ impl Membership {
     /// them, and cards need no datagrams of their own.
     fn card_to_send(&mut self) -> Option<&NodeCard> {
         let own = self.own().node;
-        let up = |node: &NodeId| *node == own || self.core.iter_members().any(|m| m.id().life.node == *node);
+        let up = |node: &NodeId| *node == own || self.core.iter_members().any(|m| m.id().incarnation.node == *node);
         let next = self.cards.range(self.next_card..).map(|(node, _)| *node).find(up);
         let node = next.or_else(|| self.cards.keys().copied().find(up))?;
         self.next_card = NodeId(node.0.saturating_add(1));

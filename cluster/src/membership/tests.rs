@@ -4,10 +4,10 @@ use proptest::prelude::*;
 use rand::RngExt;
 
 use super::*;
-use crate::ids::Incarnation;
+use crate::ids::IncarnationNumber;
 
-fn life(node: u64, incarnation: u64) -> NodeLife {
-    NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) }
+fn incarnation(node: u64, number: u64) -> Incarnation {
+    Incarnation { node: NodeId(node), number: IncarnationNumber(number) }
 }
 
 fn address(node: u64) -> SocketAddr {
@@ -52,10 +52,10 @@ impl World {
         world
     }
 
-    fn start(&mut self, node: u64, incarnation: u64) {
+    fn start(&mut self, node: u64, number: u64) {
         let seed = self.rng.random();
         let zone = format!("zone-{node}");
-        let made = Membership::new(life(node, incarnation), address(node), card(&zone), seed).unwrap();
+        let made = Membership::new(incarnation(node, number), address(node), card(&zone), seed).unwrap();
         self.queue.retain(|_, (of, _)| *of != node);
         self.nodes.insert(node, made);
         self.input(node, Input::Tick, Duration::ZERO);
@@ -115,7 +115,7 @@ impl World {
     /// The other nodes that `node` considers up.
     fn up(&self, node: u64) -> Vec<u64> {
         let members = self.nodes[&node].members();
-        let up = members.iter().filter(|m| m.state != MemberState::Down).map(|m| m.life.node.0);
+        let up = members.iter().filter(|m| m.state != MemberState::Down).map(|m| m.incarnation.node.0);
         up.filter(|n| *n != node).collect()
     }
 
@@ -125,7 +125,7 @@ impl World {
     }
 
     fn cards_complete(&self) -> bool {
-        let complete = |m: &Member| m.card.as_ref().is_some_and(|c| c.zone == format!("zone-{}", m.life.node));
+        let complete = |m: &Member| m.card.as_ref().is_some_and(|c| c.zone == format!("zone-{}", m.incarnation.node));
         self.nodes.values().all(|n| n.members().iter().all(complete))
     }
 }
@@ -160,19 +160,19 @@ fn a_node_that_dies_is_noticed_in_seconds_and_by_all() {
     world.run(Duration::from_secs(15));
     for node in [1, 2, 4, 5] {
         assert!(!world.up(node).contains(&3), "node {node}");
-        assert!(world.seen[&node].contains(&Output::Down(life(3, 1))));
+        assert!(world.seen[&node].contains(&Output::Down(incarnation(3, 1))));
     }
 }
 
 #[test]
-fn a_restarted_node_is_up_at_once_in_its_new_life() {
+fn a_restarted_node_is_up_at_once_in_its_new_incarnation() {
     let mut world = World::new(3, 0.0, 3);
     world.run(MINUTE);
     world.start(2, 2);
     world.run(Duration::from_secs(3));
     assert!(world.all_see_each_other());
-    assert!(world.seen[&3].contains(&Output::Up(life(2, 2), address(2))));
-    assert_eq!(world.nodes[&1].members()[1].life, life(2, 2));
+    assert!(world.seen[&3].contains(&Output::Up(incarnation(2, 2), address(2))));
+    assert_eq!(world.nodes[&1].members()[1].incarnation, incarnation(2, 2));
 }
 
 #[test]
@@ -185,7 +185,7 @@ fn a_node_that_was_down_is_said_to_be_up_once() {
     world.start(2, 2);
     world.run(Duration::from_secs(15));
     for node in [1, 3] {
-        let ups = world.seen[&node].iter().filter(|it| **it == Output::Up(life(2, 2), address(2)));
+        let ups = world.seen[&node].iter().filter(|it| **it == Output::Up(incarnation(2, 2), address(2)));
         assert_eq!(ups.count(), 1, "node {node}");
     }
 }
@@ -238,7 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
     #[test]
     fn any_bytes_are_taken_without_harm(bytes in proptest::collection::vec(any::<u8>(), 0..1500), good_head in any::<bool>()) {
-        let mut node = Membership::new(life(1, 1), address(1), card("z"), 1).unwrap();
+        let mut node = Membership::new(incarnation(1, 1), address(1), card("z"), 1).unwrap();
         let mut bytes = bytes;
         if good_head && bytes.len() > 3 {
             let length = (bytes.len() - 3) as u16;
@@ -253,14 +253,14 @@ proptest! {
 /// A node that hears of itself at another address lists itself once, and as up.
 #[test]
 fn nobody_else_is_this_node() {
-    let life = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-    let mut node = Membership::new(life, ([127, 0, 0, 1], 7001).into(), NodeCard::default(), 1).unwrap();
+    let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+    let mut node = Membership::new(incarnation, ([127, 0, 0, 1], 7001).into(), NodeCard::default(), 1).unwrap();
     // SWIM gossip of node 2, according to which node 1 is down, and also at 127.0.0.23.
     let datagram = b"\x01\x00\x30\x02\x01\x00\x00\x7f\x00\x00\x01\xda\x36\x00\x01\x01\x00\x00\x7f\x00\x00\x01\xd9\x36\x08\x00\x02\x01\
         \x01\x00\x00\x7f\x00\x00\x17\xd9\x36\x15\x00\x02\x01\x00\x00\x7f\x00\x00\x01\xda\x36\x00\x02\x01\x01\x00\x00\x00\x00";
     let mut out = Vec::new();
     node.step(Input::Datagram(Bytes::from_static(datagram)), &mut out);
-    assert!(!out.contains(&Output::Down(life)), "{out:?}");
-    let own: Vec<Member> = node.members().into_iter().filter(|member| member.life == life).collect();
+    assert!(!out.contains(&Output::Down(incarnation)), "{out:?}");
+    let own: Vec<Member> = node.members().into_iter().filter(|member| member.incarnation == incarnation).collect();
     assert_eq!(own.iter().map(|member| member.state).collect::<Vec<_>>(), [MemberState::Up]);
 }

@@ -22,7 +22,7 @@ use super::tokens::Scope;
 use crate::clock::UnixMillis;
 use crate::consensus::UnknownCommand;
 use crate::ids::{
-    AccountId, BrokerId, ClusterId, GroupId, Incarnation, NamespaceId, NodeId, NodeLife, RequestId, TokenId,
+    AccountId, BrokerId, ClusterId, GroupId, Incarnation, IncarnationNumber, NamespaceId, NodeId, RequestId, TokenId,
 };
 use crate::level::Level;
 
@@ -159,13 +159,13 @@ pub enum CommandBody {
     /// Registers the new incarnation of a node that starts. Ends the older one at once (R3).
     RegisterIncarnation {
         node: NodeId,
-        incarnation: Incarnation,
+        incarnation: IncarnationNumber,
         card: NodeCard,
     },
     /// Ends an incarnation and frees its claims. A node proposes this for itself when it stops serving. The leader
     /// proposes [`CommandBody::ExpireLeaseInTerm`].
     ExpireLease {
-        life: NodeLife,
+        incarnation: Incarnation,
     },
     /// Deletes a node's record for good. Refused while its lease is live, while it holds replicas, or while it is
     /// leaving and some group has not reported that it goes on without the node.
@@ -185,7 +185,7 @@ pub enum CommandBody {
     /// As the leader of `term`, ends an incarnation whose lease was not renewed for its full time (R2), and frees its
     /// claims.
     ExpireLeaseInTerm {
-        life: NodeLife,
+        incarnation: Incarnation,
         term: u64,
     },
     /// Begins to remove a node: it gets no new groups, and its groups move to other nodes. Refused if that would cost a

@@ -4,7 +4,7 @@
 use imbl::OrdMap;
 
 use super::state::State;
-use crate::ids::{AccountId, BrokerId, LogIndex, NamespaceId, NodeId, NodeLife, TokenId};
+use crate::ids::{AccountId, BrokerId, Incarnation, LogIndex, NamespaceId, NodeId, TokenId};
 
 /// Number of changes that are kept. A reader that is further behind must look at everything.
 pub const JOURNAL_MEMORY: usize = 4096;
@@ -32,7 +32,7 @@ pub enum Change {
     /// A node was added, changed or removed, or a new incarnation registered.
     Node(NodeId),
     /// This incarnation's lease has expired, so its claims are free.
-    LeaseExpired(NodeLife),
+    LeaseExpired(Incarnation),
     /// The nodes that should hold some groups.
     Placement,
 }

@@ -16,7 +16,7 @@ use super::maps;
 use super::outcome::{Created, Outcome, Refused};
 use super::state::State;
 use crate::clock::UnixMillis;
-use crate::ids::{Incarnation, NodeId, NodeLife};
+use crate::ids::{Incarnation, IncarnationNumber, NodeId};
 use crate::level::Level;
 
 /// Most nodes of a cluster.
@@ -92,7 +92,7 @@ pub struct NodeRecord {
     /// When it was added.
     pub joined_at: UnixMillis,
     /// Its current incarnation; 0 before the first.
-    pub incarnation: Incarnation,
+    pub incarnation: IncarnationNumber,
     /// When that incarnation registered.
     pub started_at: UnixMillis,
     /// The lease of that incarnation.
@@ -103,8 +103,8 @@ pub struct NodeRecord {
 
 impl NodeRecord {
     /// Its current incarnation.
-    pub fn life(&self) -> NodeLife {
-        NodeLife { node: self.id, incarnation: self.incarnation }
+    pub fn incarnation(&self) -> Incarnation {
+        Incarnation { node: self.id, number: self.incarnation }
     }
 }
 
@@ -122,11 +122,11 @@ pub(super) struct Nodes {
 impl State {
     /// Whether this incarnation's lease has expired: by a command, because a newer incarnation registered, or because
     /// the node was removed. False if this view does not know the incarnation yet.
-    pub fn is_expired(&self, life: NodeLife) -> bool {
-        match self.node(life.node) {
-            None => self.was_removed(life.node),
-            Some(node) if node.incarnation == life.incarnation => node.lease == Lease::Expired,
-            Some(node) => node.incarnation > life.incarnation,
+    pub fn is_expired(&self, incarnation: Incarnation) -> bool {
+        match self.node(incarnation.node) {
+            None => self.was_removed(incarnation.node),
+            Some(node) if node.incarnation == incarnation.number => node.lease == Lease::Expired,
+            Some(node) => node.incarnation > incarnation.number,
         }
     }
 
@@ -192,7 +192,7 @@ fn add(
         key_hash,
         voter_eligible,
         joined_at: cx.at,
-        incarnation: Incarnation(0),
+        incarnation: IncarnationNumber(0),
         started_at: UnixMillis(0),
         lease: Lease::Never,
         card: NodeCard { level: state.level, ..NodeCard::default() },
@@ -211,7 +211,13 @@ fn set_key(state: &mut State, cx: Cx, node: NodeId, key_hash: [u8; 32]) -> Answe
     Ok(Outcome::Done)
 }
 
-pub(super) fn register(state: &mut State, cx: Cx, node: NodeId, incarnation: Incarnation, card: &NodeCard) -> Answer {
+pub(super) fn register(
+    state: &mut State,
+    cx: Cx,
+    node: NodeId,
+    incarnation: IncarnationNumber,
+    card: &NodeCard,
+) -> Answer {
     let mut record = existing(state, node)?.as_ref().clone();
     check_card(card)?;
     if state.is_drained(node) {
@@ -227,7 +233,7 @@ pub(super) fn register(state: &mut State, cx: Cx, node: NodeId, incarnation: Inc
             "this version of Rookery supports level {highest} at most, but the cluster is at level {level}; install a newer one"
         )));
     }
-    let older = record.life();
+    let older = record.incarnation();
     let was_live = record.lease == Lease::Live;
     (record.incarnation, record.lease, record.card) = (incarnation, Lease::Live, card.clone());
     record.started_at = cx.at;
@@ -238,16 +244,16 @@ pub(super) fn register(state: &mut State, cx: Cx, node: NodeId, incarnation: Inc
     Ok(Outcome::Done)
 }
 
-pub(super) fn expire(state: &mut State, cx: Cx, life: NodeLife) -> Answer {
-    if state.is_expired(life) {
+pub(super) fn expire(state: &mut State, cx: Cx, incarnation: Incarnation) -> Answer {
+    if state.is_expired(incarnation) {
         return Ok(Outcome::Done);
     }
-    let mut record = existing(state, life.node)?.as_ref().clone();
-    if record.incarnation != life.incarnation || record.lease != Lease::Live {
-        return Err(Refused::precondition(format!("incarnation {life} has not registered")));
+    let mut record = existing(state, incarnation.node)?.as_ref().clone();
+    if record.incarnation != incarnation.number || record.lease != Lease::Live {
+        return Err(Refused::precondition(format!("incarnation {incarnation} has not registered")));
     }
     record.lease = Lease::Expired;
-    state.note(cx.index, Change::LeaseExpired(life));
+    state.note(cx.index, Change::LeaseExpired(incarnation));
     store(state, cx, record);
     Ok(Outcome::Done)
 }
@@ -258,9 +264,9 @@ pub(super) fn lead_leases(state: &mut State, term: u64) -> Answer {
     Ok(Outcome::Done)
 }
 
-pub(super) fn expire_in_term(state: &mut State, cx: Cx, life: NodeLife, term: u64) -> Answer {
+pub(super) fn expire_in_term(state: &mut State, cx: Cx, incarnation: Incarnation, term: u64) -> Answer {
     check_term(state, term)?;
-    let answer = expire(state, cx, life)?;
+    let answer = expire(state, cx, incarnation)?;
     state.nodes.lease_term = term;
     Ok(answer)
 }
@@ -331,13 +337,13 @@ mod tests {
         let mut state = State::default();
         let cx = Cx { index: LogIndex(1), at: UnixMillis(0) };
         add(&mut state, cx, "a", [1; 32], None, true).unwrap();
-        let life = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-        register(&mut state, cx, life.node, life.incarnation, &NodeCard::default()).unwrap();
+        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+        register(&mut state, cx, incarnation.node, incarnation.number, &NodeCard::default()).unwrap();
         assert_eq!(lead_leases(&mut state, 3), Ok(Outcome::Done));
-        let late = expire_in_term(&mut state, cx, life, 2);
+        let late = expire_in_term(&mut state, cx, incarnation, 2);
         assert_eq!(late.map_err(|r| r.kind), Err(RefusedKind::Precondition));
-        assert!(!state.is_expired(life));
-        assert_eq!(expire_in_term(&mut state, cx, life, 3), Ok(Outcome::Done));
-        assert!(state.is_expired(life));
+        assert!(!state.is_expired(incarnation));
+        assert_eq!(expire_in_term(&mut state, cx, incarnation, 3), Ok(Outcome::Done));
+        assert!(state.is_expired(incarnation));
     }
 }

@@ -26,7 +26,7 @@ use super::pushes::Pushes;
 use super::requests::Requests;
 use super::tokens::ApiToken;
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, BrokerId, GroupId, Incarnation, LogIndex, NamespaceId, NodeId, RequestId, TokenId};
+use crate::ids::{AccountId, BrokerId, GroupId, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId, TokenId};
 use crate::level::Level;
 use crate::quota::Holder;
 
@@ -86,7 +86,7 @@ pub(super) struct Index {
     pub(super) brokers: OrdMap<(NamespaceId, Name), BrokerId>,
     pub(super) kids: OrdMap<Kid, BrokerId>,
     pub(super) lists: Lists,
-    pub(super) live: Arc<BTreeMap<NodeId, Incarnation>>,
+    pub(super) live: Arc<BTreeMap<NodeId, IncarnationNumber>>,
 }
 
 impl Default for State {
@@ -235,7 +235,7 @@ impl State {
     }
 
     /// Nodes with a live lease, each with its current incarnation (R1). P4 and P8 wait for these nodes.
-    pub fn live_set(&self) -> &Arc<BTreeMap<NodeId, Incarnation>> {
+    pub fn live_set(&self) -> &Arc<BTreeMap<NodeId, IncarnationNumber>> {
         &self.index.live
     }
 

@@ -215,7 +215,7 @@ async fn connections_end_at_shutdown_and_at_reset() {
     node.stop.send(()).unwrap();
     node.ended.await.unwrap().unwrap();
     ask(&channels).await.unwrap_err();
-    // The port is free again, and the same channel finds the node's next life there.
+    // The port is free again, and the same channel finds the node's next incarnation there.
     let listener = TokioNet.listen(node.at).await.unwrap();
     let server = PeerServer {
         data: tokio::runtime::Handle::current(),

@@ -20,7 +20,7 @@ impl Net for TokioNet {
     fn listen(&self, at: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Listener>>> {
         Box::pin(async move {
             let socket = if at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-            // A restarted node takes its port back while connections of its former life linger.
+            // A restarted node takes its port back while connections of its former incarnation linger.
             socket.set_reuseaddr(true)?;
             socket.bind(at)?;
             Ok(Arc::new(socket.listen(BACKLOG)?) as Arc<dyn Listener>)

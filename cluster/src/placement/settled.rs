@@ -54,7 +54,7 @@ fn missing(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Can
 mod tests {
     use super::*;
     use crate::clock::UnixMillis;
-    use crate::ids::{Incarnation, LogIndex, RequestId};
+    use crate::ids::{IncarnationNumber, LogIndex, RequestId};
     use crate::metadata::{Command, CommandBody as Body, NodeCard, apply};
 
     struct World(State, u64);
@@ -72,7 +72,7 @@ mod tests {
         }
 
         fn register(&mut self, node: u64) {
-            let (node, incarnation, card) = (NodeId(node), Incarnation(1), NodeCard::default());
+            let (node, incarnation, card) = (NodeId(node), IncarnationNumber(1), NodeCard::default());
             self.apply(Body::RegisterIncarnation { node, incarnation, card });
         }
     }

@@ -10,7 +10,7 @@ use bytes::{Buf, BufMut};
 
 use crate::clock::UnixMillis;
 use crate::handle::SavedSession;
-use crate::ids::{Incarnation, NodeId, NodeLife};
+use crate::ids::{Incarnation, IncarnationNumber, NodeId};
 
 const MAGIC: [u8; 8] = *b"RKSAVED\n";
 const VERSION: u32 = 1;
@@ -25,8 +25,8 @@ const END: u32 = u32::MAX;
 /// When the file was written, and by whom.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SavedBy {
-    /// The life that ended.
-    pub life: NodeLife,
+    /// The incarnation that ended.
+    pub incarnation: Incarnation,
     /// The wall clock then.
     pub at: UnixMillis,
 }
@@ -43,8 +43,8 @@ pub(super) enum Next {
 pub(super) fn header(by: SavedBy) -> Vec<u8> {
     let mut out = MAGIC.to_vec();
     out.put_u32_le(VERSION);
-    out.put_u64_le(by.life.node.0);
-    out.put_u64_le(by.life.incarnation.0);
+    out.put_u64_le(by.incarnation.node.0);
+    out.put_u64_le(by.incarnation.number.0);
     out.put_u64_le(by.at.0);
     let sum = crc32c::crc32c(&out);
     out.put_u32_le(sum);
@@ -61,8 +61,8 @@ pub(super) fn read_header(bytes: &[u8; HEADER]) -> Option<SavedBy> {
     if head.get_u32_le() != VERSION {
         return None;
     }
-    let life = NodeLife { node: NodeId(head.get_u64_le()), incarnation: Incarnation(head.get_u64_le()) };
-    Some(SavedBy { life, at: UnixMillis(head.get_u64_le()) })
+    let incarnation = Incarnation { node: NodeId(head.get_u64_le()), number: IncarnationNumber(head.get_u64_le()) };
+    Some(SavedBy { incarnation, at: UnixMillis(head.get_u64_le()) })
 }
 
 pub(super) fn put(out: &mut Vec<u8>, session: &SavedSession) {

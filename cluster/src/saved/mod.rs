@@ -90,7 +90,7 @@ impl Saving {
     }
 }
 
-/// A file of an earlier life, to be read from its front.
+/// A file of an earlier incarnation, to be read from its front.
 pub struct Saved {
     by: SavedBy,
     file: Arc<dyn DiskFile>,
@@ -178,10 +178,10 @@ mod tests {
     use super::*;
     use crate::clock::UnixMillis;
     use crate::disk::MemDisk;
-    use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, SessionId, WorkerId};
+    use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
 
     const BY: SavedBy =
-        SavedBy { life: NodeLife { node: NodeId(3), incarnation: Incarnation(7) }, at: UnixMillis(1234) };
+        SavedBy { incarnation: Incarnation { node: NodeId(3), number: IncarnationNumber(7) }, at: UnixMillis(1234) };
 
     fn session(id: u64) -> SavedSession {
         SavedSession {

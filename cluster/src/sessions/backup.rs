@@ -151,7 +151,7 @@ impl ShardState {
         for (looked_at, (key, record)) in self.records.range::<ClaimKey, _>((from, Bound::Unbounded)).enumerate() {
             let held = record.held;
             let will = self.attached.get(&held.claim.by).and_then(|attached| attached.will.as_ref());
-            if let Some(will) = will.filter(|_| !self.has_ended(held.claim.by.life)) {
+            if let Some(will) = will.filter(|_| !self.has_ended(held.claim.by.incarnation)) {
                 let (message, delay) = (will.message.clone(), u64::from(will.delay) * 1000);
                 bytes += ENTRY_BYTES + key.client.len() + message.len();
                 entries.push(BackupEntry::Will { key: key.clone(), epoch: held.epoch, delay, message });
@@ -182,7 +182,7 @@ impl ShardState {
     pub(super) fn restore_entries(&mut self, home: Home, entries: Vec<BackupEntry>) -> Outcome {
         // That incarnation counts as ended. Sessions whose queue is not on its disk get another home, as after the
         // death of a node.
-        self.expired.entry(home.life.node).or_insert(home.life.incarnation);
+        self.expired.entry(home.incarnation.node).or_insert(home.incarnation.number);
         for entry in entries {
             match entry {
                 BackupEntry::Session { key, id, expiry } if id.0 < EPOCHS => self.take_session(key, id, expiry, home),
@@ -248,12 +248,13 @@ fn some_filters(session: &Session, after: Option<&Arc<str>>) -> Option<Vec<Subsc
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife, Nonce, Sequence, WorkerId};
+    use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, WorkerId};
     use crate::sessions::{Command, Numbered, Proposal, Will};
 
-    const LIFE: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
+    const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
     /// The home as a restoring node names it.
-    const ON_DISK: Home = Home { life: NodeLife { node: NodeId(1), incarnation: Incarnation(0) }, worker: WorkerId(0) };
+    const ON_DISK: Home =
+        Home { incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(0) }, worker: WorkerId(0) };
 
     fn key(n: u64) -> ClaimKey {
         ClaimKey { broker: BrokerId(7), client: format!("c{n:04}").into() }
@@ -265,7 +266,7 @@ mod tests {
         let mut number = 0;
         let mut propose = |what| {
             number += 1;
-            let numbered = Numbered { life: LIFE, number: Sequence(number), what };
+            let numbered = Numbered { incarnation: INCARNATION, number: Sequence(number), what };
             state.apply(Command::Numbered(numbered), &mut Vec::new())
         };
         for n in 0..clients {
@@ -328,9 +329,9 @@ mod tests {
     fn the_node_that_has_the_queues_becomes_the_home() {
         let mut state = restored(&parts(&shard(2)));
         let session = state.sessions[&key(1)].id;
-        let here = Home { life: LIFE, worker: WorkerId(3) };
+        let here = Home { incarnation: INCARNATION, worker: WorkerId(3) };
         let what = Proposal::Rehome { key: key(1), session, from: Some(ON_DISK), to: here };
-        let numbered = Numbered { life: LIFE, number: Sequence(1), what };
+        let numbered = Numbered { incarnation: INCARNATION, number: Sequence(1), what };
         let outcome = state.apply(Command::Numbered(numbered), &mut Vec::new());
         assert!(matches!(outcome, Outcome::Moved { .. }), "{outcome:?}");
     }

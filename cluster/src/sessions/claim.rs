@@ -6,7 +6,7 @@ use super::{
     ClaimKey, Claimant, Effect, Outcome, Refusal, ShardLimits, ShardState, TAKEOVER_BURST, TAKEOVER_REFILL_MILLIS, Will,
 };
 use crate::handle::SessionGrant;
-use crate::ids::{Epoch, Incarnation, NodeLife};
+use crate::ids::{Epoch, Incarnation, IncarnationNumber};
 
 impl ShardState {
     /// Handles a claim.
@@ -24,10 +24,10 @@ impl ShardState {
         out: &mut Vec<Effect>,
     ) -> Outcome {
         let by = claim.by;
-        if self.has_ended(by.life) {
+        if self.has_ended(by.incarnation) {
             return Outcome::Refused(Refusal::Expired);
         }
-        self.end_earlier_lives(by.life, out);
+        self.end_earlier_incarnations(by.incarnation, out);
         if let Some(standing) = self.standing(&key, by) {
             return standing;
         }
@@ -38,7 +38,7 @@ impl ShardState {
             self.bring_will(&key, &claim, will);
             return self.grant_free(key, claim, out);
         };
-        let holder = record.held.claim.by.life;
+        let holder = record.held.claim.by.incarnation;
         if self.has_ended(holder) {
             // Claims stop waiting when the holder's incarnation ends. A snapshot may say otherwise.
             self.forget_waiting(&key);
@@ -72,15 +72,15 @@ impl ShardState {
 
     /// Ends the earlier incarnations of a node that claims. They ended in group 0 when the node registered its current
     /// incarnation (R3), so the shard need not wait for that news.
-    pub(super) fn end_earlier_lives(&mut self, life: NodeLife, out: &mut Vec<Effect>) {
-        if let Some(earlier) = life.incarnation.0.checked_sub(1) {
-            self.expire(NodeLife { incarnation: Incarnation(earlier), ..life }, out);
+    pub(super) fn end_earlier_incarnations(&mut self, incarnation: Incarnation, out: &mut Vec<Effect>) {
+        if let Some(earlier) = incarnation.number.0.checked_sub(1) {
+            self.expire(Incarnation { number: IncarnationNumber(earlier), ..incarnation }, out);
         }
     }
 
     fn grant_free(&mut self, key: ClaimKey, claim: Claim, out: &mut Vec<Effect>) -> Outcome {
         let epoch = self.next_epoch();
-        self.count(claim.by.life);
+        self.count(claim.by.incarnation);
         let session = self.attach(&key, &claim, epoch, out);
         let answer = self.answer(&key, Held { claim, epoch }, session);
         self.records.insert(key, Record::new(claim, epoch));
@@ -117,14 +117,14 @@ impl ShardState {
                 self.attached.remove(&old.by);
                 self.events.unwatch(old.by);
                 out.push(Effect::Refuse { key: key.clone(), to: old.by, why: Refusal::Superseded });
-                self.discount(old.by.life);
+                self.discount(old.by.incarnation);
             }
             None => {
                 self.recount(key.broker, |tally| tally.waiting += 1);
                 out.push(Effect::Revoke { key: key.clone(), holder, epoch });
             }
         }
-        self.count(claim.by.life);
+        self.count(claim.by.incarnation);
         self.pending.insert(key, Revocation { holder, epoch, next: claim.by });
         Outcome::Waiting { holder }
     }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{BackupEntry, Bounded, Cursor, Numbered};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, SessionGrant, Subscription};
-use crate::ids::{BrokerId, ClientId, Epoch, NodeLife, Nonce, Sequence, SessionId};
+use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::level::Level;
 
 /// Version of commands and outcomes that this binary writes.
@@ -28,7 +28,7 @@ pub struct ClaimKey {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Claimant {
     /// The node and its incarnation.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// The connection.
     pub nonce: Nonce,
 }
@@ -70,14 +70,14 @@ pub enum Command {
     /// Group 0 has committed the end of this incarnation and all earlier ones of the node.
     Expire {
         /// The last incarnation that ended.
-        life: NodeLife,
+        incarnation: Incarnation,
     },
     /// A reading of the leader's monotonic clock. Shard time advances by the difference between two readings of the
     /// same incarnation, so a repeated or reordered tick adds nothing (R16). Occurs only in logs that are older than
     /// `TickAfter`.
     Tick {
         /// The incarnation whose clock was read.
-        by: NodeLife,
+        by: Incarnation,
         /// The reading, milliseconds.
         millis: u64,
     },
@@ -93,7 +93,7 @@ pub enum Command {
     /// A tick that says how many timers had been set when its clock was read.
     TickAfter {
         /// The incarnation whose clock was read.
-        by: NodeLife,
+        by: Incarnation,
         /// Its reading, milliseconds.
         millis: u64,
         /// [`super::ShardView::timers_set`] when the clock was read.

@@ -12,7 +12,7 @@ use super::tick::Timer;
 use super::wills::{DueWill, Will};
 use super::{ClaimKey, Claimant, Effect, Outcome, RECALL_BYTES, Refusal, ShardLimits, ShardState};
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
-use crate::ids::{Epoch, NodeLife, SessionId, WorkerId};
+use crate::ids::{Epoch, Incarnation, SessionId, WorkerId};
 use crate::level::Level;
 use crate::small_map::SmallMap;
 
@@ -97,7 +97,7 @@ impl ShardState {
         // If an earlier session's will still waits for its delay, that session is over, and the will is due.
         self.fire_due(key);
         let grant = self.sessions.get(key).map(|session| {
-            let home = session.home.filter(|home| !self.has_ended(home.life));
+            let home = session.home.filter(|home| !self.has_ended(home.incarnation));
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
         let entry = self.attached.get_mut(&claim.by);
@@ -121,7 +121,7 @@ impl ShardState {
     pub(super) fn granted_session(&self, key: &ClaimKey, by: Claimant) -> Option<SessionGrant> {
         let (id, present) = self.attached.get(&by)?.session?;
         let session = self.sessions.get(key).filter(|session| session.id == id)?;
-        let home = session.home.filter(|home| !self.has_ended(home.life));
+        let home = session.home.filter(|home| !self.has_ended(home.incarnation));
         Some(SessionGrant { id, present, home })
     }
 
@@ -135,7 +135,7 @@ impl ShardState {
         out: &mut Vec<Effect>,
     ) {
         let Some(Attached { expiry, session, will, forestalled, .. }) = self.attached.remove(&by) else { return };
-        let leave = leave.unwrap_or_else(|| self.lost(key, by.life, expiry));
+        let leave = leave.unwrap_or_else(|| self.lost(key, by.incarnation, expiry));
         if let (Some(Keep { expiry: None, .. }), false, Some(earlier)) = (leave.keep, leave.fire_will, forestalled) {
             self.put_due(key, earlier);
         }
@@ -151,13 +151,13 @@ impl ShardState {
     }
 
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
-    fn lost(&self, key: &ClaimKey, life: NodeLife, expiry: u32) -> Leave {
+    fn lost(&self, key: &ClaimKey, incarnation: Incarnation, expiry: u32) -> Leave {
         let mut home = self.sessions.get(key).and_then(|session| session.home);
         if self.level >= Level::THIRD {
             // A home that is alive may still have the queue, because it has not handed it over. Otherwise the ended
             // incarnation had it, and may have left it on its disk.
-            let served_there = Home { life, worker: WorkerId(0) };
-            home = home.filter(|home| !self.has_ended(home.life)).or(Some(served_there));
+            let served_there = Home { incarnation, worker: WorkerId(0) };
+            home = home.filter(|home| !self.has_ended(home.incarnation)).or(Some(served_there));
         }
         Leave { keep: (expiry > 0).then_some(Keep { expiry: Some(expiry), home }), fire_will: true }
     }
@@ -223,7 +223,7 @@ impl ShardState {
         let ended: Vec<(Claimant, ClaimKey)> = self
             .attached
             .iter()
-            .filter(|(by, _)| self.has_ended(by.life))
+            .filter(|(by, _)| self.has_ended(by.incarnation))
             .map(|(by, entry)| (*by, entry.key.clone()))
             .collect();
         for (by, key) in ended {

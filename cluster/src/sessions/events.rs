@@ -83,7 +83,7 @@ impl Events {
 
     fn add(&mut self, by: Claimant, epoch: Epoch, Watched { key, connection, .. }: Watched, happened: Happened) {
         self.last += 1;
-        let event = ClientEvent { client: key.client, epoch, node: by.life.node, connection, happened };
+        let event = ClientEvent { client: key.client, epoch, node: by.incarnation.node, connection, happened };
         self.unpublished.entry(key.broker).or_default().insert(self.last, event);
     }
 }
@@ -123,7 +123,7 @@ impl ShardState {
     /// Ends the watched connections of ended incarnations. A holder that has not reported yet may have served, so it
     /// gets both events.
     pub(super) fn end_watched(&mut self) {
-        let ended = self.events.watched.iter().filter(|(by, _)| self.has_ended(by.life));
+        let ended = self.events.watched.iter().filter(|(by, _)| self.has_ended(by.incarnation));
         let served = |by, key| self.epoch_of(key, by).filter(|epoch| !self.waits_for_wills(key, *epoch));
         let ended: Vec<_> = ended.map(|(by, watched)| (*by, served(*by, &watched.key))).collect();
         for (by, epoch) in ended {

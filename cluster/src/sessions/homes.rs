@@ -23,9 +23,9 @@ impl ShardState {
             return Outcome::Refused(Refusal::Superseded);
         };
         // Only the node's incarnation is compared, not the worker: the node may have other workers now.
-        let life = |home: Option<Home>| home.map(|home| home.life);
-        let may_move = life(session.home) == life(from) || session.home == Some(to);
-        if !may_move || self.expired.get(&to.life.node).is_some_and(|last| to.life.incarnation <= *last) {
+        let incarnation = |home: Option<Home>| home.map(|home| home.incarnation);
+        let may_move = incarnation(session.home) == incarnation(from) || session.home == Some(to);
+        if !may_move || self.expired.get(&to.incarnation.node).is_some_and(|last| to.incarnation.number <= *last) {
             return Outcome::Kept { home: session.home };
         }
         session.home = Some(to);
@@ -42,16 +42,16 @@ impl ShardState {
     }
 
     fn is_served(&self, key: &ClaimKey) -> bool {
-        self.records.get(key).is_some_and(|record| !self.has_ended(record.held.claim.by.life))
+        self.records.get(key).is_some_and(|record| !self.has_ended(record.held.claim.by.incarnation))
     }
 
     /// Updates whether the client's session is homeless. Call it whenever its home or its connection has changed.
     pub(super) fn note_home(&mut self, key: &ClaimKey) {
-        let lives = |home: Home| !self.has_ended(home.life);
+        let incarnations = |home: Home| !self.has_ended(home.incarnation);
         match self.sessions.get(key) {
             Some(session)
                 if !self.is_served(key)
-                    && !session.home.is_some_and(lives)
+                    && !session.home.is_some_and(incarnations)
                     && !ends_with_its_state(session.subscriptions.iter().map(|(_, options)| *options)) =>
             {
                 self.homeless.insert(key.clone(), (session.id, session.home));
@@ -62,7 +62,7 @@ impl ShardState {
 
     /// Updates which sessions are homeless after incarnations have ended.
     pub(super) fn note_all_homes(&mut self) {
-        let lost = |home: Home| self.has_ended(home.life);
+        let lost = |home: Home| self.has_ended(home.incarnation);
         let lost: Vec<ClaimKey> =
             self.sessions.iter().filter(|(_, it)| it.home.is_none_or(lost)).map(|(key, _)| key.clone()).collect();
         lost.iter().for_each(|key| self.note_home(key));

@@ -12,14 +12,14 @@ use serde::{Deserialize, Serialize};
 use super::state::Claim;
 use super::{ClaimKey, Claimant, Effect, Outcome, Refusal, ShardLimits, ShardState, Will};
 use crate::handle::{Home, Leave, Report};
-use crate::ids::{Epoch, NodeLife, Nonce, Sequence, SessionId};
+use crate::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::retained::Time;
 
 /// A proposal with its number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Numbered {
     /// The incarnation that proposes.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// Its position, from 1, without gaps.
     pub number: Sequence,
     /// The proposal.
@@ -172,22 +172,22 @@ impl ShardState {
         limits: Option<ShardLimits>,
         out: &mut Vec<Effect>,
     ) -> Outcome {
-        let Numbered { life, number, what } = numbered;
-        if self.has_ended(life) {
+        let Numbered { incarnation, number, what } = numbered;
+        if self.has_ended(incarnation) {
             return Outcome::Refused(Refusal::Expired);
         }
-        let applied = self.streams.get(&life).copied().unwrap_or_default();
+        let applied = self.streams.get(&incarnation).copied().unwrap_or_default();
         if number <= applied {
-            return self.spent(life, &what);
+            return self.spent(incarnation, &what);
         }
         if number > applied.next() {
             return Outcome::Gap { applied };
         }
-        self.end_earlier_lives(life, out);
-        if self.streams.insert(life, number).is_none() {
-            self.count(life);
+        self.end_earlier_incarnations(incarnation, out);
+        if self.streams.insert(incarnation, number).is_none() {
+            self.count(incarnation);
         }
-        let by = |nonce| Claimant { life, nonce };
+        let by = |nonce| Claimant { incarnation, nonce };
         match what {
             Proposal::Nothing => Outcome::Done,
             Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will } => {
@@ -224,13 +224,13 @@ impl ShardState {
 
     /// The answer to a repeated proposal. For a claim it is the claim's state now, because the first answer may have
     /// been lost.
-    fn spent(&self, life: NodeLife, what: &Proposal) -> Outcome {
+    fn spent(&self, incarnation: Incarnation, what: &Proposal) -> Outcome {
         let standing = match what {
             Proposal::Claim { key, nonce, .. }
             | Proposal::WatchedClaim { key, nonce, .. }
-            | Proposal::Renew { key, nonce, .. } => self.standing(key, Claimant { life, nonce: *nonce }),
+            | Proposal::Renew { key, nonce, .. } => self.standing(key, Claimant { incarnation, nonce: *nonce }),
             Proposal::Recall { key, nonce, after } => {
-                Some(self.recall(key, Claimant { life, nonce: *nonce }, after.as_ref()))
+                Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))
             }
             Proposal::Describe { key, session, after } => Some(self.describe(key, *session, after.as_ref())),
             _ => None,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::{Command, Numbered, Outcome, Proposal};
-use crate::ids::{BrokerId, NodeLife, Sequence};
+use crate::ids::{BrokerId, Incarnation, Sequence};
 
 /// Identifies a proposal from the time it is queued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ pub struct Sending {
 /// Proposals of one incarnation to one shard. `W` waits for an outcome.
 #[derive(Debug)]
 pub struct Outbox<W> {
-    life: NodeLife,
+    incarnation: Incarnation,
     /// Numbers that may be unanswered at a time.
     window: usize,
     /// Proposals that may wait for a number.
@@ -66,17 +66,17 @@ struct Entry<W> {
 }
 
 impl<W> Outbox<W> {
-    /// An empty outbox of `life`. It has at most `window` unanswered proposals, and refuses more than `max_waiting` in
-    /// its queue.
-    pub fn new(life: NodeLife, window: usize, max_waiting: usize) -> Self {
+    /// An empty outbox of `incarnation`. It has at most `window` unanswered proposals, and refuses more than
+    /// `max_waiting` in its queue.
+    pub fn new(incarnation: Incarnation, window: usize, max_waiting: usize) -> Self {
         let (waiting, turns, turn) = (BTreeMap::new(), BTreeMap::new(), BrokerId(0));
         let (numbered, last, sent, round, ticket) = Default::default();
-        Self { life, window, max_waiting, waiting, turns, turn, numbered, last, sent, round, ticket }
+        Self { incarnation, window, max_waiting, waiting, turns, turn, numbered, last, sent, round, ticket }
     }
 
     /// The incarnation that proposes.
-    pub fn life(&self) -> NodeLife {
-        self.life
+    pub fn incarnation(&self) -> Incarnation {
+        self.incarnation
     }
 
     /// Number of proposals without an outcome.
@@ -99,10 +99,11 @@ impl<W> Outbox<W> {
         self.len() == 0
     }
 
-    /// Starts over with the incarnation `life`. Forgets the proposals of the earlier one, and drops their waiters.
-    pub fn renew(&mut self, life: NodeLife) {
+    /// Starts over with the incarnation `incarnation`. Forgets the proposals of the earlier one, and drops their
+    /// waiters.
+    pub fn renew(&mut self, incarnation: Incarnation) {
         let (round, ticket) = (Round(self.round.0 + 1), self.ticket);
-        *self = Self { round, ticket, ..Self::new(life, self.window, self.max_waiting) };
+        *self = Self { round, ticket, ..Self::new(incarnation, self.window, self.max_waiting) };
     }
 
     /// Queues a proposal.
@@ -157,7 +158,7 @@ impl<W> Outbox<W> {
             }
         };
         self.sent = number;
-        let command = Command::Numbered(Numbered { life: self.life, number, what });
+        let command = Command::Numbered(Numbered { incarnation: self.incarnation, number, what });
         Some(Sending { round: self.round, number, command })
     }
 
@@ -224,7 +225,7 @@ fn broker_of(what: &Proposal) -> BrokerId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{Incarnation, NodeId, Nonce};
+    use crate::ids::{IncarnationNumber, NodeId, Nonce};
     use crate::sessions::ClaimKey;
 
     fn abandon(broker: u128, nonce: u64) -> Proposal {
@@ -233,8 +234,8 @@ mod tests {
 
     #[test]
     fn a_flood_of_one_broker_is_not_before_another_ones_proposals() {
-        let life = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-        let mut outbox = Outbox::new(life, 6, 1000);
+        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+        let mut outbox = Outbox::new(incarnation, 6, 1000);
         for n in 0..100 {
             outbox.push(abandon(7, n), n).unwrap();
         }

@@ -34,7 +34,7 @@ impl ShardState {
         self.pending.remove(key);
         let Some(mut record) = self.records.remove(key) else { return };
         let Claim { by: old, .. } = record.held.claim;
-        self.discount(old.life);
+        self.discount(old.incarnation);
         self.events.released(old, record.held.epoch);
         self.detach(key, old, record.held.epoch, leave, out);
         let Some(claim) = record.waiting.take().map(|claim| *claim) else { return };
@@ -64,7 +64,7 @@ impl ShardState {
         self.recount(key.broker, |tally| tally.waiting -= 1);
         self.attached.remove(&by);
         self.events.unwatch(by);
-        self.discount(by.life);
+        self.discount(by.incarnation);
         Some(by)
     }
 

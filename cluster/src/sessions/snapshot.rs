@@ -13,7 +13,7 @@ use super::tick::Timer;
 use super::wills::DueWill;
 use super::{ClaimKey, Claimant, ShardState};
 use crate::consensus::UnknownCommand;
-use crate::ids::{Epoch, Incarnation, NodeId, NodeLife, Sequence};
+use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Sequence};
 use crate::level::Level;
 
 /// The fields of version 5, followed by client events. A shard writes this version only after its first event, and
@@ -32,12 +32,12 @@ pub(super) const EPOCHS: u64 = 1 << 63;
 struct Stored {
     last_epoch: Epoch,
     time: u64,
-    ticker: Option<(NodeLife, u64)>,
-    expired: BTreeMap<NodeId, Incarnation>,
+    ticker: Option<(Incarnation, u64)>,
+    expired: BTreeMap<NodeId, IncarnationNumber>,
     records: BTreeMap<ClaimKey, Record>,
     buckets: BTreeMap<ClaimKey, Bucket>,
     sweep: Option<Sweep>,
-    streams: BTreeMap<NodeLife, Sequence>,
+    streams: BTreeMap<Incarnation, Sequence>,
     attached: BTreeMap<Claimant, Attached>,
     sessions: BTreeMap<ClaimKey, Session>,
     due_wills: BTreeMap<ClaimKey, DueWill>,
@@ -108,11 +108,11 @@ impl ShardState {
         }
         let expired = expired.into_iter().collect();
         let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, events, ..Self::default() };
-        streams.keys().for_each(|life| state.count(*life));
+        streams.keys().for_each(|incarnation| state.count(*incarnation));
         for (key, record) in &records {
-            state.count(record.held.claim.by.life);
+            state.count(record.held.claim.by.incarnation);
             if let Some(claim) = &record.waiting {
-                state.count(claim.by.life);
+                state.count(claim.by.incarnation);
                 let revocation = Revocation { holder: record.held.claim.by, epoch: record.held.epoch, next: claim.by };
                 state.pending.insert(key.clone(), revocation);
             }

@@ -12,7 +12,7 @@ use super::homes::Homeless;
 use super::tick::Timer;
 use super::wills::DueWill;
 use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, SWEEP_STEP, Tally};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Sequence, SessionId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Sequence, SessionId};
 use crate::level::Level;
 
 /// The state of one shard. Apply each committed command in log order.
@@ -26,12 +26,12 @@ pub struct ShardState {
     /// Shard time, milliseconds: the sum of what committed ticks added.
     pub(super) time: u64,
     /// The node whose clock the last tick read, and the reading.
-    pub(super) ticker: Option<(NodeLife, u64)>,
+    pub(super) ticker: Option<(Incarnation, u64)>,
     /// The last incarnation of each node that has ended. Claims of these and earlier incarnations count as free (R3).
-    pub(super) expired: OrdMap<NodeId, Incarnation>,
+    pub(super) expired: OrdMap<NodeId, IncarnationNumber>,
     /// The last number taken from each incarnation that proposes (R13). It is forgotten when the incarnation ends: from
     /// then on every proposal of it is refused.
-    pub(super) streams: BTreeMap<NodeLife, Sequence>,
+    pub(super) streams: BTreeMap<Incarnation, Sequence>,
     /// The claim on each client that is served.
     pub(super) records: BTreeMap<ClaimKey, Record>,
     /// The wills and sessions of claimants that have one.
@@ -70,7 +70,7 @@ pub struct ShardState {
     pub(super) pending: OrdMap<ClaimKey, Revocation>,
     /// Number of claims, held or waiting, of each incarnation; its numbered stream counts as one more. Derived from
     /// `records` and `streams`.
-    pub(super) lives: OrdMap<NodeLife, u64>,
+    pub(super) incarnations: OrdMap<Incarnation, u64>,
 }
 
 /// The claim on one client.
@@ -156,9 +156,9 @@ pub struct ShardView {
     pub pending: OrdMap<ClaimKey, Revocation>,
     /// Incarnations that claims and streams belong to, with their number. An ended incarnation stays until its claims
     /// are removed.
-    pub lives: OrdMap<NodeLife, u64>,
+    pub incarnations: OrdMap<Incarnation, u64>,
     /// The last incarnation of each node that has ended, as far as the shard knows.
-    pub expired: OrdMap<NodeId, Incarnation>,
+    pub expired: OrdMap<NodeId, IncarnationNumber>,
     /// The last epoch given to a claim.
     pub epoch: Epoch,
     /// IDs of all sessions.
@@ -183,9 +183,9 @@ pub struct ShardView {
 }
 
 impl ShardView {
-    /// Whether `life` has ended, as far as the shard knows.
-    pub fn has_ended(&self, life: NodeLife) -> bool {
-        self.expired.get(&life.node).is_some_and(|last| life.incarnation <= *last)
+    /// Whether `incarnation` has ended, as far as the shard knows.
+    pub fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.expired.get(&incarnation.node).is_some_and(|last| incarnation.number <= *last)
     }
 
     /// Whether the shard's leader has something to do.
@@ -213,7 +213,7 @@ impl ShardState {
             }
             Command::Release { key, by, epoch } => self.release(&key, by, Some(epoch), None, out),
             Command::Abandon { key, by } => self.release(&key, by, None, None, out),
-            Command::Expire { life } => self.expire(life, out),
+            Command::Expire { incarnation } => self.expire(incarnation, out),
             Command::Tick { by, millis } => self.tick(by, millis, u64::MAX, out),
             Command::Numbered(numbered) => self.numbered(numbered, None, out),
             Command::Bounded(bounded) => self.bounded(bounded, out),
@@ -236,7 +236,7 @@ impl ShardState {
         ShardView {
             level: self.level,
             pending: self.pending.clone(),
-            lives: self.lives.clone(),
+            incarnations: self.incarnations.clone(),
             expired: self.expired.clone(),
             epoch: self.last_epoch,
             sessions: self.names.clone(),
@@ -253,7 +253,7 @@ impl ShardState {
 
     /// The claim on a client, unless its holder's incarnation has ended.
     pub fn holder(&self, key: &ClaimKey) -> Option<Held> {
-        self.records.get(key).map(|r| r.held).filter(|held| !self.has_ended(held.claim.by.life))
+        self.records.get(key).map(|r| r.held).filter(|held| !self.has_ended(held.claim.by.incarnation))
     }
 
     /// Number of served clients. Claims of ended incarnations count until they are removed.
@@ -266,8 +266,8 @@ impl ShardState {
         self.records.is_empty()
     }
 
-    pub(super) fn has_ended(&self, life: NodeLife) -> bool {
-        self.expired.get(&life.node).is_some_and(|last| life.incarnation <= *last)
+    pub(super) fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.expired.get(&incarnation.node).is_some_and(|last| incarnation.number <= *last)
     }
 
     pub(super) fn next_epoch(&mut self) -> Epoch {
@@ -275,15 +275,15 @@ impl ShardState {
         self.last_epoch
     }
 
-    pub(super) fn count(&mut self, life: NodeLife) {
-        *self.lives.entry(life).or_insert(0) += 1;
+    pub(super) fn count(&mut self, incarnation: Incarnation) {
+        *self.incarnations.entry(incarnation).or_insert(0) += 1;
     }
 
-    pub(super) fn discount(&mut self, life: NodeLife) {
-        if let Some(left) = self.lives.get_mut(&life) {
+    pub(super) fn discount(&mut self, incarnation: Incarnation) {
+        if let Some(left) = self.incarnations.get_mut(&incarnation) {
             *left -= 1;
             if *left == 0 {
-                self.lives.remove(&life);
+                self.incarnations.remove(&incarnation);
             }
         }
     }
@@ -300,11 +300,11 @@ impl ShardState {
             .map(|(key, _)| key.clone())
             .collect();
         for key in &seen {
-            let Some(life) = self.records.get(key).map(|r| r.held.claim.by.life) else { continue };
-            if self.has_ended(life) {
+            let Some(incarnation) = self.records.get(key).map(|r| r.held.claim.by.incarnation) else { continue };
+            if self.has_ended(incarnation) {
                 self.forget_waiting(key);
                 self.records.remove(key);
-                self.discount(life);
+                self.discount(incarnation);
             }
         }
         if seen.len() == SWEEP_STEP {

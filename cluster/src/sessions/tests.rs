@@ -1,13 +1,13 @@
 use super::*;
 use crate::consensus::Replicated;
-use crate::ids::{BrokerId, Epoch, Incarnation, LogIndex, NodeId, NodeLife, Nonce};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce};
 
-fn life(node: u64, incarnation: u64) -> NodeLife {
-    NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) }
+fn incarnation(node: u64, number: u64) -> Incarnation {
+    Incarnation { node: NodeId(node), number: IncarnationNumber(number) }
 }
 
-fn who(node: u64, incarnation: u64, nonce: u64) -> Claimant {
-    Claimant { life: life(node, incarnation), nonce: Nonce(nonce) }
+fn who(node: u64, number: u64, nonce: u64) -> Claimant {
+    Claimant { incarnation: incarnation(node, number), nonce: Nonce(nonce) }
 }
 
 fn key(client: &str) -> ClaimKey {
@@ -36,9 +36,12 @@ fn run(state: &mut ShardState, command: Command) -> (Outcome, Vec<Effect>) {
     (outcome, out)
 }
 
-const A: Claimant = Claimant { life: NodeLife { node: NodeId(1), incarnation: Incarnation(1) }, nonce: Nonce(1) };
-const B: Claimant = Claimant { life: NodeLife { node: NodeId(2), incarnation: Incarnation(1) }, nonce: Nonce(1) };
-const C: Claimant = Claimant { life: NodeLife { node: NodeId(3), incarnation: Incarnation(1) }, nonce: Nonce(1) };
+const A: Claimant =
+    Claimant { incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) }, nonce: Nonce(1) };
+const B: Claimant =
+    Claimant { incarnation: Incarnation { node: NodeId(2), number: IncarnationNumber(1) }, nonce: Nonce(1) };
+const C: Claimant =
+    Claimant { incarnation: Incarnation { node: NodeId(3), number: IncarnationNumber(1) }, nonce: Nonce(1) };
 
 #[test]
 fn a_free_claim_costs_one_command() {
@@ -60,7 +63,7 @@ fn a_takeover_revokes_then_grants() {
     assert_eq!(run(&mut s, release("c", A, 1)), (Outcome::Done, vec![grant("c", B, 2)]));
     assert_eq!(run(&mut s, claim("c", B)), (granted(2), vec![]));
     assert!(s.view().pending.is_empty());
-    assert_eq!(s.view().lives.into_iter().collect::<Vec<_>>(), vec![(B.life, 1)]);
+    assert_eq!(s.view().incarnations.into_iter().collect::<Vec<_>>(), vec![(B.incarnation, 1)]);
 }
 
 #[test]
@@ -96,30 +99,33 @@ fn abandoning_ends_a_waiting_claim_or_a_grant() {
     assert!(s.view().pending.is_empty());
     assert_eq!(s.holder(&key("c")).map(|h| h.claim.by), Some(A));
     run(&mut s, Command::Abandon { key: key("c"), by: A });
-    assert!(s.is_empty() && s.view().lives.is_empty());
+    assert!(s.is_empty() && s.view().incarnations.is_empty());
 }
 
 #[test]
-fn claims_of_an_ended_life_are_free_without_a_sweep() {
+fn claims_of_an_ended_incarnation_are_free_without_a_sweep() {
     let mut s = ShardState::default();
     for n in 0..500 {
         run(&mut s, claim(&format!("c{n:03}"), A));
     }
     run(&mut s, claim("c499", B));
-    assert_eq!(run(&mut s, Command::Expire { life: A.life }), (Outcome::Done, vec![grant("c499", B, 501)]));
+    assert_eq!(
+        run(&mut s, Command::Expire { incarnation: A.incarnation }),
+        (Outcome::Done, vec![grant("c499", B, 501)])
+    );
     assert_eq!(run(&mut s, claim("c300", C)), (granted(502), vec![]));
     assert_eq!(s.holder(&key("c400")), None);
     assert_eq!(run(&mut s, claim("c400", A)), (Outcome::Refused(Refusal::Expired), vec![]));
     while s.view().wants_ticks {
-        run(&mut s, Command::Tick { by: B.life, millis: 0 });
-        run(&mut s, Command::Tick { by: B.life, millis: 1_000_000 });
+        run(&mut s, Command::Tick { by: B.incarnation, millis: 0 });
+        run(&mut s, Command::Tick { by: B.incarnation, millis: 1_000_000 });
     }
     assert_eq!(s.len(), 2);
-    assert_eq!(s.view().lives.get(&A.life), None);
+    assert_eq!(s.view().incarnations.get(&A.incarnation), None);
 }
 
 #[test]
-fn a_restarted_node_is_not_locked_out_by_its_earlier_life() {
+fn a_restarted_node_is_not_locked_out_by_its_earlier_incarnation() {
     let mut s = ShardState::default();
     run(&mut s, claim("c", A));
     run(&mut s, claim("d", A));
@@ -129,11 +135,11 @@ fn a_restarted_node_is_not_locked_out_by_its_earlier_life() {
 }
 
 #[test]
-fn a_waiting_claim_of_an_ended_life_waits_no_more() {
+fn a_waiting_claim_of_an_ended_incarnation_waits_no_more() {
     let mut s = ShardState::default();
     run(&mut s, claim("c", A));
     run(&mut s, claim("c", B));
-    assert_eq!(run(&mut s, Command::Expire { life: B.life }), (Outcome::Done, vec![]));
+    assert_eq!(run(&mut s, Command::Expire { incarnation: B.incarnation }), (Outcome::Done, vec![]));
     assert!(s.view().pending.is_empty());
     run(&mut s, release("c", A, 1));
     assert!(s.is_empty());
@@ -144,7 +150,7 @@ fn holder_and_waiting_may_end_together() {
     let mut s = ShardState::default();
     run(&mut s, claim("c", A));
     run(&mut s, claim("c", who(1, 1, 2)));
-    assert_eq!(run(&mut s, Command::Expire { life: A.life }), (Outcome::Done, vec![]));
+    assert_eq!(run(&mut s, Command::Expire { incarnation: A.incarnation }), (Outcome::Done, vec![]));
     assert_eq!(run(&mut s, claim("c", B)), (granted(2), vec![]));
 }
 
@@ -156,15 +162,15 @@ fn takeovers_are_limited_in_shard_time() {
         assert!(matches!(run(&mut s, claim("c", who(2, 1, 100 + n))).0, Outcome::Waiting { .. }));
     }
     assert_eq!(run(&mut s, claim("c", who(2, 1, 900))).0, Outcome::Refused(Refusal::TooFast));
-    run(&mut s, Command::Tick { by: A.life, millis: 1000 });
+    run(&mut s, Command::Tick { by: A.incarnation, millis: 1000 });
     // The first tick of another node adds nothing, nor does a repeated one.
-    run(&mut s, Command::Tick { by: B.life, millis: 999_999 });
-    run(&mut s, Command::Tick { by: B.life, millis: 999_999 });
+    run(&mut s, Command::Tick { by: B.incarnation, millis: 999_999 });
+    run(&mut s, Command::Tick { by: B.incarnation, millis: 999_999 });
     assert_eq!(run(&mut s, claim("c", who(2, 1, 900))).0, Outcome::Refused(Refusal::TooFast));
-    run(&mut s, Command::Tick { by: B.life, millis: 999_999 + TAKEOVER_REFILL_MILLIS });
+    run(&mut s, Command::Tick { by: B.incarnation, millis: 999_999 + TAKEOVER_REFILL_MILLIS });
     assert!(matches!(run(&mut s, claim("c", who(2, 1, 900))).0, Outcome::Waiting { .. }));
     assert!(s.view().wants_ticks);
-    run(&mut s, Command::Tick { by: B.life, millis: 2_000_000 });
+    run(&mut s, Command::Tick { by: B.incarnation, millis: 2_000_000 });
     assert!(!s.view().wants_ticks);
 }
 

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::*;
 use crate::handle::{Home, Keep, Leave, SessionGrant};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence, SessionId, WorkerId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId};
 use crate::limits::{SESSION_FILTER_BYTES, SESSIONS};
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const HOME: Home = Home { life: A, worker: WorkerId(3) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const HOME: Home = Home { incarnation: A, worker: WorkerId(3) };
 const B: BrokerId = BrokerId(7);
 const TWO: ShardLimits = ShardLimits { sessions: 2, filter_bytes: 2 * (3 + 32) };
 const FULL: Outcome = Outcome::Refused(Refusal::QuotaExceeded);
@@ -37,7 +37,7 @@ impl Shard {
 
     fn propose(&mut self, what: Proposal, limits: ShardLimits) -> Outcome {
         let number = self.state.streams.get(&A).copied().unwrap_or(Sequence(0)).next();
-        self.apply(Command::Bounded(Bounded { numbered: Numbered { life: A, number, what }, limits }))
+        self.apply(Command::Bounded(Bounded { numbered: Numbered { incarnation: A, number, what }, limits }))
     }
 
     fn claim(&mut self, key: ClaimKey, expiry: u32) -> Outcome {
@@ -141,7 +141,7 @@ fn without_bounds_everything_is_granted() {
         let what = Proposal::Claim { key, nonce, clean_start: false, session_expiry, heard, will: None };
         let session = SessionGrant { id: SessionId(number.0), present: false, home: None };
         let granted = Outcome::GrantedSession { epoch: Epoch(number.0), session };
-        assert_eq!(s.apply(Command::Numbered(Numbered { life: A, number, what })), granted);
+        assert_eq!(s.apply(Command::Numbered(Numbered { incarnation: A, number, what })), granted);
     }
 }
 

@@ -8,11 +8,11 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::handle::{Home, Keep, Leave, SessionGrant};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence, SessionId, WorkerId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId};
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-const HOME: Home = Home { life: A, worker: WorkerId(3) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+const HOME: Home = Home { incarnation: A, worker: WorkerId(3) };
 
 fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(7), client: "c".into() }
@@ -27,21 +27,28 @@ struct Shard {
 }
 
 impl Shard {
-    fn propose(&mut self, life: NodeLife, what: Proposal) -> Outcome {
-        let number = self.state.streams.get(&life).copied().unwrap_or(Sequence(0)).next();
+    fn propose(&mut self, incarnation: Incarnation, what: Proposal) -> Outcome {
+        let number = self.state.streams.get(&incarnation).copied().unwrap_or(Sequence(0)).next();
         self.effects.clear();
-        self.state.apply(Command::Numbered(Numbered { life, number, what }), &mut self.effects)
+        self.state.apply(Command::Numbered(Numbered { incarnation, number, what }), &mut self.effects)
     }
 
-    fn claim(&mut self, life: NodeLife, nonce: u64, clean_start: bool, expiry: u32, will: Option<u32>) -> Outcome {
-        let will = will.map(|delay| Will { message: Bytes::from(format!("{life}/{nonce}")), delay });
+    fn claim(
+        &mut self,
+        incarnation: Incarnation,
+        nonce: u64,
+        clean_start: bool,
+        expiry: u32,
+        will: Option<u32>,
+    ) -> Outcome {
+        let will = will.map(|delay| Will { message: Bytes::from(format!("{incarnation}/{nonce}")), delay });
         let (heard, nonce, session_expiry) = (Epoch(u64::MAX), Nonce(nonce), expiry);
-        self.propose(life, Proposal::Claim { key: key(), nonce, clean_start, session_expiry, heard, will })
+        self.propose(incarnation, Proposal::Claim { key: key(), nonce, clean_start, session_expiry, heard, will })
     }
 
-    fn release(&mut self, life: NodeLife, nonce: u64, leave: Leave) -> Outcome {
+    fn release(&mut self, incarnation: Incarnation, nonce: u64, leave: Leave) -> Outcome {
         let epoch = self.state.holder(&key()).map_or(Epoch(0), |held| held.epoch);
-        self.propose(life, Proposal::Release { key: key(), nonce: Nonce(nonce), epoch, leave })
+        self.propose(incarnation, Proposal::Release { key: key(), nonce: Nonce(nonce), epoch, leave })
     }
 
     fn pass(&mut self, millis: u64) {
@@ -52,9 +59,9 @@ impl Shard {
         }
     }
 
-    fn expire(&mut self, life: NodeLife) {
+    fn expire(&mut self, incarnation: Incarnation) {
         self.effects.clear();
-        self.state.apply(Command::Expire { life }, &mut self.effects);
+        self.state.apply(Command::Expire { incarnation }, &mut self.effects);
     }
 
     fn firing(&self) -> Vec<String> {
@@ -255,7 +262,7 @@ fn p10_the_wills_of_a_node_that_died_are_due_and_its_sessions_wait() {
     s.claim(B, 1, false, 100, Some(0));
     s.expire(A);
     let grant = SessionGrant { id: SessionId(1), present: true, home: None };
-    let to = Claimant { life: B, nonce: Nonce(1) };
+    let to = Claimant { incarnation: B, nonce: Nonce(1) };
     let epoch = s.state.holder(&key()).expect("held").epoch;
     assert_eq!(s.effects, [Effect::Grant { key: key(), to, epoch, session: Some(grant) }]);
     assert_eq!(s.firing(), ["1.1/1"]);
@@ -281,7 +288,7 @@ fn who_never_served_leaves_everything_as_it_was() {
     s.claim(B, 3, false, 7, Some(0));
     assert!(s.effects.contains(&Effect::Refuse {
         key: key(),
-        to: Claimant { life: A, nonce: Nonce(3) },
+        to: Claimant { incarnation: A, nonce: Nonce(3) },
         why: Refusal::Superseded
     }));
     assert_eq!(s.state.attached.len(), 2);
@@ -332,32 +339,32 @@ proptest! {
     #[test]
     fn whatever_happens_each_will_is_due_once_and_nothing_is_left_over(steps in prop::collection::vec(step(), 1..80)) {
         let mut s = Shard::default();
-        let mut lives = [A, B];
+        let mut incarnations = [A, B];
         let mut published = BTreeSet::new();
         for step in steps {
             match step {
                 Step::Claim { b, nonce, clean, expiry, will } => {
-                    s.claim(lives[usize::from(b)], nonce, clean, expiry, will);
+                    s.claim(incarnations[usize::from(b)], nonce, clean, expiry, will);
                 }
                 Step::Release { expiry, fire } => {
                     let Some(held) = s.state.holder(&key()) else { continue };
                     let keep = expiry.map(|expiry| Keep { expiry: Some(expiry), home: Some(HOME) });
-                    s.release(held.claim.by.life, held.claim.by.nonce.0, Leave { keep, fire_will: fire });
+                    s.release(held.claim.by.incarnation, held.claim.by.nonce.0, Leave { keep, fire_will: fire });
                 }
                 Step::Unknown => {
                     let Some(held) = s.state.holder(&key()) else { continue };
-                    s.release(held.claim.by.life, held.claim.by.nonce.0, Leave::UNKNOWN);
+                    s.release(held.claim.by.incarnation, held.claim.by.nonce.0, Leave::UNKNOWN);
                 }
                 Step::Expire { b } => {
-                    let life = &mut lives[usize::from(b)];
-                    s.expire(*life);
-                    life.incarnation.0 += 1;
+                    let incarnation = &mut incarnations[usize::from(b)];
+                    s.expire(*incarnation);
+                    incarnation.number.0 += 1;
                 }
                 Step::Pass(millis) => s.pass(millis),
                 Step::Published => {
                     let Some((key, epoch)) = s.state.firing.keys().next().cloned() else { continue };
                     prop_assert!(published.insert(epoch), "the will of {epoch} is published twice");
-                    s.propose(lives[0], Proposal::WillPublished { key, epoch });
+                    s.propose(incarnations[0], Proposal::WillPublished { key, epoch });
                 }
             }
             let state = &s.state;
@@ -365,7 +372,7 @@ proptest! {
             prop_assert_eq!(&copy, state);
             prop_assert!(state.firing.keys().all(|(_, epoch)| !published.contains(epoch)));
             for (by, attached) in &state.attached {
-                prop_assert!(!state.has_ended(by.life), "{by:?}");
+                prop_assert!(!state.has_ended(by.incarnation), "{by:?}");
                 let record = state.records.get(&attached.key).expect("a record");
                 prop_assert!(record.held.claim.by == *by || record.waiting.as_ref().is_some_and(|w| w.by == *by));
             }

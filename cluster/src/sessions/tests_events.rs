@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::*;
 use crate::handle::{Happened, Leave, Report};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
 use crate::level::Level;
 
 const BROKER: BrokerId = BrokerId(7);
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-const C: NodeLife = NodeLife { node: NodeId(3), incarnation: Incarnation(1) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+const C: Incarnation = Incarnation { node: NodeId(3), number: IncarnationNumber(1) };
 const NONCE: Nonce = Nonce(1);
 
 fn key() -> ClaimKey {
@@ -38,17 +38,17 @@ fn release(epoch: u64) -> Proposal {
 struct Shard(ShardState);
 
 impl Shard {
-    fn propose(&mut self, life: NodeLife, what: Proposal) -> Outcome {
-        let number = self.0.streams.get(&life).copied().unwrap_or(Sequence(0)).next();
-        self.apply(Command::Numbered(Numbered { life, number, what }))
+    fn propose(&mut self, incarnation: Incarnation, what: Proposal) -> Outcome {
+        let number = self.0.streams.get(&incarnation).copied().unwrap_or(Sequence(0)).next();
+        self.apply(Command::Numbered(Numbered { incarnation, number, what }))
     }
 
     fn apply(&mut self, command: Command) -> Outcome {
         self.0.apply(Command::decode(&command.encode()).expect("decodes"), &mut Vec::new())
     }
 
-    fn all(&mut self, proposals: impl IntoIterator<Item = (NodeLife, Proposal)>) {
-        proposals.into_iter().for_each(|(life, what)| drop(self.propose(life, what)));
+    fn all(&mut self, proposals: impl IntoIterator<Item = (Incarnation, Proposal)>) {
+        proposals.into_iter().for_each(|(incarnation, what)| drop(self.propose(incarnation, what)));
     }
 
     /// The unpublished events: node, epoch and what happened.
@@ -86,7 +86,7 @@ fn a_takeover_ends_one_connection_before_the_next_begins() {
 fn a_connection_that_never_served_has_no_events_and_leaves_nothing() {
     let mut shard = Shard::default();
     shard.apply(Command::Level { to: Level::NINTH });
-    shard.all([A, B, C].map(|life| (life, claim(key(), NONCE))));
+    shard.all([A, B, C].map(|incarnation| (incarnation, claim(key(), NONCE))));
     shard.all([(C, Proposal::Abandon { key: key(), nonce: NONCE }), (A, release(1))]);
     assert_eq!(shard.events(), []);
     assert_eq!(shard.0.snapshot()[0], 5, "the snapshot needs no events");
@@ -103,8 +103,8 @@ fn the_end_of_a_node_ends_its_connections_once() {
         let mut shard = Shard::default();
         shard.propose(A, claim(key(), NONCE));
         shard.all(reports.into_iter().map(|report| (A, report)));
-        shard.apply(Command::Expire { life: A });
-        shard.apply(Command::Expire { life: A });
+        shard.apply(Command::Expire { incarnation: A });
+        shard.apply(Command::Expire { incarnation: A });
         shard.propose(A, disconnected());
         assert_eq!(shard.events(), events.map(|what| (1, 1, what)));
     }
@@ -114,7 +114,7 @@ fn the_end_of_a_node_ends_its_connections_once() {
 fn a_claimant_that_dies_while_it_waits_has_no_events() {
     let mut shard = Shard::default();
     shard.all([(A, claim(key(), NONCE)), (A, connected()), (B, claim(key(), NONCE))]);
-    shard.apply(Command::Expire { life: B });
+    shard.apply(Command::Expire { incarnation: B });
     assert_eq!(shard.events(), [(1, 1, "connected")]);
 }
 
@@ -123,7 +123,7 @@ fn a_broker_whose_events_are_not_published_gets_no_more_connections() {
     let mut shard = Shard::default();
     let of = |broker, n: u64| claim(ClaimKey { broker, client: n.to_string().into() }, Nonce(n));
     shard.all((0..EVENT_BACKLOG as u64 / 2).map(|n| (A, of(BROKER, n))));
-    shard.apply(Command::Expire { life: A });
+    shard.apply(Command::Expire { incarnation: A });
     assert_eq!(shard.propose(B, of(BROKER, 1)), Outcome::Refused(Refusal::EventsBehind));
     assert!(matches!(shard.propose(B, of(BrokerId(8), 2)), Outcome::Granted { .. }));
     shard.apply(Command::EventsPublished { broker: BROKER, through: 1 });

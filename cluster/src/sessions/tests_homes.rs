@@ -2,31 +2,35 @@
 
 use super::*;
 use crate::handle::{Home, Keep, Leave};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence, SessionId, WorkerId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId};
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-const AT_A: Home = Home { life: A, worker: WorkerId(3) };
-const AT_B: Home = Home { life: B, worker: WorkerId(0) };
-const AGAIN: Home = Home { life: NodeLife { incarnation: Incarnation(2), ..A }, worker: WorkerId(1) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+const AT_A: Home = Home { incarnation: A, worker: WorkerId(3) };
+const AT_B: Home = Home { incarnation: B, worker: WorkerId(0) };
+const AGAIN: Home = Home { incarnation: Incarnation { number: IncarnationNumber(2), ..A }, worker: WorkerId(1) };
 const ID: SessionId = SessionId(1);
 
 fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(7), client: "c".into() }
 }
 
-fn propose(state: &mut ShardState, life: NodeLife, what: Proposal) -> Outcome {
-    let number = state.streams.get(&life).copied().unwrap_or(Sequence(0)).next();
-    state.apply(Command::Numbered(Numbered { life, number, what }), &mut Vec::new())
+fn propose(state: &mut ShardState, incarnation: Incarnation, what: Proposal) -> Outcome {
+    let number = state.streams.get(&incarnation).copied().unwrap_or(Sequence(0)).next();
+    state.apply(Command::Numbered(Numbered { incarnation, number, what }), &mut Vec::new())
 }
 
-fn claim(state: &mut ShardState, life: NodeLife, nonce: u64) -> Outcome {
+fn claim(state: &mut ShardState, incarnation: Incarnation, nonce: u64) -> Outcome {
     let (key, nonce, heard) = (key(), Nonce(nonce), Epoch(u64::MAX));
-    propose(state, life, Proposal::Claim { key, nonce, clean_start: false, session_expiry: 100, heard, will: None })
+    propose(
+        state,
+        incarnation,
+        Proposal::Claim { key, nonce, clean_start: false, session_expiry: 100, heard, will: None },
+    )
 }
 
 fn rehome(state: &mut ShardState, from: Option<Home>, to: Home) -> Outcome {
-    propose(state, to.life, Proposal::Rehome { key: key(), session: ID, from, to })
+    propose(state, to.incarnation, Proposal::Rehome { key: key(), session: ID, from, to })
 }
 
 /// A session with one subscription, kept at [`AT_A`].
@@ -47,10 +51,10 @@ fn homeless(state: &ShardState) -> Vec<(SessionId, Option<Home>)> {
 }
 
 #[test]
-fn a_session_is_homeless_once_the_life_of_its_home_has_ended() {
+fn a_session_is_homeless_once_the_incarnation_of_its_home_has_ended() {
     let mut state = kept();
     assert_eq!(homeless(&state), []);
-    state.apply(Command::Expire { life: A }, &mut Vec::new());
+    state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
     assert_eq!(homeless(&state), [(ID, Some(AT_A))]);
     let describe = Proposal::Describe { key: key(), session: ID, after: None };
     let subscriptions = vec![("t".into(), 1)];
@@ -73,14 +77,14 @@ fn nobody_takes_a_session_from_a_connection() {
     let mut state = kept();
     claim(&mut state, B, 1);
     assert_eq!(rehome(&mut state, Some(AT_A), AT_B), Outcome::Refused(Refusal::Superseded));
-    state.apply(Command::Expire { life: A }, &mut Vec::new());
+    state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
     assert_eq!(homeless(&state), [], "a served session needs no home");
-    state.apply(Command::Expire { life: B }, &mut Vec::new());
+    state.apply(Command::Expire { incarnation: B }, &mut Vec::new());
     assert_eq!(homeless(&state).len(), 1);
     let last = homeless(&state)[0].1;
     assert_eq!(rehome(&mut state, last, AT_B), Outcome::Refused(Refusal::Expired));
     let other = Proposal::Rehome { key: key(), session: SessionId(9), from: None, to: AGAIN };
-    assert_eq!(propose(&mut state, AGAIN.life, other), Outcome::Refused(Refusal::Superseded));
+    assert_eq!(propose(&mut state, AGAIN.incarnation, other), Outcome::Refused(Refusal::Superseded));
 }
 
 /// A node that stopped may have the session on its disk. That copy is outdated once the session was served elsewhere.
@@ -88,10 +92,10 @@ fn nobody_takes_a_session_from_a_connection() {
 fn what_a_node_had_before_the_session_was_served_elsewhere_counts_no_more() {
     let mut state = kept();
     state.apply(Command::Level { to: crate::level::Level::THIRD }, &mut Vec::new());
-    state.apply(Command::Expire { life: A }, &mut Vec::new());
+    state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
     claim(&mut state, B, 1);
-    state.apply(Command::Expire { life: B }, &mut Vec::new());
-    let last = Some(Home { life: B, worker: WorkerId(0) });
+    state.apply(Command::Expire { incarnation: B }, &mut Vec::new());
+    let last = Some(Home { incarnation: B, worker: WorkerId(0) });
     assert_eq!(homeless(&state), [(ID, last)], "the last home may have the queue on disk");
     assert_eq!(rehome(&mut state, Some(AT_A), AGAIN), Outcome::Kept { home: last });
     assert!(matches!(rehome(&mut state, last, AGAIN), Outcome::Moved { .. }));

@@ -6,18 +6,18 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::handle::Leave;
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(4) };
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(4) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 const ALL: Epoch = Epoch(u64::MAX);
 
 fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(7), client: "c".into() }
 }
 
-fn by(life: NodeLife, nonce: u64) -> Claimant {
-    Claimant { life, nonce: Nonce(nonce) }
+fn by(incarnation: Incarnation, nonce: u64) -> Claimant {
+    Claimant { incarnation, nonce: Nonce(nonce) }
 }
 
 fn claim(nonce: u64, heard: Epoch) -> Proposal {
@@ -32,15 +32,15 @@ fn abandon(nonce: u64) -> Proposal {
     Proposal::Abandon { key: key(), nonce: Nonce(nonce) }
 }
 
-fn run(state: &mut ShardState, life: NodeLife, number: u64, what: Proposal) -> (Outcome, Vec<Effect>) {
+fn run(state: &mut ShardState, incarnation: Incarnation, number: u64, what: Proposal) -> (Outcome, Vec<Effect>) {
     let mut out = Vec::new();
-    let numbered = Numbered { life, number: Sequence(number), what };
+    let numbered = Numbered { incarnation, number: Sequence(number), what };
     let outcome = state.apply(Command::Numbered(numbered), &mut out);
     (outcome, out)
 }
 
-fn outcome(state: &mut ShardState, life: NodeLife, number: u64, what: Proposal) -> Outcome {
-    run(state, life, number, what).0
+fn outcome(state: &mut ShardState, incarnation: Incarnation, number: u64, what: Proposal) -> Outcome {
+    run(state, incarnation, number, what).0
 }
 
 fn granted(epoch: u64) -> Outcome {
@@ -142,20 +142,20 @@ fn an_outdated_claim_costs_no_takeover() {
 }
 
 #[test]
-fn an_ended_life_leaves_nothing_and_its_successor_starts_anew() {
+fn an_ended_incarnation_leaves_nothing_and_its_successor_starts_anew() {
     let mut s = ShardState::default();
     outcome(&mut s, A, 1, Proposal::Nothing);
     outcome(&mut s, A, 2, Proposal::Nothing);
-    assert_eq!(s.view().lives.get(&A), Some(&1), "the shard must be told when it ends");
-    let reborn = NodeLife { incarnation: Incarnation(5), ..A };
+    assert_eq!(s.view().incarnations.get(&A), Some(&1), "the shard must be told when it ends");
+    let reborn = Incarnation { number: IncarnationNumber(5), ..A };
     assert_eq!(outcome(&mut s, reborn, 1, claim(1, ALL)), granted(1));
-    assert_eq!(s.view().lives.get(&A), None);
+    assert_eq!(s.view().incarnations.get(&A), None);
     assert_eq!(outcome(&mut s, A, 3, claim(9, ALL)), Outcome::Refused(Refusal::Expired));
-    s.apply(Command::Expire { life: reborn }, &mut Vec::new());
+    s.apply(Command::Expire { incarnation: reborn }, &mut Vec::new());
     while s.view().wants_ticks {
         s.apply(Command::Tick { by: B, millis: 0 }, &mut Vec::new());
     }
-    assert!(s.view().lives.is_empty());
+    assert!(s.view().incarnations.is_empty());
 }
 
 #[test]
@@ -286,14 +286,14 @@ fn a_snapshot_with_an_epoch_that_none_can_follow_is_refused() {
 #[test]
 fn clocks_that_leap_stop_shard_time_at_its_end() {
     let mut state = ShardState::default();
-    for life in [A, B] {
+    for incarnation in [A, B] {
         // Takeovers, so that the shard needs ticks.
         for nonce in 1..4 {
-            let claim = Command::Claim { key: key(), by: by(life, nonce), clean_start: true, session_expiry: 0 };
+            let claim = Command::Claim { key: key(), by: by(incarnation, nonce), clean_start: true, session_expiry: 0 };
             state.apply(claim, &mut Vec::new());
         }
         for millis in [0, u64::MAX] {
-            assert_eq!(state.apply(Command::Tick { by: life, millis }, &mut Vec::new()), Outcome::Done);
+            assert_eq!(state.apply(Command::Tick { by: incarnation, millis }, &mut Vec::new()), Outcome::Done);
         }
     }
 }

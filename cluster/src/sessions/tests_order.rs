@@ -4,19 +4,19 @@ use bytes::Bytes;
 
 use super::*;
 use crate::handle::{Keep, Leave};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
 use crate::level::Level;
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-const C: NodeLife = NodeLife { node: NodeId(3), incarnation: Incarnation(1) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+const C: Incarnation = Incarnation { node: NodeId(3), number: IncarnationNumber(1) };
 
 fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(7), client: "c".into() }
 }
 
-fn by(life: NodeLife) -> Claimant {
-    Claimant { life, nonce: Nonce(1) }
+fn by(incarnation: Incarnation) -> Claimant {
+    Claimant { incarnation, nonce: Nonce(1) }
 }
 
 struct Shard(ShardState, Vec<Effect>);
@@ -29,9 +29,9 @@ impl Shard {
     }
 
     /// The outcome, and the grants and refusals that the leader sends.
-    fn propose(&mut self, life: NodeLife, what: Proposal) -> (Outcome, Vec<Effect>) {
-        let number = self.0.streams.get(&life).copied().unwrap_or(Sequence(0)).next();
-        let outcome = self.0.apply(Command::Numbered(Numbered { life, number, what }), &mut self.1);
+    fn propose(&mut self, incarnation: Incarnation, what: Proposal) -> (Outcome, Vec<Effect>) {
+        let number = self.0.streams.get(&incarnation).copied().unwrap_or(Sequence(0)).next();
+        let outcome = self.0.apply(Command::Numbered(Numbered { incarnation, number, what }), &mut self.1);
         assert_eq!(
             ShardState::restore(&self.0.snapshot()).as_ref(),
             Ok(&self.0),
@@ -40,15 +40,18 @@ impl Shard {
         (outcome, std::mem::take(&mut self.1))
     }
 
-    fn claim(&mut self, life: NodeLife, clean_start: bool, delay: u32) -> (Outcome, Vec<Effect>) {
+    fn claim(&mut self, incarnation: Incarnation, clean_start: bool, delay: u32) -> (Outcome, Vec<Effect>) {
         let will = Some(Will { message: Bytes::from_static(b"offline"), delay });
         let (heard, session_expiry) = (Epoch(u64::MAX), if delay > 0 { 60 } else { 0 });
-        self.propose(life, Proposal::Claim { key: key(), nonce: Nonce(1), clean_start, session_expiry, heard, will })
+        self.propose(
+            incarnation,
+            Proposal::Claim { key: key(), nonce: Nonce(1), clean_start, session_expiry, heard, will },
+        )
     }
 
-    fn release(&mut self, life: NodeLife, epoch: u64, leave: Leave) -> Vec<Effect> {
+    fn release(&mut self, incarnation: Incarnation, epoch: u64, leave: Leave) -> Vec<Effect> {
         let what = Proposal::Release { key: key(), nonce: Nonce(1), epoch: Epoch(epoch), leave };
-        self.propose(life, what).1
+        self.propose(incarnation, what).1
     }
 
     fn published(&mut self, epoch: u64) -> Vec<Effect> {
@@ -62,12 +65,12 @@ fn granted(epoch: u64) -> Outcome {
     Outcome::Granted { epoch: Epoch(epoch), session_present: false }
 }
 
-fn grant(to: NodeLife, epoch: u64) -> Effect {
+fn grant(to: Incarnation, epoch: u64) -> Effect {
     Effect::Grant { key: key(), to: by(to), epoch: Epoch(epoch), session: None }
 }
 
-fn waits(life: NodeLife) -> Outcome {
-    Outcome::Waiting { holder: by(life) }
+fn waits(incarnation: Incarnation) -> Outcome {
+    Outcome::Waiting { holder: by(incarnation) }
 }
 
 #[test]
@@ -97,7 +100,7 @@ fn a_client_whose_node_died_serves_after_its_will() {
     let mut shard = Shard::at(Level::SECOND);
     shard.claim(A, true, 0);
     shard.claim(B, true, 0);
-    shard.0.apply(Command::Expire { life: A }, &mut shard.1);
+    shard.0.apply(Command::Expire { incarnation: A }, &mut shard.1);
     assert!(!shard.1.iter().any(|effect| matches!(effect, Effect::Grant { .. })), "{:?}", shard.1);
     shard.1.clear();
     let epoch = shard.0.holder(&key()).expect("it is next").epoch.0;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proptest::prelude::*;
 
 use super::*;
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce};
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -65,9 +65,9 @@ struct World {
 }
 
 impl World {
-    fn life(&self, node: u64) -> NodeLife {
-        let incarnation = Incarnation(1 + self.incarnation.get(&node).copied().unwrap_or(0));
-        NodeLife { node: NodeId(node), incarnation }
+    fn incarnation(&self, node: u64) -> Incarnation {
+        let incarnation = IncarnationNumber(1 + self.incarnation.get(&node).copied().unwrap_or(0));
+        Incarnation { node: NodeId(node), number: incarnation }
     }
 
     fn key(client: u8) -> ClaimKey {
@@ -77,7 +77,7 @@ impl World {
     fn take(&mut self, step: Step) {
         let command = match step {
             Step::Claim { client, node, nonce } => {
-                let by = Claimant { life: self.life(node), nonce: Nonce(nonce) };
+                let by = Claimant { incarnation: self.incarnation(node), nonce: Nonce(nonce) };
                 Command::Claim { key: Self::key(client), by, clean_start: false, session_expiry: 0 }
             }
             Step::Release { client } => {
@@ -89,17 +89,18 @@ impl World {
                 Some(command) => command.clone(),
                 None => return,
             },
-            Step::Abandon { client, node, nonce } => {
-                Command::Abandon { key: Self::key(client), by: Claimant { life: self.life(node), nonce: Nonce(nonce) } }
-            }
+            Step::Abandon { client, node, nonce } => Command::Abandon {
+                key: Self::key(client),
+                by: Claimant { incarnation: self.incarnation(node), nonce: Nonce(nonce) },
+            },
             Step::Expire { node } => {
-                let life = self.life(node);
+                let incarnation = self.incarnation(node);
                 *self.incarnation.entry(node).or_default() += 1;
-                Command::Expire { life }
+                Command::Expire { incarnation }
             }
             Step::Tick { node, by } => {
                 self.clock += by;
-                Command::Tick { by: self.life(node), millis: self.clock }
+                Command::Tick { by: self.incarnation(node), millis: self.clock }
             }
             Step::Reload => {
                 let bytes = self.state.snapshot();
@@ -136,14 +137,14 @@ impl World {
             (Command::Abandon { key, by } | Command::Release { key, by, .. }, _) => {
                 self.open.remove(&(key.clone(), *by));
             }
-            (Command::Expire { life }, _) => {
-                self.open.retain(|(_, by)| by.life.node != life.node || by.life.incarnation > life.incarnation)
-            }
+            (Command::Expire { incarnation }, _) => self.open.retain(|(_, by)| {
+                by.incarnation.node != incarnation.node || by.incarnation.number > incarnation.number
+            }),
             _ => {}
         }
         // A claim of a later incarnation ends the earlier ones.
         let state = &self.state;
-        self.open.retain(|(_, by)| !state.has_ended(by.life));
+        self.open.retain(|(_, by)| !state.has_ended(by.incarnation));
     }
 
     fn effect(&mut self, effect: &Effect) {

@@ -6,11 +6,11 @@ use super::durable::Session;
 use super::tick::Timer;
 use super::*;
 use crate::handle::{Keep, Leave};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence, SessionId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId};
 
-const A: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 
-const B: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 
 fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(7), client: "c".into() }
@@ -27,7 +27,7 @@ fn served() -> ShardState {
 
 fn propose(state: &mut ShardState, what: Proposal) {
     let number = state.streams.get(&A).copied().unwrap_or(Sequence(0)).next();
-    state.apply(Command::Numbered(Numbered { life: A, number, what }), &mut Vec::new());
+    state.apply(Command::Numbered(Numbered { incarnation: A, number, what }), &mut Vec::new());
 }
 
 fn release(state: &mut ShardState) {
@@ -107,18 +107,18 @@ fn a_queue_of_ends_without_sessions_comes_to_its_end() {
 /// incarnation ends its claims.
 fn waits_for_the_dead() -> ShardState {
     let mut state = served();
-    let by = Claimant { life: B, nonce: Nonce(2) };
+    let by = Claimant { incarnation: B, nonce: Nonce(2) };
     state.apply(Command::Claim { key: key(), by, clean_start: false, session_expiry: 60 }, &mut Vec::new());
-    state.expired.insert(A.node, A.incarnation);
+    state.expired.insert(A.node, A.number);
     restored(&state)
 }
 
 #[test]
 fn who_claims_what_one_waits_for_of_the_dead_leaves_nobody_waiting() {
     let mut state = waits_for_the_dead();
-    let by = Claimant { life: NodeLife { node: NodeId(3), ..B }, nonce: Nonce(3) };
+    let by = Claimant { incarnation: Incarnation { node: NodeId(3), ..B }, nonce: Nonce(3) };
     // Otherwise the claim would end earlier incarnations, which changes the record under test.
-    state.expired.insert(NodeId(3), Incarnation(0));
+    state.expired.insert(NodeId(3), IncarnationNumber(0));
     let claim = Command::Claim { key: key(), by, clean_start: false, session_expiry: 60 };
     assert!(matches!(state.apply(claim, &mut Vec::new()), Outcome::GrantedSession { .. }));
     assert_eq!(restored(&state), state, "derived fields are rebuilt");

@@ -3,11 +3,11 @@
 
 use super::*;
 use crate::handle::{Home, Keep, Leave, SessionGrant};
-use crate::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence, SessionId, WorkerId};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId};
 use crate::level::Level;
 
-const LIFE: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(3) };
-const HOME: Home = Home { life: LIFE, worker: WorkerId(14) };
+const INCARNATION: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(3) };
+const HOME: Home = Home { incarnation: INCARNATION, worker: WorkerId(14) };
 const NONCE: Nonce = Nonce(4);
 const EPOCH: Epoch = Epoch(13);
 
@@ -16,7 +16,7 @@ fn key() -> ClaimKey {
 }
 
 fn numbered(number: u64, what: Proposal) -> Numbered {
-    Numbered { life: LIFE, number: Sequence(number), what }
+    Numbered { incarnation: INCARNATION, number: Sequence(number), what }
 }
 
 fn claim() -> Proposal {
@@ -33,10 +33,10 @@ fn release(epoch: Epoch) -> Proposal {
 fn commands_keep_their_bytes() {
     let limits = ShardLimits { sessions: 6, filter_bytes: 8 };
     let commands: [(Command, &[u8]); 4] = [
-        (Command::Expire { life: LIFE }, &[1, 3, 2, 3]),
+        (Command::Expire { incarnation: INCARNATION }, &[1, 3, 2, 3]),
         (Command::Bounded(Bounded { numbered: numbered(5, Proposal::Nothing), limits }), &[1, 6, 2, 3, 5, 0, 6, 8]),
         (Command::Forget { broker: BrokerId(7) }, &[1, 7, 7]),
-        (Command::TickAfter { by: LIFE, millis: 9, timers_set: 10 }, &[1, 8, 2, 3, 9, 10]),
+        (Command::TickAfter { by: INCARNATION, millis: 9, timers_set: 10 }, &[1, 8, 2, 3, 9, 10]),
     ];
     let changes = vec![("f".into(), Some(1)), ("g".into(), None)];
     let proposals: [(Proposal, &[u8]); 9] = [
@@ -66,7 +66,7 @@ fn outcomes_keep_their_bytes() {
     let session = SessionGrant { id: SessionId(16), present: true, home: Some(HOME) };
     let outcomes: [(Outcome, &[u8]); 13] = [
         (Outcome::Granted { epoch: EPOCH, session_present: true }, &[1, 0, 13, 1]),
-        (Outcome::Waiting { holder: Claimant { life: LIFE, nonce: NONCE } }, &[1, 1, 2, 3, 4]),
+        (Outcome::Waiting { holder: Claimant { incarnation: INCARNATION, nonce: NONCE } }, &[1, 1, 2, 3, 4]),
         (Outcome::Refused(Refusal::Superseded), &[1, 2, 0]),
         (Outcome::Refused(Refusal::TooFast), &[1, 2, 1]),
         (Outcome::Refused(Refusal::Expired), &[1, 2, 2]),

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 pub use seal::{DatagramKey, SEAL_OVERHEAD};
 
 use crate::clock::SharedClock;
-use crate::ids::NodeLife;
+use crate::ids::Incarnation;
 use crate::membership::{BadCard, Member, Membership, NodeCard};
 use crate::net::{SharedDistances, SharedNet};
 use crate::rng::SharedRng;
@@ -26,8 +26,8 @@ const COMMANDS: usize = 64;
 /// What [`start`] needs to know.
 #[derive(Debug)]
 pub struct SwimConfig {
-    /// This life of this node.
-    pub life: NodeLife,
+    /// This incarnation of this node.
+    pub incarnation: Incarnation,
     /// Where the datagram socket is bound.
     pub bind: SocketAddr,
     /// Where others reach it; `None` takes the address that it got bound to.
@@ -138,7 +138,7 @@ pub async fn start(
     let socket = net.datagrams(config.bind).await?;
     let local = socket.local_addr()?;
     let address = config.advertised.unwrap_or(local);
-    let membership = Membership::new(config.life, address, config.card, rng.u64())?;
+    let membership = Membership::new(config.incarnation, address, config.card, rng.u64())?;
     let (list, watched) = watch::channel(membership.members().into());
     let (commands, inbox) = mpsc::channel(COMMANDS);
     let stats = Arc::new(SwimStats::default());

@@ -170,9 +170,11 @@ impl Task {
                 let now = self.outside.clock.now();
                 self.timers.insert((timer.at(now, after), self.scheduled), timer);
             }
-            Output::Up(life, address) => tracing::info!(%life, %address, "node {} is up", named(life.node)),
-            Output::Down(life) => tracing::info!(%life, "node {} is down", named(life.node)),
-            Output::Card(card) => tracing::debug!(life = %card.life, zone = card.zone, "card of a node"),
+            Output::Up(incarnation, address) => {
+                tracing::info!(%incarnation, %address, "node {} is up", named(incarnation.node))
+            }
+            Output::Down(incarnation) => tracing::info!(%incarnation, "node {} is down", named(incarnation.node)),
+            Output::Card(card) => tracing::debug!(incarnation = %card.incarnation, zone = card.zone, "card of a node"),
             Output::Probed(node, number) => {
                 self.outside.distances.lock().probed(self.outside.clock.now(), node, number)
             }

@@ -2,14 +2,14 @@ use std::sync::Arc;
 
 use super::*;
 use crate::clock::SystemClock;
-use crate::ids::{Incarnation, NodeId};
+use crate::ids::{IncarnationNumber, NodeId};
 use crate::membership::MemberState;
 use crate::net::{SharedDistances, TokioNet};
 use crate::rng::SystemRng;
 
 async fn node(id: u64, key: [u8; 32], seeds: Vec<SocketAddr>) -> Members {
     let config = SwimConfig {
-        life: NodeLife { node: NodeId(id), incarnation: Incarnation(1) },
+        incarnation: Incarnation { node: NodeId(id), number: IncarnationNumber(1) },
         bind: "127.0.0.1:0".parse().unwrap(),
         advertised: None,
         card: NodeCard { zone: format!("zone-{id}"), ..NodeCard::default() },
@@ -25,7 +25,7 @@ async fn until(node: &Members, holds: impl FnMut(&Arc<[Member]>) -> bool) {
 }
 
 fn is(list: &[Member], id: u64, state: MemberState) -> bool {
-    list.iter().any(|m| m.life.node == NodeId(id) && m.state == state)
+    list.iter().any(|m| m.incarnation.node == NodeId(id) && m.state == state)
 }
 
 #[tokio::test]

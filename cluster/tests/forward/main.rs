@@ -1,4 +1,4 @@
-//! Real `Forward`s over loopback TCP: streams that break, barriers, credit, lives that end.
+//! Real `Forward`s over loopback TCP: streams that break, barriers, credit, incarnations that end.
 #![allow(clippy::unwrap_used, missing_docs, reason = "a test may panic")]
 
 mod retained;
@@ -47,7 +47,7 @@ async fn batches_arrive_once_and_in_order_over_a_connection_that_breaks() {
         for worker in [W0, W1] {
             let mut batch = runs(format!("{i:08}").repeat(100));
             loop {
-                match a.forward.send(worker, b.life.node, batch) {
+                match a.forward.send(worker, b.incarnation.node, batch) {
                     Ok(seq) => break assert_eq!(seq, i),
                     Err((SendError::NoCredit, back)) => batch = back,
                     Err((SendError::NotLive, _)) => panic!("it is live"),
@@ -57,7 +57,7 @@ async fn batches_arrive_once_and_in_order_over_a_connection_that_breaks() {
         }
         if i % 500 == 0 {
             // Some of what follows the last cut has gone through, so each cut is of a stream that is up.
-            let most = |heard: &Heard| heard.accepted.get(&b.life.node) > Some(&(i - 400));
+            let most = |heard: &Heard| heard.accepted.get(&b.incarnation.node) > Some(&(i - 400));
             a.worker(W0).until("most is accepted", most).await;
             ab.cut();
         }
@@ -66,7 +66,7 @@ async fn batches_arrive_once_and_in_order_over_a_connection_that_breaks() {
         }
     }
     for worker in [W0, W1] {
-        let all = |heard: &Heard| heard.accepted.get(&b.life.node) == Some(&many);
+        let all = |heard: &Heard| heard.accepted.get(&b.incarnation.node) == Some(&many);
         a.worker(worker).until("all is accepted", all).await;
         let heard = b.worker(W0).heard.lock();
         let from: Vec<_> = heard.bodies.iter().filter(|(_, from, _, _)| *from == worker).collect();
@@ -84,12 +84,12 @@ async fn a_barrier_waits_for_every_worker_of_every_live_node() {
     let nodes = [Node::start(1, 1, 2), Node::start(2, 1, 2), Node::start(3, 1, 2)];
     let mut wires = Vec::new();
     for from in &nodes {
-        for to in nodes.iter().filter(|to| to.life != from.life) {
+        for to in nodes.iter().filter(|to| to.incarnation != from.incarnation) {
             wires.push(from.reach(to).await);
         }
     }
     for node in &nodes {
-        node.live(&nodes.iter().filter(|other| other.life != node.life).collect::<Vec<_>>());
+        node.live(&nodes.iter().filter(|other| other.incarnation != node.incarnation).collect::<Vec<_>>());
     }
     for node in &nodes {
         node.complete().await;
@@ -97,7 +97,7 @@ async fn a_barrier_waits_for_every_worker_of_every_live_node() {
     let [a, b, c] = &nodes;
     c.worker(W1).pause(true);
     a.forward.subscribe(W0, B, "t/#".into(), 5);
-    let of_a = (Holder::Peer(a.life.node), Arc::from("t/#"));
+    let of_a = (Holder::Peer(a.incarnation.node), Arc::from("t/#"));
     b.worker(W1).until("b knows", |heard| heard.view.contains(&of_a)).await;
     c.worker(W0).until("half of c knows", |heard| heard.view.contains(&of_a)).await;
     a.worker(W1).until("a knows", |heard| heard.view.contains(&(Holder::Worker(W0), Arc::from("t/#")))).await;
@@ -121,7 +121,7 @@ async fn interest_survives_a_broken_link_and_catches_up() {
     ab.set_down(true);
     a.forward.subscribe(W0, B, "new".into(), 3);
     a.forward.unsubscribe(W0, B, "gone".into());
-    let of_a = |filter: &str| (Holder::Peer(a.life.node), Arc::<str>::from(filter));
+    let of_a = |filter: &str| (Holder::Peer(a.incarnation.node), Arc::<str>::from(filter));
     assert!(b.worker(W0).heard.lock().view.contains(&of_a("old")), "what was known is kept");
     ab.set_down(false);
     let now = BTreeSet::from([of_a("new"), of_a("old")]);
@@ -136,7 +136,7 @@ async fn credit_ends_and_room_follows() {
     b.worker(W0).withholds.store(true, Ordering::Release);
     let body = Bytes::from(vec![b'0'; limits::FORWARD_BATCH_BYTES - 64]);
     let mut taken = 0;
-    while a.forward.send(W0, b.life.node, runs(body.clone())).is_ok() {
+    while a.forward.send(W0, b.incarnation.node, runs(body.clone())).is_ok() {
         taken += 1;
     }
     assert_eq!(taken, limits::FORWARD_WINDOW_BYTES / limits::FORWARD_BATCH_BYTES);
@@ -146,19 +146,19 @@ async fn credit_ends_and_room_follows() {
     let withheld = std::mem::take(&mut b.worker(W0).heard.lock().withheld);
     withheld.iter().rev().for_each(|batch| batch.receipt.done());
     a.worker(W0).until("there is room", |heard| heard.rooms == 1).await;
-    assert!(a.forward.send(W0, b.life.node, runs(body)).is_ok());
+    assert!(a.forward.send(W0, b.incarnation.node, runs(body)).is_ok());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_life_of_a_peer_starts_anew() {
+async fn a_new_incarnation_of_a_peer_starts_anew() {
     let (a, b, _ab, _ba) = pair(1).await;
-    assert_eq!(a.forward.send(W0, b.life.node, runs("00000001")), Ok(1));
+    assert_eq!(a.forward.send(W0, b.incarnation.node, runs("00000001")), Ok(1));
     let through = |seq| move |heard: &Heard| heard.accepted.get(&NodeId(2)) == Some(&seq);
     a.worker(W0).until("accepted at once, as nobody wants it", through(1)).await;
     b.subscribe(W0, "t", 1).await;
-    let old = b.life;
+    let old = b.incarnation;
     b.forward.stop();
-    assert_eq!(b.forward.send(W0, a.life.node, runs("x")).map_err(|(e, _)| e), Err(SendError::NotLive));
+    assert_eq!(b.forward.send(W0, a.incarnation.node, runs("x")).map_err(|(e, _)| e), Err(SendError::NotLive));
     assert_eq!(a.forward.send(W0, old.node, runs("00000002")), Ok(2));
 
     let b = Node::start(2, 2, 1);
@@ -167,16 +167,16 @@ async fn a_new_life_of_a_peer_starts_anew() {
     a.worker(W0).pause(true);
     a.live(&[&b]);
     assert_eq!(
-        a.forward.send(W0, b.life.node, runs("00000003")).map_err(|(e, _)| e),
+        a.forward.send(W0, b.incarnation.node, runs("00000003")).map_err(|(e, _)| e),
         Err(SendError::NotLive),
-        "the worker has not heard of the end of the former life"
+        "the worker has not heard of the end of the former incarnation"
     );
     a.worker(W0).pause(false);
-    a.worker(W0).until("the former life is over", |heard| heard.expired == [old] && heard.view.is_empty()).await;
+    a.worker(W0).until("the former incarnation is over", |heard| heard.expired == [old] && heard.view.is_empty()).await;
     b.complete().await;
     b.subscribe(W0, "t", 1).await;
-    assert_eq!(a.forward.send(W0, b.life.node, runs("00000004")), Ok(1));
-    a.worker(W0).until("the new life accepts", through(1)).await;
+    assert_eq!(a.forward.send(W0, b.incarnation.node, runs("00000004")), Ok(1));
+    a.worker(W0).until("the new incarnation accepts", through(1)).await;
     let bodies: Vec<_> =
         b.worker(W0).heard.lock().bodies.iter().map(|(_, _, seq, body)| (*seq, number(body))).collect();
     assert_eq!(bodies, [(1, 4)]);
@@ -203,7 +203,7 @@ async fn only_live_peers_that_are_who_they_say_are_heard() {
     };
     assert_eq!(call(None, good).await, Err(Code::PermissionDenied));
     assert_eq!(call(Some(NodeId(3)), good).await, Err(Code::PermissionDenied));
-    let me = Some(a.life.node);
+    let me = Some(a.incarnation.node);
     for version in [1, 9] {
         assert_eq!(call(me, Hello { version, ..good }).await, Err(Code::Unimplemented));
     }

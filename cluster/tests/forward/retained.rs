@@ -39,9 +39,9 @@ fn run(time: Time, topic: &str, body: Option<&str>) -> Run {
 /// What a worker of `node` does with a retained publish.
 fn publish(node: &Node, store: &Store, topic: &str, body: Option<&str>, to: &[&Node]) -> u64 {
     let run = run(store.next_time(), topic, body);
-    let (topic, record) = run.records(node.life.node).next().unwrap();
+    let (topic, record) = run.records(node.incarnation.node).next().unwrap();
     store.take(&[Write { broker: B, topic, record }], Source::Published, None, || {});
-    let sent = to.iter().map(|peer| node.forward.send(W0, peer.life.node, vec![run.clone()]).unwrap());
+    let sent = to.iter().map(|peer| node.forward.send(W0, peer.incarnation.node, vec![run.clone()]).unwrap());
     sent.last().unwrap_or(0)
 }
 
@@ -57,12 +57,12 @@ fn texts(pairs: &[(&str, &str)]) -> Vec<(String, Bytes)> {
 async fn connect(nodes: &[&Node]) -> Vec<Wire> {
     let mut wires = Vec::new();
     for from in nodes {
-        for to in nodes.iter().filter(|to| to.life != from.life) {
+        for to in nodes.iter().filter(|to| to.incarnation != from.incarnation) {
             wires.push(from.reach(to).await);
         }
     }
     for node in nodes {
-        node.live(&nodes.iter().filter(|other| other.life != node.life).copied().collect::<Vec<_>>());
+        node.live(&nodes.iter().filter(|other| other.incarnation != node.incarnation).copied().collect::<Vec<_>>());
     }
     wires
 }
@@ -87,7 +87,7 @@ async fn a_node_accepts_a_retained_publish_once_it_is_on_disk_whoever_wants_it()
     while two.totals().records < 2 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(a.worker(W0).heard.lock().accepted.get(&b.life.node), None, "its disk is full");
+    assert_eq!(a.worker(W0).heard.lock().accepted.get(&b.incarnation.node), None, "its disk is full");
     disk.set_capacity(None);
     a.worker(W0).until("it is accepted", |heard| heard.accepted.get(&NodeId(2)) == Some(&2)).await;
     two.close();
@@ -161,7 +161,7 @@ async fn nodes_whose_clocks_are_an_hour_apart_take_each_others_messages_at_once(
     assert!(!one.peers_refuse() && !two.peers_refuse());
     for (text, from, to, store) in [("x", &a, &b, &one), ("y", &b, &a, &two), ("z", &a, &b, &one)] {
         let seq = publish(from, store, "t", Some(text), &[to]);
-        from.worker(W0).until("it is taken", |heard| heard.accepted.get(&to.life.node) == Some(&seq)).await;
+        from.worker(W0).until("it is taken", |heard| heard.accepted.get(&to.incarnation.node) == Some(&seq)).await;
         assert_eq!((messages(&one), messages(&two)), (texts(&[("t", text)]), texts(&[("t", text)])));
     }
 }

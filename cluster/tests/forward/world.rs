@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::forward::{Forward, ForwardConfig, Service};
 use rookery_cluster::handle::{ClusterEvent, ForwardedBatch, Holder, InterestChange, WorkerPort};
-use rookery_cluster::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
+use rookery_cluster::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_endpoint, tune_server};
 use rookery_cluster::retained::store::Store;
 use tokio::net::{TcpListener, TcpStream};
@@ -31,10 +31,10 @@ pub const B: BrokerId = BrokerId(0xb << 100);
 #[derive(Default)]
 pub struct Heard {
     pub view: BTreeSet<(Holder, Arc<str>)>,
-    pub bodies: Vec<(NodeLife, WorkerId, u64, Bytes)>,
+    pub bodies: Vec<(Incarnation, WorkerId, u64, Bytes)>,
     pub accepted: BTreeMap<NodeId, u64>,
     pub rooms: usize,
-    pub expired: Vec<NodeLife>,
+    pub expired: Vec<Incarnation>,
     pub barriers: Vec<(u64, bool)>,
     pub complete: bool,
     pub keeps_all: bool,
@@ -202,7 +202,7 @@ impl PeerChannels for Peers {
 }
 
 pub struct Node {
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     pub forward: Forward,
     workers: Vec<Arc<Worker>>,
     peers: Arc<Peers>,
@@ -227,12 +227,12 @@ impl Node {
     }
 
     fn with(node: u64, incarnation: u64, workers: u16, retained: Option<Store>, clock: SharedClock) -> Self {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) };
+        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) };
         let (workers, events): (Vec<_>, Vec<_>) = (0..workers).map(|_| Worker::new()).unzip();
         let peers = Arc::new(Peers::default());
         let here = tokio::runtime::Handle::current();
         let (forward, service) = Forward::start(ForwardConfig {
-            own: life,
+            own: incarnation,
             workers: workers.iter().map(|w| Arc::new(Port(Arc::clone(w))) as Arc<dyn WorkerPort>).collect(),
             peers: Arc::clone(&peers) as Arc<dyn PeerChannels>,
             clock,
@@ -243,7 +243,7 @@ impl Node {
         for (id, (worker, events)) in workers.iter().zip(events).enumerate() {
             tokio::spawn(Arc::clone(worker).run(WorkerId(id as u16), forward.clone(), events));
         }
-        Self { life, forward, workers, peers, service }
+        Self { incarnation, forward, workers, peers, service }
     }
 
     /// A listener of this node on which everybody is `caller` (or nobody knows who).
@@ -261,16 +261,16 @@ impl Node {
 
     /// Lets this node reach `other`.
     pub async fn reach(&self, other: &Node) -> Wire {
-        let wire = Wire::to(other.listen(Some(self.life.node)).await).await;
-        self.peers.wires.lock().insert(other.life.node, wire.at);
+        let wire = Wire::to(other.listen(Some(self.incarnation.node)).await).await;
+        self.peers.wires.lock().insert(other.incarnation.node, wire.at);
         for purpose in [Purpose::Control, Purpose::Data] {
-            self.peers.reset(other.life.node, purpose);
+            self.peers.reset(other.incarnation.node, purpose);
         }
         wire
     }
 
     pub fn live(&self, others: &[&Node]) {
-        self.forward.set_live(others.iter().map(|o| (o.life.node, o.life.incarnation)).collect());
+        self.forward.set_live(others.iter().map(|o| (o.incarnation.node, o.incarnation.number)).collect());
     }
 
     pub fn worker(&self, id: WorkerId) -> &Worker {

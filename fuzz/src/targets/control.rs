@@ -3,7 +3,7 @@
 use prost::Message;
 use rookery_cluster::control::fuzz;
 use rookery_proto::control::{
-    DrainRequest, FetchSessionRequest, FetchSessionResponse, Life, Notice, NotifyRequest, Session,
+    DrainRequest, FetchSessionRequest, FetchSessionResponse, Incarnation, Notice, NotifyRequest, Session,
 };
 
 use super::{head, piece, pieces};
@@ -26,22 +26,29 @@ pub fn run(input: &[u8]) -> Result<(), String> {
 
 /// A message for each call.
 pub fn seeds() -> Vec<Vec<u8>> {
-    let (life, broker) = (Some(Life { node: 3, incarnation: 4 }), bytes::Bytes::from_static(&[7; 16]));
-    let session = Some(Session { id: 5, present: true, home: life, worker: 6 });
-    let notice =
-        |kind| Notice { to: life, nonce: 8, broker: broker.clone(), client: "c".into(), kind, epoch: 9, session };
+    let (incarnation, broker) = (Some(Incarnation { node: 3, number: 4 }), bytes::Bytes::from_static(&[7; 16]));
+    let session = Some(Session { id: 5, present: true, home: incarnation, worker: 6 });
+    let notice = |kind| Notice {
+        to: incarnation,
+        nonce: 8,
+        broker: broker.clone(),
+        client: "c".into(),
+        kind,
+        epoch: 9,
+        session,
+    };
     let notices = NotifyRequest { notices: (0..8).map(notice).collect() };
     let asked = FetchSessionRequest {
-        home: life,
+        home: incarnation,
         worker: 1,
         broker: broker.clone(),
         client: "c".into(),
         session: 5,
         take: true,
         epoch: 9,
-        by: life,
+        by: incarnation,
     };
-    let drain = DrainRequest { home: life, worker: 1, broker };
+    let drain = DrainRequest { home: incarnation, worker: 1, broker };
     // Two subscriptions as postcard encodes them, cut into pieces.
     let whole = b"\x02\x03a/#\x07\x01b\x01";
     let part = |kind, bytes: &'static [u8]| {

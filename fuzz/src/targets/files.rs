@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use rookery::node::founding::Founding;
+use rookery::lifecycle::founding::Founding;
 use rookery_cluster::clock::{Clock, Moment, UnixMillis};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::log::fuzz;

@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use rookery::listeners::websocket::websocket;
-use rookery_broker::core::Outbound;
+use rookery_broker::core::OutBuffer;
 use rookery_broker::transport::{Incoming, Read};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -39,7 +39,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     let (stream, _) = shaken.ok_or("no end of shaking hands")?.map_err(|why| format!("the request: {why:?}"))?;
     let mut incoming = Incoming::Ws(Box::new(stream));
     let mut brought = Brought::default();
-    let mut out = Outbound::default();
+    let mut out = OutBuffer::default();
     let mut buffer = [0; 16];
     for _ in 0..most {
         let _ = incoming.poll_write(&mut context, &mut out);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use rookery_cluster::ids::{Incarnation, NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, IncarnationNumber, NodeId};
 use rookery_cluster::join::JoinToken;
 use rookery_cluster::membership::{Input, MAX_DATAGRAM_BYTES, Membership, NodeCard, Output};
 
@@ -17,8 +17,8 @@ fn address(node: u64) -> SocketAddr {
 }
 
 fn node(node: u64) -> Membership {
-    let life = NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-    Membership::new(life, address(node), NodeCard::default(), node).expect("a small card")
+    let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(1) };
+    Membership::new(incarnation, address(node), NodeCard::default(), node).expect("a small card")
 }
 
 /// Datagrams, each with its length in front (2 bytes, big-endian). Whatever they contain, the node's own datagrams are
@@ -33,9 +33,11 @@ pub fn run(mut input: &[u8]) -> Result<(), String> {
         input = &rest[length..];
     }
     let members = it.members();
-    let twice = members.windows(2).any(|two| two[0].life.node >= two[1].life.node);
+    let twice = members.windows(2).any(|two| two[0].incarnation.node >= two[1].incarnation.node);
     ensure(!twice, || format!("members are not in order, each once: {members:?}"))?;
-    ensure(members.iter().any(|member| member.life.node == NodeId(1)), || format!("it is no member: {members:?}"))
+    ensure(members.iter().any(|member| member.incarnation.node == NodeId(1)), || {
+        format!("it is no member: {members:?}")
+    })
 }
 
 fn step(it: &mut Membership, input: Input) -> Result<(), String> {

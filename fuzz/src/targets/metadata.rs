@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, LogIndex, NamespaceId, NodeId, RequestId};
+use rookery_cluster::ids::{AccountId, BrokerId, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId};
 use rookery_cluster::metadata::{
     BrokerSettings, Command, CommandBody, Kid, Name, NewKey, NodeCard, Outcome, State, apply,
 };
@@ -47,7 +47,7 @@ fn history() -> Vec<Command> {
     let name = |text| Name::parse(text).expect("a name");
     let key = NewKey { kid: Kid::from("kid1"), public: [1; 32], sealed: vec![1].into() };
     let (settings, description) = (BrokerSettings::default(), "d".to_owned());
-    let (node, incarnation, card) = (NodeId(1), Incarnation(1), NodeCard::default());
+    let (node, incarnation, card) = (NodeId(1), IncarnationNumber(1), NodeCard::default());
     let bodies = [
         CommandBody::CreateAccount { id: account, name: "acme".into(), max_namespaces: 3 },
         CommandBody::CreateNamespace { id: namespace, account, name: name("ns"), description, max_brokers: 3 },

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rookery_broker::core::{Fetched, Input, Via};
 use rookery_broker::mqtt::codec::{Packet, Publish, QoS, Version};
 use rookery_cluster::handle::{FiringWill, Home, Run, SessionGrant};
-use rookery_cluster::ids::{Incarnation, NodeId, NodeLife, SessionId, WillName, WorkerId};
+use rookery_cluster::ids::{Incarnation, IncarnationNumber, NodeId, SessionId, WillName, WorkerId};
 use rookery_cluster::retained::Time;
 
 use super::head;
@@ -48,8 +48,8 @@ fn forwarded(world: &mut World, via: Via<'_>, body: Bytes) -> Result<(), String>
 }
 
 fn moved(world: &mut World, state: Bytes) -> Result<(), String> {
-    let life = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-    let home = Some(Home { life, worker: WorkerId(0) });
+    let incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+    let home = Some(Home { incarnation, worker: WorkerId(0) });
     world.grant_next(SessionGrant { id: SessionId(5), present: true, home }, Fetched::State(state));
     let conn = world.open();
     world.read(conn, LASTING)?;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rookery_cluster::handle::{Keep, Leave};
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, Nonce, Sequence};
+use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
 use rookery_cluster::sessions::{ClaimKey, Claimant, Command, Effect, Numbered, Outcome, Proposal, ShardState, Will};
 
 use super::ensure;
@@ -48,7 +48,7 @@ impl Machine for ShardState {
 }
 
 fn history() -> Vec<Command> {
-    let life = |node| NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
+    let incarnation = |node| Incarnation { node: NodeId(node), number: IncarnationNumber(1) };
     let key = |client: &str| ClaimKey { broker: BrokerId(9), client: client.into() };
     let will = || Some(Will { message: Bytes::from_static(b"gone"), delay: 1 });
     let claim = |client, nonce| Proposal::Claim {
@@ -73,15 +73,15 @@ fn history() -> Vec<Command> {
         Proposal::WillPublished { key: key("a"), epoch: Epoch(1) },
         Proposal::Nothing,
     ];
-    let numbered = (1..)
-        .zip(proposals)
-        .map(|(number, what)| Command::Numbered(Numbered { life: life(1), number: Sequence(number), what }));
+    let numbered = (1..).zip(proposals).map(|(number, what)| {
+        Command::Numbered(Numbered { incarnation: incarnation(1), number: Sequence(number), what })
+    });
     let mut all: Vec<Command> = numbered.collect();
-    let by = Claimant { life: life(2), nonce: Nonce(4) };
+    let by = Claimant { incarnation: incarnation(2), nonce: Nonce(4) };
     all.insert(3, Command::Claim { key: key("a"), by, clean_start: true, session_expiry: 0 });
-    all.push(Command::Tick { by: life(1), millis: 1000 });
-    all.push(Command::Tick { by: life(1), millis: 100_000 });
+    all.push(Command::Tick { by: incarnation(1), millis: 1000 });
+    all.push(Command::Tick { by: incarnation(1), millis: 100_000 });
     all.push(Command::Release { key: key("a"), by, epoch: Epoch(2) });
-    all.push(Command::Expire { life: life(1) });
+    all.push(Command::Expire { incarnation: incarnation(1) });
     all
 }

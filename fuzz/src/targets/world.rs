@@ -13,7 +13,7 @@ use rookery_broker::mqtt::codec::{
 };
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{ClaimEvent, Replicas, SessionAsked, SessionGrant, SubscriptionChanges};
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, NodeId, NodeLife, SessionId, WorkerId};
+use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
 use rookery_cluster::retained::{Record, Source, Stamp, Table, Time};
 use rookery_cluster::topics::Acl;
 
@@ -103,8 +103,8 @@ pub fn connect_bytes(version: Version, client: &str) -> Vec<u8> {
 impl World {
     /// A core with the canary connected.
     pub fn new() -> Result<Self, String> {
-        let life = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-        let core = Core::new(WorkerId(0), life, 7);
+        let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+        let core = Core::new(WorkerId(0), incarnation, 7);
         let canary = ConnKey { index: u32::MAX, generation: 0 };
         let now = Moment(Duration::from_secs(1));
         let mut world = Self {

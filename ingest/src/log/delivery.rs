@@ -17,7 +17,7 @@ use super::Log;
 use super::files::{SegmentId, Stage};
 use super::state::Sealed;
 use crate::record::Segment;
-use crate::render::{Marker, Object, Place};
+use crate::render::{KeyParts, Marker, Object};
 use crate::store::Store;
 use crate::view::View;
 
@@ -91,7 +91,7 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
         }
     };
     *opened = Some((record.clone(), store.clone()));
-    let places: Vec<Place> = batch.iter().map(|sealed| place(log, &record, sealed)).collect();
+    let places: Vec<KeyParts> = batch.iter().map(|sealed| place(log, &record, sealed)).collect();
     let uploads = batch.iter().zip(&places).map(|(sealed, place)| upload(log, &*store, sealed, place));
     for ((sealed, place), uploaded) in batch.iter().zip(&places).zip(join_all(uploads).await) {
         let uploaded = uploaded?;
@@ -103,19 +103,19 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
     Ok(())
 }
 
-fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> Place {
+fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> KeyParts {
     let mut base = format!("{}/node-{}/{}", log.shared.parts.region, id.node, id.epoch);
     if let Destination::Bucket(bucket) = &record.settings.destination
         && !bucket.prefix.is_empty()
     {
         base = format!("{}/{base}", bucket.prefix);
     }
-    Place { base, segment: format!("seg-{:08}", id.number) }
+    KeyParts { base, segment: format!("seg-{:08}", id.number) }
 }
 
 /// Stores all objects of a segment but its marker. The segment is read again for each view, so that a slow destination
 /// keeps no more in memory than the objects that are on their way.
-async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &Place) -> Result<Uploaded, String> {
+async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &KeyParts) -> Result<Uploaded, String> {
     // This file may be an older and shorter state of the segment that the marker describes.
     if sealed.is_inherited && request(log, store.has(place.marker())).await? {
         return Ok(Uploaded { marker: None, is_damaged: false });

@@ -23,12 +23,12 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{IngestId, NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
 use rookery_cluster::metadata::Ingest;
 use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SharedRng;
+use rookery_cluster::threads::LazyHandle;
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
-use tokio::runtime::Handle;
 
 use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
@@ -63,7 +63,7 @@ pub struct Parts {
     /// The rest of the node.
     pub node: Arc<dyn Node>,
     /// This run of the node.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// The first part of all keys after the prefix.
     pub region: String,
     /// The folder of the logs. It is created with the first frame.
@@ -79,7 +79,7 @@ pub struct Parts {
     /// The source of random bytes.
     pub rng: SharedRng,
     /// Runs the deliveries. They end with it.
-    pub runtime: Handle,
+    pub runtime: LazyHandle,
 }
 
 /// What all logs of a node use.

@@ -104,7 +104,8 @@ impl Log {
         let record = parts.node.ingest(id).or_else(|| state.plans.values().next_back().cloned());
         let record =
             record.ok_or_else(|| io::Error::other("the ingest was deleted, and its settings are not saved"))?;
-        state.doubted = found.damaged.into_iter().filter(|id| id.node == parts.life.node).map(|id| (id, 0)).collect();
+        state.doubted =
+            found.damaged.into_iter().filter(|id| id.node == parts.incarnation.node).map(|id| (id, 0)).collect();
         let log = Self::new(shared, record.clone(), state);
         // All are queued in the order of their markers before the delivery starts.
         for (id, stage) in found.segments {
@@ -114,7 +115,7 @@ impl Log {
                     let plan = state.plans.get(&revision).unwrap_or(&record).clone();
                     state.inherit(inherited(shared, id, stage, bytes, plan));
                 }),
-                _ if id.node == parts.life.node => log.adopt(id),
+                _ if id.node == parts.incarnation.node => log.adopt(id),
                 _ => log.update(|state| state.set_copy(id, Some(bytes))),
             }
         }
@@ -304,7 +305,7 @@ impl Log {
 }
 
 fn inherited(shared: &Shared, id: SegmentId, stage: Stage, bytes: u64, plan: Arc<Ingest>) -> Sealed {
-    let is_copied = plan.settings.replicated && id.node == shared.parts.life.node;
+    let is_copied = plan.settings.replicated && id.node == shared.parts.incarnation.node;
     Sealed { id, stage, bytes, plan, since: shared.parts.clock.now(), is_inherited: true, is_copied }
 }
 

@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// An epoch is the node's incarnation times this, plus a random number below it. The incarnation makes it grow, whatever
 /// the clock says and however old the data folder is. The random part keeps clusters and ingests apart that share a
 /// destination.
-const EPOCHS_A_LIFE: u64 = 1_000_000_000;
+const EPOCHS_PER_INCARNATION: u64 = 1_000_000_000;
 
 /// The segment that is being written.
 struct Open {
@@ -59,8 +59,13 @@ struct Writer<'a> {
 /// Writes until the log is closed.
 pub fn run(log: &Log) {
     let parts = &log.shared.parts;
-    let epoch = parts.life.incarnation.0.wrapping_mul(EPOCHS_A_LIFE).wrapping_add(parts.rng.u64() % EPOCHS_A_LIFE);
-    let next = SegmentId { ingest: log.id, node: parts.life.node, epoch, number: 0 };
+    let epoch = parts
+        .incarnation
+        .number
+        .0
+        .wrapping_mul(EPOCHS_PER_INCARNATION)
+        .wrapping_add(parts.rng.u64() % EPOCHS_PER_INCARNATION);
+    let next = SegmentId { ingest: log.id, node: parts.incarnation.node, epoch, number: 0 };
     let mut writer = Writer { log, parts, entries: VecDeque::new(), open: None, next, failed: Vec::new(), misses: 0 };
     while writer.turn() {}
     writer.seal();

@@ -1,7 +1,7 @@
 //! Definitions of views, and what the test that compares views with DuckDB does not cover.
 
 use proptest::prelude::*;
-use rookery_ingest::render::{MAX_PARTITIONS, Marker, Place};
+use rookery_ingest::render::{KeyParts, MAX_PARTITIONS, Marker};
 use rookery_ingest::sample::try_view;
 use rookery_ingest::view::View;
 use serde_json::{Value, json};
@@ -83,7 +83,7 @@ fn partitions_are_bounded_and_stay_in_their_folder() {
     let view = View::parse(&definition("{lit: true}", "boolean", by)).expect("is valid");
     let mut records = vec![json!("x".repeat(300)).to_string(), "\"../..\"".into(), "null".into()];
     records.extend((0..MAX_PARTITIONS).map(|n| n.to_string()));
-    let (place, segment) = (Place { base: "b".into(), segment: "s".into() }, segment(&records));
+    let (place, segment) = (KeyParts { base: "b".into(), segment: "s".into() }, segment(&records));
     let mut marker = Marker::new(&place, &segment);
     let objects = marker.add_view(&place, &segment, &view).expect("is converted");
     assert_eq!(marker.rows_and_dead_letters(), (MAX_PARTITIONS as u64, 3));

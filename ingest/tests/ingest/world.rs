@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
 use rookery_cluster::disk::MemDisk;
-use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, IngestId, NamespaceId, NodeId, NodeLife};
+use rookery_cluster::ids::{AccountId, BrokerId, Incarnation, IncarnationNumber, IngestId, NamespaceId, NodeId};
 use rookery_cluster::metadata::{Destination, Ingest, IngestSettings, Name};
 use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SystemRng;
@@ -41,7 +41,7 @@ pub struct Facts {
     /// These nodes store copies, but their answers are lost.
     pub mute: BTreeSet<NodeId>,
     logs: BTreeMap<NodeId, Weak<Logs>>,
-    lives: u64,
+    incarnations: u64,
 }
 
 #[derive(Clone)]
@@ -109,11 +109,11 @@ impl World {
     pub fn start_within(&self, node: u64, disk: &MemDisk, transfer_bytes: u64) -> Run {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("starts");
-        self.facts.lock().lives += 1;
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(self.facts.lock().lives) };
+        self.facts.lock().incarnations += 1;
+        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(self.facts.lock().incarnations) };
         let logs = Arc::new(Logs::start(Parts {
-            node: Arc::new(Seen { world: self.clone(), by: life.node }),
-            life,
+            node: Arc::new(Seen { world: self.clone(), by: incarnation.node }),
+            incarnation,
             region: "r".into(),
             folder: FOLDER.into(),
             backlog_bytes: 4096,
@@ -121,9 +121,9 @@ impl World {
             disk: Arc::new(disk.clone()),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),
-            runtime: runtime.handle().clone(),
+            runtime: runtime.handle().clone().into(),
         }));
-        self.facts.lock().logs.insert(life.node, Arc::downgrade(&logs));
+        self.facts.lock().logs.insert(incarnation.node, Arc::downgrade(&logs));
         Run { logs, runtime }
     }
 

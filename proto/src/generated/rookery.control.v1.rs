@@ -27,9 +27,9 @@ pub struct EndedSessionsResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountSubscribersRequest {
-    /// The caller's life. The call waits until this node knows of it.
+    /// The caller's incarnation. The call waits until this node knows of it.
     #[prost(message, optional, tag = "1")]
-    pub by: ::core::option::Option<Life>,
+    pub by: ::core::option::Option<Incarnation>,
     /// 16 bytes, big-endian.
     #[prost(bytes = "bytes", tag = "2")]
     pub broker: ::prost::bytes::Bytes,
@@ -57,14 +57,14 @@ pub struct OfferedSession {
     pub client: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub session: u64,
-    /// The life that has the session's state now.
+    /// The incarnation that has the session's state now.
     #[prost(message, optional, tag = "4")]
-    pub at: ::core::option::Option<Life>,
+    pub at: ::core::option::Option<Incarnation>,
     #[prost(uint32, tag = "5")]
     pub at_worker: u32,
     /// The session's home when that state was current.
     #[prost(message, optional, tag = "6")]
-    pub from: ::core::option::Option<Life>,
+    pub from: ::core::option::Option<Incarnation>,
     #[prost(uint32, tag = "7")]
     pub from_worker: u32,
     /// Set if a worker of the receiver is the home already, but has only the subscriptions.
@@ -79,9 +79,9 @@ pub struct OfferSessionsResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {
-    /// The life and the worker that keep the session.
+    /// The incarnation and the worker that keep the session.
     #[prost(message, optional, tag = "1")]
-    pub home: ::core::option::Option<Life>,
+    pub home: ::core::option::Option<Incarnation>,
     #[prost(uint32, tag = "2")]
     pub worker: u32,
     /// 16 bytes, big-endian.
@@ -90,15 +90,15 @@ pub struct DrainRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainResponse {
-    /// The life of the answering node.
+    /// The incarnation of the answering node.
     #[prost(message, optional, tag = "1")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchSessionRequest {
-    /// The life that keeps the session. Any other life of this node has nothing of it.
+    /// The incarnation that keeps the session. Any other incarnation of this node has nothing of it.
     #[prost(message, optional, tag = "1")]
-    pub home: ::core::option::Option<Life>,
+    pub home: ::core::option::Option<Incarnation>,
     #[prost(uint32, tag = "2")]
     pub worker: u32,
     /// 16 bytes, big-endian.
@@ -114,9 +114,9 @@ pub struct FetchSessionRequest {
     /// Epoch of the claim that asks. A home refuses claims older than the one it served last.
     #[prost(uint64, tag = "7")]
     pub epoch: u64,
-    /// The caller's life.
+    /// The caller's incarnation.
     #[prost(message, optional, tag = "8")]
-    pub by: ::core::option::Option<Life>,
+    pub by: ::core::option::Option<Incarnation>,
 }
 /// The answer in pieces, in order. A stream without pieces means that the session is not there.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -180,16 +180,16 @@ pub mod fetch_session_response {
 }
 /// One registration of a node with the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Life {
+pub struct Incarnation {
     #[prost(uint64, tag = "1")]
     pub node: u64,
     #[prost(uint64, tag = "2")]
-    pub incarnation: u64,
+    pub number: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RenewLeaseRequest {
     #[prost(message, optional, tag = "1")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
     /// Whether the caller's disk does not finish a write, so that others should not wait for it.
     #[prost(bool, tag = "2")]
     pub disk_hangs: bool,
@@ -260,7 +260,7 @@ pub struct NotifyRequest {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Notice {
     #[prost(message, optional, tag = "1")]
-    pub to: ::core::option::Option<Life>,
+    pub to: ::core::option::Option<Incarnation>,
     #[prost(uint64, tag = "2")]
     pub nonce: u64,
     /// 16 bytes, big-endian.
@@ -344,10 +344,10 @@ pub struct Session {
     /// Whether the session existed before.
     #[prost(bool, tag = "2")]
     pub present: bool,
-    /// The life that keeps the session's queue; absent if none does.
+    /// The incarnation that keeps the session's queue; absent if none does.
     #[prost(message, optional, tag = "3")]
-    pub home: ::core::option::Option<Life>,
-    /// The worker of that life.
+    pub home: ::core::option::Option<Incarnation>,
+    /// The worker of that incarnation.
     #[prost(uint32, tag = "4")]
     pub worker: u32,
 }
@@ -356,7 +356,7 @@ pub struct NotifyResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportStuckRequest {
     #[prost(message, optional, tag = "1")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportStuckResponse {}
@@ -367,9 +367,9 @@ pub struct WaitAppliedRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WaitAppliedResponse {
-    /// The life of the answering node.
+    /// The incarnation of the answering node.
     #[prost(message, optional, tag = "1")]
-    pub life: ::core::option::Option<Life>,
+    pub incarnation: ::core::option::Option<Incarnation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {

@@ -5,12 +5,12 @@ pub struct Hello {
     /// Version of the messages that follow. An unknown version is refused.
     #[prost(uint32, tag = "1")]
     pub version: u32,
-    /// The life of the origin.
+    /// The incarnation of the origin.
     #[prost(uint64, tag = "2")]
     pub node: u64,
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
-    /// The life that the origin wants to call. Any other life refuses.
+    /// The incarnation that the origin wants to call. Any other incarnation refuses.
     #[prost(uint64, tag = "4")]
     pub target_node: u64,
     #[prost(uint64, tag = "5")]
@@ -206,7 +206,7 @@ pub mod interest_request {
 /// A part of message number `seq`. The message takes effect when its last part has arrived.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InterestPart {
-    /// Numbers have no gaps and continue over all calls between the same two lives.
+    /// Numbers have no gaps and continue over all calls between the same two incarnations.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
     /// Whether the message has all filters of the origin (always so for the first message of a call), or only what changed
@@ -327,7 +327,7 @@ pub mod forward_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Publishes of one worker of the origin, in order. There is one call at a time for each life and worker of the
+        /// Publishes of one worker of the origin, in order. There is one call at a time for each incarnation and worker of the
         /// origin; a newer call replaces an older one.
         pub async fn data(
             &mut self,
@@ -453,7 +453,7 @@ pub mod forward_server {
             >
             + std::marker::Send
             + 'static;
-        /// Publishes of one worker of the origin, in order. There is one call at a time for each life and worker of the
+        /// Publishes of one worker of the origin, in order. There is one call at a time for each incarnation and worker of the
         /// origin; a newer call replaces an older one.
         async fn data(
             &self,

@@ -76,7 +76,7 @@ pub enum CallKind {
     ReadIndex = 6,
     /// Lists the groups that the sender leads; replaces a heartbeat for each group. The call's group is 0xffffffff, so
     /// that a version that does not know this call answers NO_GROUP.
-    Beat = 7,
+    NodeHeartbeat = 7,
 }
 impl CallKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -92,7 +92,7 @@ impl CallKind {
             Self::TransferLeader => "CALL_KIND_TRANSFER_LEADER",
             Self::Propose => "CALL_KIND_PROPOSE",
             Self::ReadIndex => "CALL_KIND_READ_INDEX",
-            Self::Beat => "CALL_KIND_BEAT",
+            Self::NodeHeartbeat => "CALL_KIND_NODE_HEARTBEAT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -105,7 +105,7 @@ impl CallKind {
             "CALL_KIND_TRANSFER_LEADER" => Some(Self::TransferLeader),
             "CALL_KIND_PROPOSE" => Some(Self::Propose),
             "CALL_KIND_READ_INDEX" => Some(Self::ReadIndex),
-            "CALL_KIND_BEAT" => Some(Self::Beat),
+            "CALL_KIND_NODE_HEARTBEAT" => Some(Self::NodeHeartbeat),
             _ => None,
         }
     }

@@ -4,7 +4,7 @@ use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::HubHandler;
 
 use crate::api::page::Listed;
-use crate::hubs::Refusal;
+use crate::features::hubs::Refusal;
 use crate::outbound::without_secrets;
 
 /// The answer to an action on hubs.

@@ -158,7 +158,7 @@ fn ca_hash(state: &State) -> Result<CaHash, ApiError> {
 }
 
 fn view(node: &NodeRecord, leaving: bool, seen: &[Member], metadata: &GroupStatus) -> MemberView {
-    let member = seen.iter().find(|member| member.life == node.life());
+    let member = seen.iter().find(|member| member.incarnation == node.incarnation());
     MemberView {
         id: node.id,
         name: node.name.clone(),

@@ -124,7 +124,7 @@ impl Seen<'_> {
         if self.reports.get(&node).is_some_and(Option::is_some) {
             return Some(MemberState::Up);
         }
-        self.members.iter().find(|member| member.life.node == node).map(|member| member.state)
+        self.members.iter().find(|member| member.incarnation.node == node).map(|member| member.state)
     }
 
     fn names(&self, nodes: &[NodeId]) -> String {

@@ -17,7 +17,7 @@ use crate::api::action::{HubAction, HubRef};
 use crate::api::error::ApiError;
 use crate::api::reply::{HubReply, HubToken, HubView, RefusalView, Reply};
 use crate::auth::{access_key, generate_key, new_access_key, outdated_access_keys};
-use crate::hubs::{ask_for_refusals, endpoint, refusals_in};
+use crate::features::hubs::{ask_for_refusals, endpoint, refusals_in};
 
 impl<'a> Caller<'a> {
     /// The namespace that the caller names. Without a name: the only one that has the hub, or for a new hub the only one.

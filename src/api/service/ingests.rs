@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use rookery_cluster::blocking::run_blocking;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::heavy::heavy;
 use rookery_cluster::ids::{BrokerId, IngestId, NodeId};
 use rookery_cluster::metadata::{
     CommandBody, Ingest, IngestChange, IngestPatch, IngestSettings, Name, NewIngestKey, Position, SealingKeyId, State,
@@ -58,7 +58,7 @@ impl Service {
         let change = match action {
             IngestAction::Create(fields) => return self.create_ingest(caller, broker, name, *fields).await,
             IngestAction::Describe => return Ok(self.describe_ingest(state, found()?).await),
-            IngestAction::ListKeys => return heavy(|| list_keys(caller, found()?)),
+            IngestAction::ListKeys => return run_blocking(|| list_keys(caller, found()?)),
             IngestAction::CreateKey(fields) => return self.create_ingest_key(caller, found()?, fields).await,
             IngestAction::Delete => {
                 return self
@@ -66,7 +66,7 @@ impl Service {
                     .await;
             }
             IngestAction::DeleteKey(key) => {
-                return self.restrict(caller, |_| heavy(|| key_deletion(state, found()?, key.0.trim()))).await;
+                return self.restrict(caller, |_| run_blocking(|| key_deletion(state, found()?, key.0.trim()))).await;
             }
             IngestAction::Update(fields) => {
                 let id = found()?.id;

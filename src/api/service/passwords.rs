@@ -1,6 +1,6 @@
 //! Actions on the credentials that the cluster stores.
 
-use rookery_cluster::heavy::heavy;
+use rookery_cluster::blocking::run_blocking;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{CommandBody, State, StoredKind, TextHash};
 
@@ -70,7 +70,7 @@ impl Service {
         let (mut found, mut missing) = (Vec::new(), Vec::new());
         if caller.request.is_none_or(|request| caller.state.outcome_of(request).is_none()) {
             let id = caller.broker(caller.state, broker)?.1.id;
-            let (hashes, unknown) = heavy(|| stored_named(caller.state, id, named));
+            let (hashes, unknown) = run_blocking(|| stored_named(caller.state, id, named));
             (found, missing) = (hashes.into_iter().collect(), unknown);
         }
         let command = |state: &State, hashes: &[TextHash]| {

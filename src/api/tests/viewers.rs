@@ -8,7 +8,7 @@ use super::*;
 use crate::api::action::{DestinationFields, Hidden, IngestAction, IngestFields};
 use crate::api::logins::LoginView;
 use crate::api::reply::{HubReply, IngestReply, RefusalView};
-use crate::hubs::Refusal;
+use crate::features::hubs::Refusal;
 
 const SECRET: &str = "s3cret";
 

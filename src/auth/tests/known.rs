@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_cluster::topics::Acl;
 
 use super::*;
-use crate::auth::cache::{Cache, GENERATION, GENERATION_BYTES, Genuine};
+use crate::auth::cache::{Cache, GENERATION, GENERATION_BYTES, Signed};
 
 fn recognise(world: &World, expected: Option<BrokerId>, token: &str, now: UnixMillis) -> Option<Verified> {
     world.verifier.recognise(&world.state, expected, token, now, || false)
@@ -82,10 +82,10 @@ fn hash(n: usize) -> [u8; 32] {
 fn the_memory_of_tokens_is_bounded_by_their_number() {
     let world = World::new();
     let verified = world.verify(None, &world.one(A, None).token).unwrap();
-    let genuine = Arc::new(Genuine { verified, not_before: None });
+    let signed = Arc::new(Signed { verified, not_before: None });
     let mut cache = Cache::default();
     for n in 0..5 * GENERATION {
-        cache.insert(hash(n), genuine.clone());
+        cache.insert(hash(n), signed.clone());
         assert!(cache.get(&hash(0)).is_some(), "what is used stays");
         assert!(cache.size().0 <= 2 * GENERATION);
     }
@@ -98,13 +98,13 @@ fn the_memory_of_tokens_is_bounded_by_their_bytes() {
     let filters: Vec<String> = (0..64).map(|n| format!("{n}/{}", "x".repeat(60_000))).collect();
     let acl = Arc::new(Acl::new(&filters, &[], "c").unwrap());
     let verified = Verified { acl, ..world.verify(None, &world.one(A, None).token).unwrap() };
-    let genuine = Arc::new(Genuine { verified, not_before: None });
+    let signed = Arc::new(Signed { verified, not_before: None });
     let mut cache = Cache::default();
     for n in 0..20 {
-        cache.insert(hash(n), genuine.clone());
-        cache.insert(hash(n), genuine.clone());
+        cache.insert(hash(n), signed.clone());
+        cache.insert(hash(n), signed.clone());
         let (count, bytes) = cache.size();
-        assert!(bytes <= 2 * GENERATION_BYTES && bytes == count * genuine.bytes(), "{count} of {bytes} bytes");
+        assert!(bytes <= 2 * GENERATION_BYTES && bytes == count * signed.bytes(), "{count} of {bytes} bytes");
     }
     assert!(cache.get(&hash(19)).is_some() && cache.get(&hash(0)).is_none());
 }

@@ -115,17 +115,17 @@ fn a_token_is_one_brokers() {
 fn the_algorithm_is_the_keys_never_the_tokens() {
     let world = World::new();
     let kid = world.active_key(A).kid;
-    let genuine = forge(&world, A, &header(&world, A), &claims());
-    assert!(world.verify(None, &genuine).is_ok());
+    let signed = forge(&world, A, &header(&world, A), &claims());
+    assert!(world.verify(None, &signed).is_ok());
     let unsigned = |alg: &str| {
         let token = forge(&world, A, &json!({"alg": alg, "kid": kid.as_str()}), &claims());
         let (message, _) = token.rsplit_once('.').unwrap();
         (format!("{message}."), message.to_owned(), token)
     };
     for alg in ["none", "None", "HS256", "HS512", "RS256", "ES256", "Ed25519", ""] {
-        let (without, message, with_genuine_signature) = unsigned(alg);
+        let (without, message, with_valid_signature) = unsigned(alg);
         assert!(matches!(world.verify(None, &without), Err(Denied::Malformed(_))), "{alg}");
-        assert!(matches!(world.verify(None, &with_genuine_signature), Err(Denied::Malformed(_))), "{alg}");
+        assert!(matches!(world.verify(None, &with_valid_signature), Err(Denied::Malformed(_))), "{alg}");
         // A classic attack: the public key is used as the secret of an HMAC.
         let public = world.state.broker(A).unwrap().active_key().unwrap().public;
         let secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &public);
@@ -137,8 +137,8 @@ fn the_algorithm_is_the_keys_never_the_tokens() {
 #[test]
 fn what_is_no_token_is_refused() {
     let world = World::new();
-    let genuine = world.one(A, None).token;
-    let (message, signature) = genuine.rsplit_once('.').unwrap();
+    let signed = world.one(A, None).token;
+    let (message, signature) = signed.rsplit_once('.').unwrap();
     assert_eq!(world.verify(None, ""), Err(Denied::Missing));
     assert_eq!(world.verify(None, &"a".repeat(MAX_TOKEN_BYTES + 1)), Err(Denied::TooLong(MAX_TOKEN_BYTES + 1)));
     for text in ["a", &"a".repeat(MAX_TOKEN_BYTES)] {

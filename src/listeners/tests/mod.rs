@@ -22,7 +22,7 @@ use rookery_broker::mqtt::codec::{Connect, Packet, Publish, ReasonCode, Version,
 use rookery_broker::{Accountant, Mail, Stop, Worker, WorkerConfig};
 use rookery_cluster::clock::{Clock, SystemClock};
 use rookery_cluster::handle::ClusterEvent;
-use rookery_cluster::ids::{ClusterId, Incarnation, NodeId, NodeLife, WorkerId};
+use rookery_cluster::ids::{ClusterId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_cluster::net::Stream;
 use rookery_cluster::pki::{ClusterCa, DynamicResolver, NameVerdict};
 use rookery_cluster::rng::SystemRng;
@@ -110,7 +110,7 @@ impl World {
         let start = |id| {
             let config = WorkerConfig {
                 id: WorkerId(id),
-                life: NodeLife { node: NodeId(1), incarnation: Incarnation(1) },
+                incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) },
                 services: fake.clone(),
                 mailboxes: mailboxes.clone(),
                 clock: Arc::new(SystemClock),

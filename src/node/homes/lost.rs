@@ -52,7 +52,7 @@ pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
 
 /// The session shards of which this node has a replica.
 fn shards_here(services: &NodeServices) -> Vec<GroupId> {
-    let (view, own) = (services.metadata.view(), services.life().map(|life| life.node));
+    let (view, own) = (services.metadata.view(), services.incarnation().map(|incarnation| incarnation.node));
     let here = |replicas: &[NodeId]| own.is_some_and(|own| replicas.contains(&own));
     let all = view.all_replicas().iter().filter(|(group, replicas)| **group != GroupId::METADATA && here(replicas));
     all.map(|(group, _)| *group).collect()

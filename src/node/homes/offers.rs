@@ -37,7 +37,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(1);
 /// Sessions in one call.
 const IN_ONE_CALL: usize = 32;
 const CALLS: usize = 8;
-/// How long a call may take: it needs one barrier and two fences.
+/// How long a call may take: it needs one barrier and two drains.
 const CALL: Duration = Duration::from_secs(3);
 /// Pause between two checks whether a session has left.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -49,8 +49,8 @@ pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: Reason
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::CloseAll { reason }));
     let _ = tokio::time::timeout(REPORTED_WITHIN, reported(services)).await;
     let state = services.metadata.view();
-    let Some(life) = services.life().filter(|_| state.level() >= Level::THIRD) else { return };
-    let others: Vec<NodeId> = state.live_set().keys().copied().filter(|node| *node != life.node).collect();
+    let Some(incarnation) = services.incarnation().filter(|_| state.level() >= Level::THIRD) else { return };
+    let others: Vec<NodeId> = state.live_set().keys().copied().filter(|node| *node != incarnation.node).collect();
     if others.is_empty() || kept(services).await.is_empty() {
         return;
     }
@@ -87,7 +87,7 @@ async fn kept(services: &NodeServices) -> Vec<(WorkerId, KeptSession)> {
 }
 
 async fn hand_over(services: &Arc<NodeServices>, others: &[NodeId], all: Vec<(WorkerId, KeptSession)>) {
-    let Some(life) = services.life() else { return };
+    let Some(incarnation) = services.incarnation() else { return };
     let (mut calls, mut refuse) = (JoinSet::new(), BTreeSet::new());
     for (at, some) in all.chunks(IN_ONE_CALL).enumerate() {
         while calls.len() >= CALLS {
@@ -96,7 +96,7 @@ async fn hand_over(services: &Arc<NodeServices>, others: &[NodeId], all: Vec<(Wo
         let takers: Vec<NodeId> = others.iter().copied().filter(|node| !refuse.contains(node)).collect();
         let Some(to) = takers.get(at % takers.len().max(1)).copied() else { break };
         let offer = |(worker, session): &(WorkerId, KeptSession)| {
-            let home = Home { life, worker: *worker };
+            let home = Home { incarnation, worker: *worker };
             SessionOffer { session: session.clone(), at: home, from: home, to: None }
         };
         let (services, offers) = (services.clone(), some.iter().map(offer).collect());
@@ -133,13 +133,15 @@ fn describes(offer: &SessionOffer) -> SessionAsked {
 
 /// Handles an offer from another node. Returns whether this node keeps the session from now on.
 pub(in super::super) async fn offered(services: Arc<NodeServices>, offer: SessionOffer) -> bool {
-    let Some(life) = services.life().filter(|_| !services.stops.load(Ordering::Relaxed)) else { return false };
+    let Some(incarnation) = services.incarnation().filter(|_| !services.stops.load(Ordering::Relaxed)) else {
+        return false;
+    };
     if let Some(worker) = offer.to {
         let Some(mailbox) = services.mailboxes().get(usize::from(worker.0)) else { return false };
         return mailbox.ask(|answer| Mail::Offered { offer, answer }).await == Ok(true);
     }
     let worker = super::worker_for(&services, &offer.session);
-    let here = Home { life, worker };
+    let here = Home { incarnation, worker };
     let Fetched::Described(subscriptions) = fetched(&services, here, offer.at, describes(&offer)).await else {
         return false;
     };

@@ -10,7 +10,7 @@ use rookery_broker::core::Whereabouts;
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::disk::{SharedDisk, SystemDisk};
 use rookery_cluster::handle::{Home, KeptSession, SavedSession};
-use rookery_cluster::ids::{NodeLife, WorkerId};
+use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::metadata::Level;
 use rookery_cluster::saved::{Saved, SavedBy, Saving};
 use tokio::task::{JoinError, JoinSet};
@@ -33,8 +33,8 @@ impl SessionSaver {
     /// Starts a file in the data folder `data`.
     pub fn begin(services: &NodeServices, data: &Path) -> Self {
         let known = services.metadata.view().level() >= Level::THIRD;
-        let Some(life) = services.life().filter(|_| known) else { return Self(None) };
-        let by = SavedBy { life, at: services.clock.wall() };
+        let Some(incarnation) = services.incarnation().filter(|_| known) else { return Self(None) };
+        let by = SavedBy { incarnation, at: services.clock.wall() };
         match Saving::begin(disk(), data, by) {
             Ok(saving) => Self(Some(Arc::new(saving))),
             Err(error) => {
@@ -83,7 +83,7 @@ pub(in super::super) async fn take_up(services: &Arc<NodeServices>, data: &Path)
             return tracing::error!(%error, "saved sessions cannot be read: messages that were queued in them are lost");
         }
     };
-    let SavedBy { life, at } = saved.by();
+    let SavedBy { incarnation, at } = saved.by();
     let away = Duration::from_millis(services.clock.wall().0.saturating_sub(at.0));
     let (mut found, mut coming) = (Found::default(), JoinSet::new());
     let mut rest = Some(saved);
@@ -94,7 +94,7 @@ pub(in super::super) async fn take_up(services: &Arc<NodeServices>, data: &Path)
             while coming.len() >= AT_ONCE {
                 found.count(coming.join_next().await);
             }
-            coming.spawn(take_up_one(services.clone(), session, life, away));
+            coming.spawn(take_up_one(services.clone(), session, incarnation, away));
         }
     }
     while let Some(done) = coming.join_next().await {
@@ -152,10 +152,15 @@ fn read(mut saved: Saved) -> (Vec<SavedSession>, Option<Saved>) {
     (part, Some(saved))
 }
 
-async fn take_up_one(services: Arc<NodeServices>, saved: SavedSession, life: NodeLife, away: Duration) -> Rehomed {
+async fn take_up_one(
+    services: Arc<NodeServices>,
+    saved: SavedSession,
+    incarnation: Incarnation,
+    away: Duration,
+) -> Rehomed {
     let SavedSession { broker, client, session, worker, subscriptions, state } = saved;
     let at = WorkerId(worker.0 % services.mailboxes().len() as u16);
     let session = KeptSession { broker, client, session };
-    let (state, from) = (Whereabouts::Here(state, away), Some(Home { life, worker }));
+    let (state, from) = (Whereabouts::Here(state, away), Some(Home { incarnation, worker }));
     take_in(&services, at, Coming { session, subscriptions, state, from }).await
 }

@@ -8,9 +8,8 @@ use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::ids::{BrokerId, NodeId};
 
 use super::NodeServices;
+use crate::admission::{settings_of, still_admits};
 use crate::auth::Denied;
-use crate::node::admission::still_admits;
-use crate::node::limits::settings_of;
 
 /// Most nodes in a Server Reference.
 const REFERENCES: usize = 8;
@@ -18,7 +17,7 @@ const REFERENCES: usize = 8;
 impl View for NodeServices {
     fn elsewhere(&self, transport: Transport) -> Option<String> {
         let state = self.metadata.view();
-        let own = self.life().map(|life| life.node);
+        let own = self.incarnation().map(|incarnation| incarnation.node);
         let others = state.live_set().keys().filter(|node| Some(**node) != own).filter_map(|node| state.node(*node));
         let addresses = others.map(|record| {
             let at = &record.card.addresses;
@@ -37,10 +36,7 @@ impl View for NodeServices {
     }
 
     fn serving_until(&self) -> Moment {
-        // The order matters: a lease is granted after its life is known. The workers serve under one life. The lease of
-        // the next life is not theirs, and their claims are void by then (R3).
-        let until = self.lease.serving_until();
-        if self.lease.life().as_ref() == self.life.get() { until } else { Moment::default() }
+        self.lease.serving_until_as(self.incarnation())
     }
 
     fn wall(&self) -> UnixMillis {

@@ -8,7 +8,7 @@ use crate::world::World;
 
 impl World {
     pub fn p02_check(&mut self) {
-        let suspects = self.socks.ids(|sock| sock.served && sock.life.is_some());
+        let suspects = self.socks.ids(|sock| sock.served && sock.incarnation.is_some());
         for id in suspects {
             let jti = self.socks.get(id).jti.clone();
             if self.oracle.revoked.contains(&jti) && self.serving(id) {

@@ -17,7 +17,7 @@ use crate::world::World;
 impl World {
     pub fn p03_check(&mut self) {
         let mut by_client: BTreeMap<std::sync::Arc<str>, Vec<SockId>> = BTreeMap::new();
-        for (id, sock) in self.socks.iter().filter(|(_, sock)| sock.served && sock.life.is_some()) {
+        for (id, sock) in self.socks.iter().filter(|(_, sock)| sock.served && sock.incarnation.is_some()) {
             by_client.entry(sock.client.clone()).or_default().push(id);
         }
         for (client, socks) in by_client.into_iter().filter(|(_, socks)| socks.len() > 1) {
@@ -34,9 +34,9 @@ impl World {
         let client = self.socks.get(new).client.clone();
         for old in self.socks.of(&client) {
             let sock = self.socks.get(old);
-            let (Some(since), Some(life)) = (sock.owes_8e, sock.life) else { continue };
-            let waited = self.local(life.node).since(since);
-            if waited < RELEASE_FLUSH && self.lease_holds(life.node) {
+            let (Some(since), Some(incarnation)) = (sock.owes_8e, sock.incarnation) else { continue };
+            let waited = self.local(incarnation.node).since(since);
+            if waited < RELEASE_FLUSH && self.lease_holds(incarnation.node) {
                 self.broken(format!("P3: connection {new} has its CONNACK before connection {old} was sent 0x8E"));
             }
         }

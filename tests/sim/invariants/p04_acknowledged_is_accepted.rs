@@ -7,17 +7,17 @@
 //! (R8): the simulated bounds are never met.
 
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_cluster::ids::NodeLife;
+use rookery_cluster::ids::Incarnation;
 
 use crate::client::SockId;
 use crate::oracle::MsgId;
 use crate::world::World;
 
 impl World {
-    /// The core of `life` wrote a PUBACK for `msg`.
-    pub fn p04_check(&mut self, life: NodeLife, msg: MsgId, reason: ReasonCode) {
-        if !self.lease_holds(life.node) {
-            self.broken(format!("P4: message {msg} is acknowledged by {life}, whose lease is over"));
+    /// The core of `incarnation` wrote a PUBACK for `msg`.
+    pub fn p04_check(&mut self, incarnation: Incarnation, msg: MsgId, reason: ReasonCode) {
+        if !self.lease_holds(incarnation.node) {
+            self.broken(format!("P4: message {msg} is acknowledged by {incarnation}, whose lease is over"));
         }
         if reason.is_error() {
             return;

@@ -36,7 +36,7 @@ impl World {
 
     fn lossless(&mut self, by: SockId) -> bool {
         let sock = self.socks.get(by);
-        let (Some(life), worker) = (sock.life, sock.worker) else { return false };
-        self.worker(life, worker).is_some_and(|it| it.core.stats.dropped.is_empty())
+        let (Some(incarnation), worker) = (sock.incarnation, sock.worker) else { return false };
+        self.worker(incarnation, worker).is_some_and(|it| it.core.stats.dropped.is_empty())
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_broker::mqtt::codec::{MAX_PACKET, Publish, QoS, ReasonCode, Sender, Version, decode_publish, split};
-use rookery_cluster::ids::{NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, NodeId};
 use rookery_cluster::retained::Record;
 use rookery_cluster::topics;
 
@@ -94,8 +94,8 @@ fn behind_publisher(kept: &[u8]) -> Option<&[u8]> {
 impl World {
     // ---- what nodes store ----
 
-    /// The core of `life` wrote an acknowledgement for `msg`.
-    pub fn p09_acknowledged(&mut self, life: NodeLife, msg: MsgId, reason: ReasonCode) {
+    /// The core of `incarnation` wrote an acknowledgement for `msg`.
+    pub fn p09_acknowledged(&mut self, incarnation: Incarnation, msg: MsgId, reason: ReasonCode) {
         let it = self.oracle.msg(msg);
         if reason.is_error() || it.retain == Retain::No || it.qos == QoS::AtMostOnce {
             return;
@@ -109,11 +109,13 @@ impl World {
             let live = self.has_all_retained(node) && self.lease_holds(node) && self.node(node).up;
             let held = self.retained_at(node, &topic);
             if live && !self.oracle.stands(held, msg) {
-                self.broken(format!("P9: message {msg} is acknowledged by {life}, and node {node} has {held:?}"));
+                self.broken(format!(
+                    "P9: message {msg} is acknowledged by {incarnation}, and node {node} has {held:?}"
+                ));
             }
         }
         if on_disk * 2 <= self.all_nodes().len() {
-            self.broken(format!("P9: message {msg} is acknowledged by {life}, and {on_disk} disks have it"));
+            self.broken(format!("P9: message {msg} is acknowledged by {incarnation}, and {on_disk} disks have it"));
         }
     }
 

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_cluster::ids::NodeLife;
+use rookery_cluster::ids::Incarnation;
 
 use super::p06_once::Receiver;
 use crate::client::{SockId, msg_of};
@@ -34,12 +34,12 @@ impl World {
     }
 
     /// A node begins to publish the will that it knows by `token`.
-    pub fn p10_fires(&mut self, life: NodeLife, token: u64, message: &[u8]) {
+    pub fn p10_fires(&mut self, incarnation: Incarnation, token: u64, message: &[u8]) {
         let Some(msg) = msg_of(&message[message.len() - 8..]) else { return };
         let Some(id) = self.conn_of(msg) else { return };
         let now = self.now;
-        self.note(|| format!("node {}: publishes will {msg} of connection {id}", life.node));
-        self.keepers.firing.insert((life, token), msg);
+        self.note(|| format!("node {}: publishes will {msg} of connection {id}", incarnation.node));
+        self.keepers.firing.insert((incarnation, token), msg);
         if let Some(will) = self.oracle.msg_mut(msg) {
             (will.sent, will.tries) = (will.sent.min(now), will.tries + 1);
         }
@@ -57,14 +57,14 @@ impl World {
     }
 
     /// All nodes that must accept the will have accepted it.
-    pub fn p10_accepted(&mut self, life: NodeLife, token: u64) {
+    pub fn p10_accepted(&mut self, incarnation: Incarnation, token: u64) {
         let now = self.now;
-        let Some(msg) = self.keepers.firing.remove(&(life, token)) else { return };
+        let Some(msg) = self.keepers.firing.remove(&(incarnation, token)) else { return };
         let Some(id) = self.conn_of(msg) else { return };
         if let Some(will) = self.oracle.msg_mut(msg) {
             will.answered.get_or_insert((now, ReasonCode::SUCCESS));
         }
-        self.p09_acknowledged(life, msg, ReasonCode::SUCCESS);
+        self.p09_acknowledged(incarnation, msg, ReasonCode::SUCCESS);
         if let Some(conn) = self.keepers.conns.get_mut(&id) {
             conn.accepted.get_or_insert(now);
         }

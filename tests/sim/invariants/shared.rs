@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use rookery_broker::core::{ConnKey, DropReason, Dropped};
 use rookery_broker::mqtt::codec::{Packet, Publish, QoS, ReasonCode, Sender, Version, decode, split};
-use rookery_cluster::ids::{NodeId, NodeLife};
+use rookery_cluster::ids::{Incarnation, NodeId};
 use rookery_cluster::topics;
 
 use crate::client::{SockId, msg_of};
@@ -138,13 +138,14 @@ impl World {
     /// Whether the core has the connection and does not close it.
     fn attached(&mut self, id: SockId) -> bool {
         let sock = self.socks.get(id);
-        let (Some(life), Some(key), worker) = (sock.life, sock.key, sock.worker) else { return false };
-        self.worker(life, worker).is_some_and(|it| !it.core.closing(key))
+        let (Some(incarnation), Some(key), worker) = (sock.incarnation, sock.key, sock.worker) else { return false };
+        self.worker(incarnation, worker).is_some_and(|it| !it.core.closing(key))
     }
 
     /// The core reads bytes of a member. Notes the acknowledgements in them.
-    pub fn shared_read(&mut self, life: NodeLife, worker: u16, key: ConnKey, id: SockId, bytes: &[u8]) {
-        let reads = self.lease_holds(life.node) && self.worker(life, worker).is_some_and(|it| !it.core.closing(key));
+    pub fn shared_read(&mut self, incarnation: Incarnation, worker: u16, key: ConnKey, id: SockId, bytes: &[u8]) {
+        let reads = self.lease_holds(incarnation.node)
+            && self.worker(incarnation, worker).is_some_and(|it| !it.core.closing(key));
         let Some(sock) = self.sock(id).filter(|sock| reads && sock.shares) else { return };
         sock.heard.extend_from_slice(bytes);
         while let Ok(Some(frame)) = split(&sock.heard, usize::MAX) {
@@ -161,8 +162,9 @@ impl World {
 
     /// If the core reads on, it has processed all earlier bytes, and the acknowledgements in them are in effect. A
     /// publish that must wait holds up the packets behind it.
-    pub fn shared_heard(&mut self, life: NodeLife, worker: u16, key: ConnKey, id: SockId) {
-        let through = self.worker(life, worker).is_some_and(|it| it.core.wants_read(key) || it.core.has_left(key));
+    pub fn shared_heard(&mut self, incarnation: Incarnation, worker: u16, key: ConnKey, id: SockId) {
+        let through =
+            self.worker(incarnation, worker).is_some_and(|it| it.core.wants_read(key) || it.core.has_left(key));
         let Some(sock) = self.sock(id).filter(|_| through) else { return };
         for packet in std::mem::take(&mut sock.acknowledging) {
             self.shared_given(id, packet).into_iter().for_each(|given| given.acknowledged = true);

@@ -9,7 +9,7 @@ use rookery_cluster::claims::protocol::registry::{Action, Bounds, Purpose, Regis
 use rookery_cluster::clock::Moment;
 use rookery_cluster::control::{Notice, NoticeKind};
 use rookery_cluster::handle::{ClaimEvent, ClaimRequest, Leave, Report};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, NodeLife, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, WorkerId};
 use rookery_cluster::sessions::{ClaimKey, Outcome, Proposal};
 
 use super::streams::Streams;
@@ -43,8 +43,8 @@ impl World {
         if self.reuses_released(node, &request) {
             return;
         }
-        let life = self.node(node).lease.life;
-        self.update(node, |registry, now| registry.claim(now, life, request));
+        let incarnation = self.node(node).lease.incarnation;
+        self.update(node, |registry, now| registry.claim(now, incarnation, request));
     }
 
     fn reuses_released(&mut self, node: NodeId, request: &ClaimRequest) -> bool {
@@ -80,8 +80,8 @@ impl World {
     }
 
     /// Claims of another incarnation are void.
-    pub fn follow_life(&mut self, node: NodeId, life: Option<NodeLife>) {
-        self.update(node, |registry, _| registry.set_life(life));
+    pub fn follow_incarnation(&mut self, node: NodeId, incarnation: Option<Incarnation>) {
+        self.update(node, |registry, _| registry.set_incarnation(incarnation));
     }
 
     pub fn take_notices(&mut self, node: NodeId, notices: Vec<Notice>) {
@@ -120,12 +120,12 @@ impl World {
         if !self.with_bugs(at.node, &mut request) {
             return;
         }
-        let Request { life, key, proposal, urgency, purpose } = request;
+        let Request { incarnation, key, proposal, urgency, purpose } = request;
         let group = self.node(at.node).meta.group_of_client(key.broker, &key.client);
         let returned = purpose.clone();
         let answered =
             move |w: &mut World, answer| w.update(at.node, |registry, now| registry.answered(now, returned, answer));
-        match (self.queue_proposal(at, life, group, proposal, urgency, answered), purpose) {
+        match (self.queue_proposal(at, incarnation, group, proposal, urgency, answered), purpose) {
             (Ok(ticket), Purpose::Claim(_, by)) => self.node(at.node).claims.registry.queued(by, group, ticket),
             (Ok(_), _) => {}
             (Err(why), purpose) => self.update(at.node, |registry, now| registry.answered(now, purpose, Err(why))),
@@ -172,9 +172,9 @@ impl World {
     }
 
     pub fn post_claim(&mut self, node: NodeId, worker: WorkerId, event: ClaimEvent) {
-        let life = self.node(node).broker.as_ref().map(|b| b.life);
-        if let Some(life) = life {
-            self.post(life, worker.0, Mail::Claim(event));
+        let incarnation = self.node(node).broker.as_ref().map(|b| b.incarnation);
+        if let Some(incarnation) = incarnation {
+            self.post(incarnation, worker.0, Mail::Claim(event));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, NodeId, NodeLife};
+use rookery_cluster::ids::{BrokerId, Incarnation, NodeId};
 use rookery_cluster::limits::RETAINED_COMPARE_EVERY;
 use rookery_cluster::retained::store::{Meeting, PeerTime, Write};
 use rookery_cluster::retained::{Ask, Comparison, Copied, Digests, Next, Pages, Record};
@@ -25,8 +25,8 @@ const ANSWER: Pages = Pages { messages: 2, bytes: 1000, steps: 3 };
 /// A comparison that is under way.
 #[derive(Clone)]
 struct Running {
-    own: NodeLife,
-    peer: NodeLife,
+    own: Incarnation,
+    peer: Incarnation,
     began: Moment,
     comparison: Rc<RefCell<Comparison>>,
 }
@@ -38,7 +38,7 @@ enum Answer {
 
 impl World {
     /// The live peers are others now.
-    pub fn retained_live(&mut self, own: NodeLife, live: BTreeSet<NodeId>) {
+    pub fn retained_live(&mut self, own: Incarnation, live: BTreeSet<NodeId>) {
         if let Some(broker) = &mut self.node(own.node).broker {
             broker.copying.others_changed(|replication| replication.on_live(&live));
         }
@@ -46,18 +46,18 @@ impl World {
     }
 
     /// Tells the workers, once each, that this node's time is in step and that it has everything.
-    pub fn check_gate(&mut self, own: NodeLife) {
+    pub fn check_gate(&mut self, own: Incarnation) {
         let Some(store) = self.store(own.node) else { return };
         let trusting = self.cfg.sabotage == Sabotage::AnswerAtOnce;
-        let Some(broker) = self.node(own.node).broker.as_mut().filter(|b| b.life == own) else { return };
+        let Some(broker) = self.node(own.node).broker.as_mut().filter(|b| b.incarnation == own) else { return };
         if broker.copying.replication.falls_in_step() {
             (0..self.cfg.workers).for_each(|worker| self.post(own, worker, Mail::Retained(News::InStep)));
         }
         let (now, live) = (self.local(own.node), self.node(own.node).live());
         let Some(broker) = self.node(own.node).broker.as_mut() else { return };
         if broker.copying.replication.again(now, store.latest()) {
-            let waits = |peer: &NodeLife| broker.copying.replication.copies_from(peer.node);
-            let again: Vec<NodeLife> = live.into_iter().filter(waits).collect();
+            let waits = |peer: &Incarnation| broker.copying.replication.copies_from(peer.node);
+            let again: Vec<Incarnation> = live.into_iter().filter(waits).collect();
             again.into_iter().for_each(|peer| self.compare(own, peer));
         }
         let Some(broker) = self.node(own.node).broker.as_mut() else { return };
@@ -73,11 +73,11 @@ impl World {
         self.retained_tick(own);
     }
 
-    fn retained_tick(&mut self, own: NodeLife) {
+    fn retained_tick(&mut self, own: Incarnation) {
         let now = self.local(own.node);
         let Some(store) = self.store(own.node) else { return };
         let node = self.node(own.node);
-        let Some(broker) = node.broker.as_ref().filter(|b| node.up && b.life == own) else { return };
+        let Some(broker) = node.broker.as_ref().filter(|b| node.up && b.incarnation == own) else { return };
         store.tick(broker.copying.replication.confirmed(now));
         self.p09_ticked(own.node);
         self.after(RETAINED_COMPARE_EVERY, move |w| {
@@ -88,10 +88,10 @@ impl World {
         });
     }
 
-    /// Copies from one peer life what this node lacks, at once and then every now and then, while both live.
-    pub fn compare(&mut self, own: NodeLife, peer: NodeLife) {
+    /// Copies from one peer incarnation what this node lacks, at once and then every now and then, while both live.
+    pub fn compare(&mut self, own: Incarnation, peer: Incarnation) {
         let Some(forward) = self.forward(own).filter(|f| f.knows(peer)) else { return };
-        if !forward.hub.heard_by(peer) {
+        if !forward.exchange.heard_by(peer) {
             return self.after(Duration::from_millis(20), move |w| w.compare(own, peer));
         }
         let (comparison, ask) = Comparison::begin();
@@ -113,13 +113,13 @@ impl World {
         });
     }
 
-    fn compare_again(&mut self, own: NodeLife, peer: NodeLife) {
+    fn compare_again(&mut self, own: Incarnation, peer: Incarnation) {
         let pause = self.rng.millis(50, 1000);
         self.after(pause, move |w| w.compare(own, peer));
     }
 
     /// `own` is asked by `peer`.
-    fn answer(&mut self, own: NodeLife, peer: NodeLife, ask: &Ask) -> Option<Answer> {
+    fn answer(&mut self, own: Incarnation, peer: Incarnation, ask: &Ask) -> Option<Answer> {
         self.forward(own).filter(|f| f.knows(peer))?;
         let store = self.store(own.node)?;
         Some(match ask {
@@ -171,7 +171,7 @@ impl World {
         }
     }
 
-    fn copy_afresh(&mut self, own: NodeLife) {
+    fn copy_afresh(&mut self, own: Incarnation) {
         self.note(|| format!("node {}: copies its retained messages afresh", own.node));
         let records = self.records(own.node);
         self.node(own.node).shelf.durable.retain(|topic, _| records.contains_key(topic));

@@ -1,4 +1,4 @@
-//! The glue of the data streams: an outbox for each (worker, peer life), an inbox at the other end, as
+//! The glue of the data streams: an outbox for each (worker, peer incarnation), an inbox at the other end, as
 //! `forward::{data_out, data_in}` have it.
 
 use std::rc::Rc;
@@ -7,7 +7,7 @@ use rookery_broker::core::origin;
 use rookery_cluster::forward::inbox::{Arrival, Inbox};
 use rookery_cluster::forward::outbox::{Outbox, Progress, Reply, cost};
 use rookery_cluster::handle::{Run, SendError};
-use rookery_cluster::ids::{NodeId, NodeLife, WorkerId};
+use rookery_cluster::ids::{Incarnation, NodeId, WorkerId};
 
 use super::forward::ANSWER_TIMEOUT;
 use super::worker::Mail;
@@ -15,7 +15,7 @@ use crate::net::{StreamId, Way};
 use crate::world::{Sabotage, World};
 
 pub struct Sender {
-    peer: NodeLife,
+    peer: Incarnation,
     /// Tells the receiver whether batches are numbered from 1 again.
     number: u64,
     outbox: Outbox,
@@ -32,7 +32,7 @@ pub struct Receiver {
 /// A batch that some workers, or the store, have not taken yet.
 pub struct Receipt {
     left: usize,
-    from: (NodeLife, u16),
+    from: (Incarnation, u16),
     number: u64,
     seq: u64,
 }
@@ -54,12 +54,12 @@ impl Receiver {
 }
 
 impl World {
-    fn sender(&mut self, own: NodeLife, worker: u16, peer: NodeLife) -> Option<&mut Sender> {
+    fn sender(&mut self, own: Incarnation, worker: u16, peer: Incarnation) -> Option<&mut Sender> {
         let links = &mut self.forward(own)?.workers[usize::from(worker)];
         links.senders.get_mut(&peer.node).filter(|s| s.peer == peer)
     }
 
-    pub fn open_senders(&mut self, own: NodeLife, peer: NodeLife) {
+    pub fn open_senders(&mut self, own: Incarnation, peer: Incarnation) {
         for worker in 0..self.cfg.workers {
             let Some(forward) = self.forward(own) else { return };
             let number = forward.number();
@@ -71,25 +71,25 @@ impl World {
 
     pub fn send_batch(
         &mut self,
-        own: NodeLife,
+        own: Incarnation,
         worker: u16,
         peer: NodeId,
         runs: Vec<Run>,
     ) -> Result<u64, (SendError, Vec<Run>)> {
         let Some(forward) = self.forward(own) else { return Err((SendError::NotLive, runs)) };
         let links = &mut forward.workers[usize::from(worker)];
-        let fenced = links.fences.get(&peer).is_some_and(|token| links.seen < *token);
-        let Some(sender) = links.senders.get_mut(&peer).filter(|_| !fenced) else {
+        let must_wait = links.awaited_tokens.get(&peer).is_some_and(|token| links.seen < *token);
+        let Some(sender) = links.senders.get_mut(&peer).filter(|_| !must_wait) else {
             return Err((SendError::NotLive, runs));
         };
-        let life = sender.peer;
+        let incarnation = sender.peer;
         let seq = sender.outbox.push(runs).map_err(|runs| (SendError::NoCredit, runs))?;
-        self.pump_data(own, worker, life);
+        self.pump_data(own, worker, incarnation);
         Ok(seq)
     }
 
     /// Opens the stream, again and again while both live.
-    fn call_data(&mut self, own: NodeLife, worker: u16, peer: NodeLife) {
+    fn call_data(&mut self, own: Incarnation, worker: u16, peer: Incarnation) {
         if self.sender(own, worker, peer).is_none() {
             return;
         }
@@ -112,7 +112,7 @@ impl World {
     }
 
     /// `own` is called by a worker of another node.
-    fn answer_data(&mut self, own: NodeLife, from: (NodeLife, u16), stream: StreamId, number: u64, first: u64) {
+    fn answer_data(&mut self, own: Incarnation, from: (Incarnation, u16), stream: StreamId, number: u64, first: u64) {
         let forgetful = self.cfg.sabotage == Sabotage::ForgetInbox;
         let Some(forward) = self.forward(own).filter(|f| f.knows(from.0)) else {
             return self.break_stream(stream);
@@ -142,8 +142,8 @@ impl World {
     /// The receiver of `from`'s batches has said something.
     fn replied(
         &mut self,
-        peer: NodeLife,
-        from: (NodeLife, u16),
+        peer: Incarnation,
+        from: (Incarnation, u16),
         stream: StreamId,
         change: impl FnOnce(&mut Outbox) -> Progress,
     ) {
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    fn pump_data(&mut self, own: NodeLife, worker: u16, peer: NodeLife) {
+    fn pump_data(&mut self, own: Incarnation, worker: u16, peer: Incarnation) {
         loop {
             let Some(sender) = self.sender(own, worker, peer) else { return };
             let Some(stream) = sender.stream else { return };
@@ -166,11 +166,11 @@ impl World {
         }
     }
 
-    fn receiver(&mut self, own: NodeLife, from: (NodeLife, u16)) -> Option<&mut Receiver> {
+    fn receiver(&mut self, own: Incarnation, from: (Incarnation, u16)) -> Option<&mut Receiver> {
         self.forward(own)?.receivers.get_mut(&from)
     }
 
-    fn arrive(&mut self, own: NodeLife, from: (NodeLife, u16), stream: StreamId, seq: u64, runs: Vec<Run>) {
+    fn arrive(&mut self, own: Incarnation, from: (Incarnation, u16), stream: StreamId, seq: u64, runs: Vec<Run>) {
         let Some(receiver) = self.receiver(own, from).filter(|r| r.stream == Some(stream)) else { return };
         let number = receiver.number;
         match receiver.inbox.on_batch(seq, cost(&runs)) {
@@ -203,7 +203,7 @@ impl World {
     }
 
     /// One worker has queued or dropped all of its deliveries of a batch.
-    pub fn receipt(&mut self, own: NodeLife, id: u64) {
+    pub fn receipt(&mut self, own: Incarnation, id: u64) {
         let Some(forward) = self.forward(own) else { return };
         let Some(receipt) = forward.receipts.get_mut(&id) else { return };
         receipt.left -= 1;

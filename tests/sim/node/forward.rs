@@ -1,11 +1,11 @@
-//! Stands in for `forward::{driver, interest_*}`: the hub of interest, and the links on which nodes exchange their
+//! Stands in for `forward::{driver, interest_*}`: the exchange of interest, and the links on which nodes exchange their
 //! filters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rookery_cluster::ids::{BrokerId, Incarnation, NodeId, NodeLife, WorkerId};
-use rookery_cluster::interest::{Hub, Input, Link, Output};
+use rookery_cluster::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_cluster::interest::{Exchange, Input, Link, Output};
 
 use super::data::{Receipt, Receiver, Sender};
 use super::worker::Mail;
@@ -16,15 +16,15 @@ use crate::world::{Sabotage, World};
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct Forward {
-    pub hub: Hub,
-    pub live: BTreeMap<NodeId, Incarnation>,
+    pub exchange: Exchange,
+    pub live: BTreeMap<NodeId, IncarnationNumber>,
     informed: bool,
     numbers: u64,
     to: BTreeMap<NodeId, (Link, StreamId)>,
     from: BTreeMap<NodeId, (Link, StreamId)>,
     pub serving: BTreeMap<BrokerId, Vec<WorkerId>>,
     pub workers: Vec<Links>,
-    pub receivers: BTreeMap<(NodeLife, u16), Receiver>,
+    pub receivers: BTreeMap<(Incarnation, u16), Receiver>,
     pub receipts: BTreeMap<u64, Receipt>,
 }
 
@@ -32,14 +32,14 @@ pub struct Forward {
 pub struct Links {
     pub seen: u64,
     pub senders: BTreeMap<NodeId, Sender>,
-    /// The list that a worker has seen when it knows that the peer's former life ended.
-    pub fences: BTreeMap<NodeId, u64>,
+    /// The list that a worker has seen when it knows that the peer's former incarnation ended.
+    pub awaited_tokens: BTreeMap<NodeId, u64>,
 }
 
 impl Forward {
     pub fn new(workers: u16) -> Self {
         Self {
-            hub: Hub::new(workers),
+            exchange: Exchange::new(workers),
             live: BTreeMap::new(),
             informed: false,
             numbers: 0,
@@ -57,13 +57,13 @@ impl Forward {
         self.numbers
     }
 
-    pub fn knows(&self, peer: NodeLife) -> bool {
-        self.live.get(&peer.node) == Some(&peer.incarnation)
+    pub fn knows(&self, peer: Incarnation) -> bool {
+        self.live.get(&peer.node) == Some(&peer.number)
     }
 }
 
 impl World {
-    pub fn forward(&mut self, own: NodeLife) -> Option<&mut Forward> {
+    pub fn forward(&mut self, own: Incarnation) -> Option<&mut Forward> {
         let node = self.node(own.node);
         if !node.serves_as(own) {
             return None;
@@ -71,7 +71,7 @@ impl World {
         node.broker.as_mut().map(|b| &mut b.forward)
     }
 
-    pub fn set_live(&mut self, own: NodeLife, live: BTreeMap<NodeId, Incarnation>) {
+    pub fn set_live(&mut self, own: Incarnation, live: BTreeMap<NodeId, IncarnationNumber>) {
         let Some(forward) = self.forward(own) else { return };
         let informed = std::mem::replace(&mut forward.informed, true);
         let old = std::mem::replace(&mut forward.live, live.clone());
@@ -80,10 +80,10 @@ impl World {
         }
         // Before anybody else hears of them.
         self.retained_live(own, live.keys().copied().collect());
-        self.hub(own, Input::Live(live.clone()));
+        self.exchange(own, Input::Live(live.clone()));
         for (node, incarnation) in live {
             if old.get(&node) != Some(&incarnation) {
-                let peer = NodeLife { node, incarnation };
+                let peer = Incarnation { node, number: incarnation };
                 self.call_link(own, peer);
                 self.open_senders(own, peer);
                 self.compare(own, peer);
@@ -91,28 +91,28 @@ impl World {
         }
     }
 
-    /// One step of the hub, with all that follows from it.
-    pub fn hub(&mut self, own: NodeLife, input: Input) {
+    /// One step of the exchange, with all that follows from it.
+    pub fn exchange(&mut self, own: Incarnation, input: Input) {
         let now = self.local(own.node);
         let Some(forward) = self.forward(own) else { return };
         let mut outputs = Vec::new();
-        forward.hub.step(now, input, &mut outputs);
+        forward.exchange.step(now, input, &mut outputs);
         for output in outputs {
             self.perform_output(own, output);
         }
         let now = self.local(own.node);
-        let Some(at) = self.forward(own).and_then(|f| f.hub.next_wakeup()) else { return };
+        let Some(at) = self.forward(own).and_then(|f| f.exchange.next_wakeup()) else { return };
         let wait = self.node(own.node).clock.truth_of(at.since(now));
         self.after(wait, move |w| {
             let now = w.local(own.node);
-            let due = w.forward(own).and_then(|f| f.hub.next_wakeup()).is_some_and(|at| at <= now);
+            let due = w.forward(own).and_then(|f| f.exchange.next_wakeup()).is_some_and(|at| at <= now);
             if due {
-                w.hub(own, Input::Tick);
+                w.exchange(own, Input::Tick);
             }
         });
     }
 
-    fn perform_output(&mut self, own: NodeLife, output: Output) {
+    fn perform_output(&mut self, own: Incarnation, output: Output) {
         match output {
             Output::Interest { worker, token, changes } => {
                 self.post(own, worker.0, Mail::Interest { token, changes });
@@ -129,7 +129,7 @@ impl World {
                 self.stream_send(stream, Way::Out, move |w| {
                     let from = w.forward(peer).and_then(|f| f.from.get(&own.node).copied());
                     if let Some((far, _)) = from.filter(|(_, s)| *s == stream) {
-                        w.hub(peer, Input::Received { peer: own, link: far, message });
+                        w.exchange(peer, Input::Received { peer: own, link: far, message });
                     }
                 });
             }
@@ -141,7 +141,7 @@ impl World {
                 self.stream_send(stream, Way::Back, move |w| {
                     let to = w.forward(peer).and_then(|f| f.to.get(&own.node).copied());
                     if let Some((far, _)) = to.filter(|(_, s)| *s == stream) {
-                        w.hub(peer, Input::Acknowledged { peer: own, link: far, through });
+                        w.exchange(peer, Input::Acknowledged { peer: own, link: far, through });
                     }
                 });
             }
@@ -162,14 +162,14 @@ impl World {
         }
     }
 
-    pub fn interest_seen(&mut self, own: NodeLife, worker: u16, token: u64) {
+    pub fn interest_seen(&mut self, own: Incarnation, worker: u16, token: u64) {
         let Some(forward) = self.forward(own) else { return };
         let seen = &mut forward.workers[usize::from(worker)].seen;
         *seen = token.max(*seen);
-        self.hub(own, Input::Seen { worker: WorkerId(worker), token });
+        self.exchange(own, Input::Seen { worker: WorkerId(worker), token });
     }
 
-    fn peer_expired(&mut self, own: NodeLife, peer: NodeLife, token: u64) {
+    fn peer_expired(&mut self, own: Incarnation, peer: Incarnation, token: u64) {
         let Some(forward) = self.forward(own) else { return };
         let links = forward.to.remove(&peer.node).into_iter().chain(forward.from.remove(&peer.node));
         let mut over: Vec<StreamId> = links.map(|(_, stream)| stream).collect();
@@ -183,7 +183,7 @@ impl World {
         }
         let mut sent = Vec::new();
         for worker in &mut forward.workers {
-            worker.fences.insert(peer.node, token);
+            worker.awaited_tokens.insert(peer.node, token);
             let sender = worker.senders.remove(&peer.node);
             sent.push(sender.as_ref().map_or(0, Sender::sent));
             over.extend(sender.and_then(|s| s.stream()));
@@ -197,14 +197,14 @@ impl World {
     // ---- links ----
 
     /// Calls `peer` to tell it what this node wants, again and again while both live.
-    fn call_link(&mut self, own: NodeLife, peer: NodeLife) {
+    fn call_link(&mut self, own: Incarnation, peer: Incarnation) {
         let Some(forward) = self.forward(own) else { return };
         if !forward.knows(peer) {
             return;
         }
         let link = forward.number();
         let stream = self.open_stream(own.node, peer.node, "interest", move |w| {
-            w.hub(own, Input::Disconnected { peer, link });
+            w.exchange(own, Input::Disconnected { peer, link });
             let pause = w.rng.millis(50, 1000);
             w.after(pause, move |w| w.call_link(own, peer));
         });
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// `own` is called by `origin`.
-    fn answer_link(&mut self, own: NodeLife, origin: NodeLife, stream: StreamId, far: Link) {
+    fn answer_link(&mut self, own: Incarnation, origin: Incarnation, stream: StreamId, far: Link) {
         let Some(forward) = self.forward(own).filter(|f| f.knows(origin)) else {
             return self.break_stream(stream);
         };
@@ -230,8 +230,8 @@ impl World {
         self.stream_send(stream, Way::Back, move |w| {
             let Some(forward) = w.forward(origin).filter(|f| f.knows(own)) else { return w.break_stream(stream) };
             forward.to.insert(own.node, (far, stream));
-            w.hub(origin, Input::Connected { peer: own, link: far });
+            w.exchange(origin, Input::Connected { peer: own, link: far });
         });
-        self.hub(own, Input::Opened { peer: origin, link });
+        self.exchange(own, Input::Opened { peer: origin, link });
     }
 }

@@ -8,8 +8,8 @@ use rookery_broker::core::{ConnKey, Effect, Fetched, Input};
 use rookery_cluster::claims::protocol::query::Query;
 use rookery_cluster::claims::protocol::stream::Urgency;
 use rookery_cluster::handle::{ClaimEvent, FiringWill, Holder, Home, KeptSession, SessionAsked, SubscriptionChanges};
-use rookery_cluster::ids::{BrokerId, NodeId, NodeLife, Nonce, WorkerId};
-use rookery_cluster::limits::{CLAIM_TIMEOUT, SESSION_FENCE_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use rookery_cluster::ids::{BrokerId, Incarnation, NodeId, Nonce, WorkerId};
+use rookery_cluster::limits::{CLAIM_TIMEOUT, SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
 use rookery_cluster::sessions::{ClaimKey, Claimant, Outcome, Proposal};
 
 use super::worker::Mail;
@@ -18,29 +18,32 @@ use crate::world::{Proc, Sabotage, World};
 
 const PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
-/// What is asked of the worker that keeps a session, and the life for which.
+/// What is asked of the worker that keeps a session, and the incarnation for which.
 #[derive(Clone)]
 pub struct Asked {
     pub what: SessionAsked,
-    pub by: NodeLife,
+    pub by: Incarnation,
 }
 
 impl World {
-    pub fn session_effect(&mut self, life: NodeLife, worker: u16, effect: Effect) {
+    pub fn session_effect(&mut self, incarnation: Incarnation, worker: u16, effect: Effect) {
         match effect {
-            Effect::Persist(changes) => self.persist(life.node, changes),
+            Effect::Persist(changes) => self.persist(incarnation.node, changes),
             Effect::Recall { broker, client, nonce } => {
-                self.recall(life.node, worker, ClaimKey { broker, client }, nonce);
+                self.recall(incarnation.node, worker, ClaimKey { broker, client }, nonce);
             }
-            Effect::FindEnded(kept) => self.find_ended(life.node, worker, kept),
+            Effect::FindEnded(kept) => self.find_ended(incarnation.node, worker, kept),
             Effect::Fetch { conn, home, asked: what } => {
                 self.note(|| {
-                    format!("worker {worker} of {life}: asks worker {} of {} for {what:?}", home.worker, home.life)
+                    format!(
+                        "worker {worker} of {incarnation}: asks worker {} of {} for {what:?}",
+                        home.worker, home.incarnation
+                    )
                 });
-                self.fetch(life, worker, conn, home, Asked { what, by: life });
+                self.fetch(incarnation, worker, conn, home, Asked { what, by: incarnation });
             }
             Effect::Answer { ticket, reply } => {
-                let answer = self.worker(life, worker).and_then(|it| it.tickets.remove(&ticket));
+                let answer = self.worker(incarnation, worker).and_then(|it| it.tickets.remove(&ticket));
                 if let Some((asked, answer)) = answer {
                     let forget = self.cfg.sabotage == Sabotage::ForgetQueue && asked.what.take;
                     let reply = if forget { Fetched::Gone } else { reply };
@@ -51,25 +54,25 @@ impl World {
                 }
             }
             Effect::Drained { ticket } => {
-                let drain = self.worker(life, worker).and_then(|it| it.drains.remove(&ticket));
+                let drain = self.worker(incarnation, worker).and_then(|it| it.drains.remove(&ticket));
                 if let Some(drain) = drain {
                     drain.call(self, ());
                 }
             }
             Effect::WillPublished { token } => {
-                self.p10_accepted(life, token);
+                self.p10_accepted(incarnation, token);
                 if self.cfg.sabotage == Sabotage::NoConfirmation {
-                    return self.node(life.node).claims.leader.will_refused(token);
+                    return self.node(incarnation.node).claims.leader.will_refused(token);
                 }
-                let action = self.node(life.node).claims.leader.will_published(token);
-                self.act_as_leader(life.node, action);
+                let action = self.node(incarnation.node).claims.leader.will_published(token);
+                self.act_as_leader(incarnation.node, action);
             }
             Effect::TimeWill { token, time } => {
-                let action = self.node(life.node).claims.leader.will_timed(token, time);
-                self.act_as_leader(life.node, action);
+                let action = self.node(incarnation.node).claims.leader.will_timed(token, time);
+                self.act_as_leader(incarnation.node, action);
             }
-            Effect::WillRefused { token } => self.node(life.node).claims.leader.will_refused(token),
-            other => self.broken(format!("node {}: {other:?} is not of a session", life.node)),
+            Effect::WillRefused { token } => self.node(incarnation.node).claims.leader.will_refused(token),
+            other => self.broken(format!("node {}: {other:?} is not of a session", incarnation.node)),
         }
     }
 
@@ -89,9 +92,9 @@ impl World {
 
     fn recall(&mut self, node: NodeId, worker: u16, key: ClaimKey, nonce: Nonce) {
         let at = self.proc(node);
-        let Some(life) = self.node(node).broker.as_ref().map(|b| b.life) else { return };
-        let here = Home { life, worker: WorkerId(worker) };
-        self.fence(life, key.broker, here, move |w, clear| match w.node(node).claims.registry.holder(nonce) {
+        let Some(incarnation) = self.node(node).broker.as_ref().map(|b| b.incarnation) else { return };
+        let here = Home { incarnation, worker: WorkerId(worker) };
+        self.drain(incarnation, key.broker, here, move |w, clear| match w.node(node).claims.registry.holder(nonce) {
             Some(holder) if clear => w.query_shard(at, Query::recall(holder, key, nonce)),
             _ => w.post_claim(node, here.worker, ClaimEvent::Recalled { nonce, subscriptions: None }),
         });
@@ -119,8 +122,9 @@ impl World {
     ) {
         let group = self.node(at.node).meta.group_of_client(key.broker, &key.client);
         let answered = then.clone();
-        let ticket = self
-            .queue_proposal(at, by.life, group, proposal, Urgency::Now, move |w, answer| answered.call(w, answer.ok()));
+        let ticket = self.queue_proposal(at, by.incarnation, group, proposal, Urgency::Now, move |w, answer| {
+            answered.call(w, answer.ok())
+        });
         let Ok(ticket) = ticket else { return then.call(self, None) };
         self.later(at, CLAIM_TIMEOUT, move |w| {
             w.node(at.node).claims.streams.give_up(group, ticket);
@@ -130,53 +134,53 @@ impl World {
 
     // ---- sessions on their way ----
 
-    fn fetch(&mut self, life: NodeLife, worker: u16, conn: ConnKey, home: Home, asked: Asked) {
+    fn fetch(&mut self, incarnation: Incarnation, worker: u16, conn: ConnKey, home: Home, asked: Asked) {
         let (client, whose) = (asked.what.client.clone(), asked.what.client.clone());
         let answer = Once::new(move |w: &mut World, reply| {
-            w.note(|| format!("worker {worker} of {life}: the answer for {client} is {}", brief(&reply)));
-            w.post(life, worker, Mail::Fetched { conn, reply });
+            w.note(|| format!("worker {worker} of {incarnation}: the answer for {client} is {}", brief(&reply)));
+            w.post(incarnation, worker, Mail::Fetched { conn, reply });
         });
-        let here = Home { life, worker: WorkerId(worker) };
-        if self.node(life.node).meta.is_expired(home.life) {
+        let here = Home { incarnation, worker: WorkerId(worker) };
+        if self.node(incarnation.node).meta.is_expired(home.incarnation) {
             return answer.call(self, Fetched::Gone);
         }
         let (to, broker) = (if asked.what.take { home } else { here }, asked.what.broker);
         let told = answer.clone();
         let told = Once::new(move |w: &mut World, reply: Fetched| match reply {
             Fetched::State(_) => {
-                w.kept_has_come(&whose, home.life, life);
-                w.fence_at_last(life, broker, here, Once::new(move |w: &mut World, ()| told.call(w, reply)))
+                w.kept_has_come(&whose, home.incarnation, incarnation);
+                w.drain_at_last(incarnation, broker, here, Once::new(move |w: &mut World, ()| told.call(w, reply)))
             }
             other => told.call(w, other),
         });
-        self.fence(life, broker, to, move |w, clear| match clear {
-            true => w.fetch_now(life, home, asked, told),
+        self.drain(incarnation, broker, to, move |w, clear| match clear {
+            true => w.fetch_now(incarnation, home, asked, told),
             false => answer.call(w, Fetched::Unreachable),
         });
     }
 
-    fn fetch_now(&mut self, life: NodeLife, home: Home, asked: Asked, answer: Once<Fetched>) {
-        if home.life == life {
+    fn fetch_now(&mut self, incarnation: Incarnation, home: Home, asked: Asked, answer: Once<Fetched>) {
+        if home.incarnation == incarnation {
             return match home.worker.0 < self.cfg.workers {
-                true => self.post(life, home.worker.0, Mail::Asked { asked, answer }),
+                true => self.post(incarnation, home.worker.0, Mail::Asked { asked, answer }),
                 false => answer.call(self, Fetched::Gone),
             };
         }
-        if self.node(life.node).meta.is_expired(home.life) {
+        if self.node(incarnation.node).meta.is_expired(home.incarnation) {
             return answer.call(self, Fetched::Gone);
         }
-        let at = self.proc(life.node);
+        let at = self.proc(incarnation.node);
         let late = answer.clone();
         let breaks = self.rng.percent(50);
         let patience = if breaks { self.rng.millis(500, 8000) } else { SESSION_FETCH_TIMEOUT };
         self.later(at, patience, move |w| late.call(w, Fetched::Unreachable));
         let kind = if asked.what.take { "take" } else { "describe" };
-        self.datagram(life.node, home.life.node, kind, move |w| w.fetched_from(at, home, asked, answer));
+        self.datagram(incarnation.node, home.incarnation.node, kind, move |w| w.fetched_from(at, home, asked, answer));
     }
 
     /// The call has come to the node that keeps the session.
     fn fetched_from(&mut self, from: Proc, home: Home, asked: Asked, answer: Once<Fetched>) {
-        let there = home.life.node;
+        let there = home.incarnation.node;
         let back = Once::new(move |w: &mut World, reply: Fetched| {
             let kind = if matches!(reply, Fetched::State(_)) { "state" } else { "fetched" };
             w.datagram(there, from.node, kind, move |w| {
@@ -185,40 +189,46 @@ impl World {
                 }
             });
         });
-        if self.node(there).lease.life != Some(home.life) || home.worker.0 >= self.cfg.workers {
+        if self.node(there).lease.incarnation != Some(home.incarnation) || home.worker.0 >= self.cfg.workers {
             return back.call(self, Fetched::Gone);
         }
-        self.post(home.life, home.worker.0, Mail::Asked { asked, answer: back });
+        self.post(home.incarnation, home.worker.0, Mail::Asked { asked, answer: back });
     }
 
     /// The worker is asked for a session that it keeps.
-    pub fn asked(&mut self, life: NodeLife, worker: u16, asked: Asked, answer: Once<Fetched>) {
-        if asked.what.by.is_some_and(|by| self.node(life.node).meta.is_expired(by)) {
+    pub fn asked(&mut self, incarnation: Incarnation, worker: u16, asked: Asked, answer: Once<Fetched>) {
+        if asked.what.by.is_some_and(|by| self.node(incarnation.node).meta.is_expired(by)) {
             return answer.call(self, Fetched::Unreachable);
         }
-        let Some(it) = self.worker(life, worker) else { return };
+        let Some(it) = self.worker(incarnation, worker) else { return };
         it.next_ticket += 1;
         let ticket = it.next_ticket;
         it.tickets.insert(ticket, (asked.clone(), answer));
-        self.input(life, worker, Input::Asked { ticket, asked: &asked.what });
+        self.input(incarnation, worker, Input::Asked { ticket, asked: &asked.what });
     }
 
-    // ---- the fence of a move ----
+    // ---- the drain of a move ----
 
-    /// Goes on when every live node has handed `home` what it had for it, or has ended; as `control::fence` has it.
-    fn fence(&mut self, own: NodeLife, broker: BrokerId, home: Home, then: impl FnOnce(&mut World, bool) + 'static) {
-        if self.cfg.sabotage == Sabotage::NoFence {
+    /// Goes on when every live node has handed `home` what it had for it, or has ended; as `control::drain` has it.
+    fn drain(&mut self, own: Incarnation, broker: BrokerId, home: Home, then: impl FnOnce(&mut World, bool) + 'static) {
+        if self.cfg.sabotage == Sabotage::NoDrain {
             return then(self, true);
         }
         let at = self.proc(own.node);
-        let others: Vec<NodeLife> = self.node(own.node).live().into_iter().filter(|l| l.node != own.node).collect();
+        let others: Vec<Incarnation> = self.node(own.node).live().into_iter().filter(|l| l.node != own.node).collect();
         let left = Rc::new(Cell::new(others.len() + 1));
         let done = Once::new(then);
         let late = done.clone();
-        self.later(at, SESSION_FENCE_TIMEOUT, move |w| late.call(w, false));
-        for life in others {
+        self.later(at, SESSION_DRAIN_TIMEOUT, move |w| late.call(w, false));
+        for incarnation in others {
             let (left, done) = (left.clone(), done.clone());
-            self.drain_at(at, life, broker, home, Once::new(move |w: &mut World, ()| count_down(w, &left, &done)));
+            self.drain_at(
+                at,
+                incarnation,
+                broker,
+                home,
+                Once::new(move |w: &mut World, ()| count_down(w, &left, &done)),
+            );
         }
         let here = Once::new(move |w: &mut World, drained| match drained {
             true => count_down(w, &left, &done),
@@ -228,51 +238,51 @@ impl World {
     }
 
     /// The same, as often as it takes while `own` lasts.
-    fn fence_at_last(&mut self, own: NodeLife, broker: BrokerId, home: Home, then: Once<()>) {
+    fn drain_at_last(&mut self, own: Incarnation, broker: BrokerId, home: Home, then: Once<()>) {
         let at = self.proc(own.node);
-        self.fence(own, broker, home, move |w, clear| match clear {
+        self.drain(own, broker, home, move |w, clear| match clear {
             true => then.call(w, ()),
             false if w.node(own.node).meta.is_expired(own) => {}
-            false => w.later(at, PAUSE, move |w| w.fence_at_last(own, broker, home, then)),
+            false => w.later(at, PAUSE, move |w| w.drain_at_last(own, broker, home, then)),
         });
     }
 
-    /// Asks a node, again and again until it answers or its life has ended.
-    fn drain_at(&mut self, at: Proc, life: NodeLife, broker: BrokerId, home: Home, then: Once<()>) {
-        if self.node(at.node).meta.is_expired(life) {
+    /// Asks a node, again and again until it answers or its incarnation has ended.
+    fn drain_at(&mut self, at: Proc, incarnation: Incarnation, broker: BrokerId, home: Home, then: Once<()>) {
+        if self.node(at.node).meta.is_expired(incarnation) {
             return then.call(self, ());
         }
         let again = then.clone();
-        let answered = Once::new(move |w: &mut World, other: Option<NodeLife>| match other {
-            Some(other) if other >= life => then.call(w, ()),
-            _ => w.later(at, PAUSE, move |w| w.drain_at(at, life, broker, home, again)),
+        let answered = Once::new(move |w: &mut World, other: Option<Incarnation>| match other {
+            Some(other) if other >= incarnation => then.call(w, ()),
+            _ => w.later(at, PAUSE, move |w| w.drain_at(at, incarnation, broker, home, again)),
         });
         let late = answered.clone();
         let patience = self.rng.millis(200, 3000);
         self.later(at, patience, move |w| late.call(w, None));
-        self.datagram(at.node, life.node, "drain", move |w| {
-            let there = w.node(life.node).lease.life;
+        self.datagram(at.node, incarnation.node, "drain", move |w| {
+            let there = w.node(incarnation.node).lease.incarnation;
             let back = Once::new(move |w: &mut World, drained: bool| {
-                w.datagram(life.node, at.node, "drained", move |w| {
+                w.datagram(incarnation.node, at.node, "drained", move |w| {
                     if w.alive(at) {
                         answered.call(w, there.filter(|_| drained));
                     }
                 });
             });
             if there.is_some() {
-                w.drained_here(life.node, broker, home, back);
+                w.drained_here(incarnation.node, broker, home, back);
             }
         });
     }
 
     /// Goes on when every worker of the node has handed `home` what it had for it.
     fn drained_here(&mut self, node: NodeId, broker: BrokerId, home: Home, then: Once<bool>) {
-        let Some(own) = self.node(node).broker.as_ref().map(|b| b.life) else { return then.call(self, true) };
-        let here = home.life == own;
-        if !here && home.life.node == node {
+        let Some(own) = self.node(node).broker.as_ref().map(|b| b.incarnation) else { return then.call(self, true) };
+        let here = home.incarnation == own;
+        if !here && home.incarnation.node == node {
             return then.call(self, true);
         }
-        let to = if here { Holder::Worker(home.worker) } else { Holder::Peer(home.life.node) };
+        let to = if here { Holder::Worker(home.worker) } else { Holder::Peer(home.incarnation.node) };
         let workers: Vec<u16> = (0..self.cfg.workers).filter(|id| !here || *id != home.worker.0).collect();
         if workers.is_empty() {
             return then.call(self, true);
@@ -285,27 +295,41 @@ impl World {
         }
     }
 
-    pub fn drain(&mut self, life: NodeLife, worker: u16, broker: BrokerId, to: Holder, done: Once<()>) {
-        let Some(it) = self.worker(life, worker) else { return };
+    pub fn drain_worker(
+        &mut self,
+        incarnation: Incarnation,
+        worker: u16,
+        broker: BrokerId,
+        to: Holder,
+        done: Once<()>,
+    ) {
+        let Some(it) = self.worker(incarnation, worker) else { return };
         it.next_ticket += 1;
         let ticket = it.next_ticket;
         it.drains.insert(ticket, done);
-        self.input(life, worker, Input::Drain { ticket, broker, to });
+        self.input(incarnation, worker, Input::Drain { ticket, broker, to });
     }
 
     // ---- wills ----
 
-    pub fn open_will(&mut self, life: NodeLife, worker: u16, token: u64, broker: BrokerId, will: &FiringWill) {
-        let effects = self.core_step(life, worker, Input::Will { token, broker, will });
+    pub fn open_will(
+        &mut self,
+        incarnation: Incarnation,
+        worker: u16,
+        token: u64,
+        broker: BrokerId,
+        will: &FiringWill,
+    ) {
+        let effects = self.core_step(incarnation, worker, Input::Will { token, broker, will });
         let not_yet = |effect: &Effect| matches!(effect, Effect::WillRefused { .. } | Effect::TimeWill { .. });
         if effects.iter().any(|effect| matches!(effect, Effect::TimeWill { .. })) {
             self.p10_timed(&will.message);
         }
         if !effects.iter().any(not_yet) {
-            self.p10_fires(life, token, &will.message);
+            self.p10_fires(incarnation, token, &will.message);
         }
-        self.perform(life, worker, effects);
-        self.look_at_dirty(life, worker);
+        self.perform(incarnation, worker, effects);
+        self.look_at_dirty(incarnation, worker);
     }
 }
 

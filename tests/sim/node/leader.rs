@@ -4,7 +4,7 @@
 use rookery_cluster::claims::protocol::leader::{Action, LedShards, Metadata};
 use rookery_cluster::control::{Notice, NoticeKind};
 use rookery_cluster::handle::EventsPublished;
-use rookery_cluster::ids::{BrokerId, GroupId, NodeId, NodeLife, Nonce};
+use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, NodeId, Nonce};
 use rookery_cluster::level::Level;
 use rookery_cluster::metadata::State;
 use rookery_cluster::sessions::{Claimant, Command, ShardView};
@@ -16,8 +16,8 @@ use crate::world::{Proc, World};
 struct AppliedMetadata<'a>(&'a State);
 
 impl Metadata for AppliedMetadata<'_> {
-    fn has_ended(&self, life: NodeLife) -> bool {
-        self.0.is_expired(life)
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.0.is_expired(incarnation)
     }
     fn has_broker(&self, broker: BrokerId) -> bool {
         self.0.broker(broker).is_some()
@@ -72,7 +72,8 @@ impl World {
         let others_wait = others.values().any(ShardView::waits);
         let node = self.node(at.node);
         node.claims.leader_timer = None;
-        let actions = node.claims.leader.check(now, node.lease.life, &led, others_wait, &AppliedMetadata(&node.meta));
+        let actions =
+            node.claims.leader.check(now, node.lease.incarnation, &led, others_wait, &AppliedMetadata(&node.meta));
         self.act_as_leader(at.node, actions);
         self.schedule_check(at);
     }
@@ -95,15 +96,15 @@ impl World {
         match action {
             Action::Notify(notices) => notices.into_iter().for_each(|notice| self.notify(at, notice)),
             Action::Propose(group, command) => self.propose(at, group, command.encode(), |_, _| {}),
-            Action::ProposeEnd(group, life) => {
-                self.propose(at, group, Command::Expire { life }.encode(), move |w, _| {
-                    w.node(id).claims.leader.end_proposed(group, life);
+            Action::ProposeEnd(group, incarnation) => {
+                self.propose(at, group, Command::Expire { incarnation }.encode(), move |w, _| {
+                    w.node(id).claims.leader.end_proposed(group, incarnation);
                 });
             }
-            Action::ReportStuck(group, life) => self.confirm_leadership(at, group, move |w, sure| {
+            Action::ReportStuck(group, incarnation) => self.confirm_leadership(at, group, move |w, sure| {
                 if let (true, Some(leader)) = (sure, w.replica(id, GroupId::METADATA).leader) {
-                    w.note(|| format!("node {id}: {life} is stuck"));
-                    w.datagram(id, leader, "stuck", move |w| w.node(leader).lease.table.stuck(life));
+                    w.note(|| format!("node {id}: {incarnation} is stuck"));
+                    w.datagram(id, leader, "stuck", move |w| w.node(leader).lease.table.stuck(incarnation));
                 }
             }),
             Action::ReadWills(group, wills) => self.linearize(at, group, move |w, read| {
@@ -113,10 +114,11 @@ impl World {
                 let actions = node.claims.leader.wills_read(group, wills, view);
                 w.act_as_leader(id, actions);
             }),
-            Action::PublishWill { token, broker, will } => match self.node(id).broker.as_ref().map(|it| it.life) {
-                Some(life) => {
+            Action::PublishWill { token, broker, will } => match self.node(id).broker.as_ref().map(|it| it.incarnation)
+            {
+                Some(incarnation) => {
                     let worker = (token % u64::from(self.cfg.workers)) as u16;
-                    self.post(life, worker, Mail::Will { token, broker, will });
+                    self.post(incarnation, worker, Mail::Will { token, broker, will });
                 }
                 None => self.node(id).claims.leader.will_refused(token),
             },
@@ -125,9 +127,9 @@ impl World {
                     let action = w.node(id).claims.leader.will_proposed(token, outcome.is_some());
                     w.act_as_leader(id, action);
                 });
-                match self.node(id).lease.life {
-                    Some(life) => {
-                        let by = Claimant { life, nonce: Nonce(0) };
+                match self.node(id).lease.incarnation {
+                    Some(incarnation) => {
+                        let by = Claimant { incarnation, nonce: Nonce(0) };
                         self.propose_and_wait(at, by, &key, proposal, answered);
                     }
                     None => answered.call(self, None),
@@ -142,8 +144,8 @@ impl World {
             Action::PublishEvents(batch) => {
                 self.p14_made(&batch);
                 let (shard, broker) = (batch.shard, batch.broker);
-                match self.node(id).broker.as_ref().map(|it| it.life) {
-                    Some(life) => self.post(life, shard.0 as u16 % self.cfg.workers, Mail::Events(batch)),
+                match self.node(id).broker.as_ref().map(|it| it.incarnation) {
+                    Some(incarnation) => self.post(incarnation, shard.0 as u16 % self.cfg.workers, Mail::Events(batch)),
                     None => self.events_published(id, EventsPublished { shard, broker, through: None }),
                 }
             }
@@ -162,7 +164,7 @@ impl World {
     // ---- notices ----
 
     fn notify(&mut self, at: Proc, notice: Notice) {
-        let to = notice.to.life.node;
+        let to = notice.to.incarnation.node;
         if to == at.node {
             return self.take_notices(to, vec![notice]);
         }

@@ -11,7 +11,7 @@ use rookery_broker::core::{Batch, ConnKey, Input, Retaining, Unkept};
 use rookery_cluster::clock::{Clock, Moment, UnixMillis};
 use rookery_cluster::disk::MemDisk;
 use rookery_cluster::handle::{Holder, Replicas, Run};
-use rookery_cluster::ids::{BrokerId, NodeId, NodeLife};
+use rookery_cluster::ids::{BrokerId, Incarnation, NodeId};
 use rookery_cluster::limits::DISK_HANGS;
 use rookery_cluster::retained::store::{Durable, Store, StoreConfig, Write};
 use rookery_cluster::retained::{CopyEffect, Cursor, Page, Pages, Record, Replication, Source, Time};
@@ -46,7 +46,7 @@ pub struct Shelf {
     opened: u64,
 }
 
-/// What one life knows of the others.
+/// What one incarnation knows of the others.
 pub struct Copying {
     pub replication: Replication,
     /// It has everything, and its workers may have heard.
@@ -77,8 +77,8 @@ pub enum News {
 
 /// What the store says once something is on disk.
 enum Told {
-    Stored { life: NodeLife, worker: u16, through: u64 },
-    Receipt { life: NodeLife, receipt: u64 },
+    Stored { incarnation: Incarnation, worker: u16, through: u64 },
+    Receipt { incarnation: Incarnation, receipt: u64 },
     Topics(BTreeSet<Arc<str>>),
 }
 
@@ -235,10 +235,10 @@ impl World {
         }
     }
 
-    /// As the node's composition root has it: what this life begins with.
-    pub fn begin_retained(&mut self, life: NodeLife) {
-        let Some(store) = self.store(life.node) else { return };
-        let node = self.node(life.node);
+    /// As the node's composition root has it: what this incarnation begins with.
+    pub fn begin_retained(&mut self, incarnation: Incarnation) {
+        let Some(store) = self.store(incarnation.node) else { return };
+        let node = self.node(incarnation.node);
         let members = node.meta.nodes().map(|node| node.id).collect();
         let Some(broker) = &mut node.broker else { return };
         broker.copying.others_changed(|replication| replication.on_members(members));
@@ -246,7 +246,7 @@ impl World {
             let (store, replicas) = (store.clone(), broker.copying.replicas.clone());
             worker.core.retain(Arc::new(Keeper { store, replicas }));
         }
-        self.check_gate(life);
+        self.check_gate(incarnation);
     }
 
     // ---- the writer ----
@@ -313,10 +313,10 @@ impl World {
 
     fn told(&mut self, node: NodeId, told: Told) {
         match told {
-            Told::Stored { life, worker, through } => {
-                self.post(life, worker, Mail::Retained(News::Stored { batches: 1, through }));
+            Told::Stored { incarnation, worker, through } => {
+                self.post(incarnation, worker, Mail::Retained(News::Stored { batches: 1, through }));
             }
-            Told::Receipt { life, receipt } => self.receipt(life, receipt),
+            Told::Receipt { incarnation, receipt } => self.receipt(incarnation, receipt),
             Told::Topics(topics) => {
                 let records = self.records(node);
                 let now = records.into_iter().filter(|(topic, _)| topics.contains(topic.as_str()));
@@ -328,27 +328,32 @@ impl World {
     // ---- workers ----
 
     /// A worker hands a batch to the store. The worker's earlier messages have already reached its siblings.
-    pub fn keep_batch(&mut self, life: NodeLife, worker: u16, batch: Batch) {
-        let writes = writes(&batch.runs, life.node);
+    pub fn keep_batch(&mut self, incarnation: Incarnation, worker: u16, batch: Batch) {
+        let writes = writes(&batch.runs, incarnation.node);
         let through = batch.seq;
         let durable = durable(&batch.runs);
         let early = self.cfg.sabotage == Sabotage::StoredWhenTaken;
-        let Some(it) = self.worker(life, worker) else { return };
+        let Some(it) = self.worker(incarnation, worker) else { return };
         // Acceptance is in order: QoS 0 alone waits for no disk, but not before what came first.
         let waits = durable || it.storing > 0;
         it.storing += usize::from(waits && !early);
         if waits && !early {
-            return self.take(life.node, &writes, Source::Published, Some(Told::Stored { life, worker, through }));
+            return self.take(
+                incarnation.node,
+                &writes,
+                Source::Published,
+                Some(Told::Stored { incarnation, worker, through }),
+            );
         }
-        self.take(life.node, &writes, Source::Published, None);
-        self.post(life, worker, Mail::Retained(News::Stored { batches: 0, through }));
+        self.take(incarnation.node, &writes, Source::Published, None);
+        self.post(incarnation, worker, Mail::Retained(News::Stored { batches: 0, through }));
     }
 
     /// A node has what came from a peer kept, and then gives its receipt.
-    pub fn keep_arrived(&mut self, own: NodeLife, from: NodeLife, runs: &[Run], receipt: u64) {
+    pub fn keep_arrived(&mut self, own: Incarnation, from: Incarnation, runs: &[Run], receipt: u64) {
         let writes = writes(runs, from.node);
         if durable(runs) && self.cfg.sabotage != Sabotage::StoredWhenTaken {
-            return self.take(own.node, &writes, Source::Published, Some(Told::Receipt { life: own, receipt }));
+            return self.take(own.node, &writes, Source::Published, Some(Told::Receipt { incarnation: own, receipt }));
         }
         self.take(own.node, &writes, Source::Published, None);
         self.receipt(own, receipt);
@@ -356,7 +361,7 @@ impl World {
 
     pub fn read_retained(
         &mut self,
-        life: NodeLife,
+        incarnation: Incarnation,
         worker: u16,
         conn: ConnKey,
         filter: Arc<str>,
@@ -364,34 +369,34 @@ impl World {
         most: Pages,
     ) {
         let most = Pages { messages: most.messages.min(PAGE_MESSAGES), ..most };
-        let (mut found, Some(store)) = (Page::default(), self.store(life.node)) else { return };
+        let (mut found, Some(store)) = (Page::default(), self.store(incarnation.node)) else { return };
         store.page(BROKER, &filter, after, most, |page| found = page);
-        self.post(life, worker, Mail::Retained(News::Page { conn, broker: BROKER, filter, page: found }));
+        self.post(incarnation, worker, Mail::Retained(News::Page { conn, broker: BROKER, filter, page: found }));
     }
 
-    pub fn retained_news(&mut self, life: NodeLife, worker: u16, news: News) {
+    pub fn retained_news(&mut self, incarnation: Incarnation, worker: u16, news: News) {
         match news {
-            News::InStep => self.input(life, worker, Input::RetainedInStep),
-            News::Complete => self.input(life, worker, Input::RetainedComplete),
+            News::InStep => self.input(incarnation, worker, Input::RetainedInStep),
+            News::Complete => self.input(incarnation, worker, Input::RetainedComplete),
             News::Stored { batches, through } => {
-                let Some(it) = self.worker(life, worker) else { return };
+                let Some(it) = self.worker(incarnation, worker) else { return };
                 it.storing -= batches;
-                self.input(life, worker, Input::Accepted { from: Holder::Store, through });
+                self.input(incarnation, worker, Input::Accepted { from: Holder::Store, through });
             }
             News::Page { conn, broker, filter, mut page } => {
                 if self.cfg.sabotage != Sabotage::StalePages {
                     // What this worker took since is in the store after this.
-                    self.flush(life, worker);
-                    if let Some(store) = self.store(life.node) {
+                    self.flush(incarnation, worker);
+                    if let Some(store) = self.store(incarnation.node) {
                         store.renew(broker, &mut page);
                     }
                 }
                 let last = page.next.is_none();
-                let sock = self.worker(life, worker).and_then(|it| it.socks.get(&conn).copied());
-                self.input(life, worker, Input::Retained { conn, filter: &filter, page });
+                let sock = self.worker(incarnation, worker).and_then(|it| it.socks.get(&conn).copied());
+                self.input(incarnation, worker, Input::Retained { conn, filter: &filter, page });
                 if let Some(sock) = sock.filter(|_| last) {
                     // What replaced messages of the page is in the mailbox by now.
-                    self.post(life, worker, Mail::Retained(News::Read { sock, filter }));
+                    self.post(incarnation, worker, Mail::Retained(News::Read { sock, filter }));
                 }
             }
             News::Read { sock, filter } => self.p09_read(sock, &filter),

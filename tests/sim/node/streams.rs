@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rookery_cluster::claims::protocol::flush::Flushes;
 use rookery_cluster::claims::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use rookery_cluster::consensus::ProposeError;
-use rookery_cluster::ids::{BrokerId, Epoch, GroupId, NodeLife};
+use rookery_cluster::ids::{BrokerId, Epoch, GroupId, Incarnation};
 use rookery_cluster::metadata::State;
 use rookery_cluster::sessions::{ClaimKey, Proposal, ShardLimits, Ticket};
 
@@ -34,7 +34,7 @@ impl World {
     pub fn queue_proposal(
         &mut self,
         at: Proc,
-        life: NodeLife,
+        incarnation: Incarnation,
         group: GroupId,
         proposal: Proposal,
         urgency: Urgency,
@@ -45,8 +45,8 @@ impl World {
         let node = self.node(at.node);
         let applied = if anybody { Epoch(u64::MAX) } else { node.views.epoch(group) };
         let streams = &mut node.claims.streams.by_group;
-        let stream = streams.entry(group).or_insert_with(|| Stream::new(life, WINDOW, MAX_QUEUED));
-        let earlier = stream.begin_life(life)?;
+        let stream = streams.entry(group).or_insert_with(|| Stream::new(incarnation, WINDOW, MAX_QUEUED));
+        let earlier = stream.begin_incarnation(incarnation)?;
         assert!(earlier.is_empty(), "a process has one incarnation");
         let (ticket, wake) = stream.push(now, applied, proposal, urgency, Box::new(then))?;
         self.wake_stream(at, group, wake);

@@ -11,7 +11,7 @@ use rookery_broker::core::{
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{ClaimEvent, EventBatch, FiringWill, Holder, InterestChange, Run, SendError};
-use rookery_cluster::ids::{BrokerId, NodeId, NodeLife, WorkerId};
+use rookery_cluster::ids::{BrokerId, Incarnation, NodeId, WorkerId};
 use rookery_cluster::interest::{self, Interest};
 use rookery_cluster::metadata::State;
 use rookery_cluster::topics::Acl;
@@ -93,9 +93,9 @@ impl View for Sight<'_> {
 }
 
 impl Worker {
-    pub fn new(id: u16, life: NodeLife, seed: u64) -> Self {
+    pub fn new(id: u16, incarnation: Incarnation, seed: u64) -> Self {
         Self {
-            core: Core::new(WorkerId(id), life, seed),
+            core: Core::new(WorkerId(id), incarnation, seed),
             mail: VecDeque::new(),
             turn_due: false,
             stalled_until: Duration::ZERO,
@@ -111,97 +111,99 @@ impl Worker {
 }
 
 impl World {
-    /// The worker, if that life still serves.
-    pub fn worker(&mut self, life: NodeLife, worker: u16) -> Option<&mut Worker> {
-        let node = self.node(life.node);
-        if !node.serves_as(life) {
+    /// The worker, if that incarnation still serves.
+    pub fn worker(&mut self, incarnation: Incarnation, worker: u16) -> Option<&mut Worker> {
+        let node = self.node(incarnation.node);
+        if !node.serves_as(incarnation) {
             return None;
         }
         node.broker.as_mut().map(|b| &mut b.workers[usize::from(worker)])
     }
 
-    pub fn start_worker(&mut self, life: NodeLife, worker: u16) {
-        self.after(Duration::from_micros(10), move |w| w.tick_worker(life, worker));
+    pub fn start_worker(&mut self, incarnation: Incarnation, worker: u16) {
+        self.after(Duration::from_micros(10), move |w| w.tick_worker(incarnation, worker));
     }
 
-    pub fn post(&mut self, life: NodeLife, worker: u16, mail: Mail) {
-        if let Some(it) = self.worker(life, worker) {
+    pub fn post(&mut self, incarnation: Incarnation, worker: u16, mail: Mail) {
+        if let Some(it) = self.worker(incarnation, worker) {
             it.mail.push_back(mail);
-            self.turn_soon(life, worker);
+            self.turn_soon(incarnation, worker);
         }
     }
 
     /// The worker has something to do.
-    pub fn turn_soon(&mut self, life: NodeLife, worker: u16) {
+    pub fn turn_soon(&mut self, incarnation: Incarnation, worker: u16) {
         let delay = if self.cfg.dawdle { self.rng.micros(2, 700) } else { self.rng.micros(2, 30) };
         let now = self.now;
-        let Some(it) = self.worker(life, worker) else { return };
+        let Some(it) = self.worker(incarnation, worker) else { return };
         if std::mem::replace(&mut it.turn_due, true) {
             return;
         }
         let delay = delay.max(it.stalled_until.saturating_sub(now));
-        self.after(delay, move |w| w.turn(life, worker));
+        self.after(delay, move |w| w.turn(incarnation, worker));
     }
 
-    fn stalled(&mut self, life: NodeLife, worker: u16) -> Option<Duration> {
+    fn stalled(&mut self, incarnation: Incarnation, worker: u16) -> Option<Duration> {
         let now = self.now;
-        let left = self.worker(life, worker)?.stalled_until.saturating_sub(now);
+        let left = self.worker(incarnation, worker)?.stalled_until.saturating_sub(now);
         (!left.is_zero()).then_some(left)
     }
 
-    fn turn(&mut self, life: NodeLife, worker: u16) {
-        if let Some(left) = self.stalled(life, worker) {
-            return self.after(left, move |w| w.turn(life, worker));
+    fn turn(&mut self, incarnation: Incarnation, worker: u16) {
+        if let Some(left) = self.stalled(incarnation, worker) {
+            return self.after(left, move |w| w.turn(incarnation, worker));
         }
         // Sockets and mailbox are looked at in any order: what is sent after mail was posted may be read before it.
         let reads_first = self.cfg.dawdle && self.rng.percent(40);
-        let Some(it) = self.worker(life, worker) else { return };
+        let Some(it) = self.worker(incarnation, worker) else { return };
         it.turn_due = false;
         let mail = std::mem::take(&mut it.mail);
         if reads_first {
-            self.read_socks(life, worker);
+            self.read_socks(incarnation, worker);
         }
         let mut accepted: BTreeMap<u16, u64> = BTreeMap::new();
         for item in mail {
             if let Mail::Local { from, seq, .. } = &item {
                 accepted.insert(*from, *seq);
             }
-            self.open_mail(life, worker, item);
+            self.open_mail(incarnation, worker, item);
         }
         for (to, through) in accepted {
-            self.post(life, to, Mail::LocalAccepted { from: worker, through });
+            self.post(incarnation, to, Mail::LocalAccepted { from: worker, through });
         }
-        self.read_socks(life, worker);
-        self.flush(life, worker);
+        self.read_socks(incarnation, worker);
+        self.flush(incarnation, worker);
     }
 
-    fn tick_worker(&mut self, life: NodeLife, worker: u16) {
-        if let Some(left) = self.stalled(life, worker) {
-            return self.after(left, move |w| w.tick_worker(life, worker));
+    fn tick_worker(&mut self, incarnation: Incarnation, worker: u16) {
+        if let Some(left) = self.stalled(incarnation, worker) {
+            return self.after(left, move |w| w.tick_worker(incarnation, worker));
         }
-        let Some(it) = self.worker(life, worker) else { return };
+        let Some(it) = self.worker(incarnation, worker) else { return };
         it.progress += 1;
-        self.input(life, worker, Input::Tick);
-        self.flush(life, worker);
-        self.read_socks(life, worker);
-        let now = self.local(life.node);
-        let Some(it) = self.worker(life, worker) else { return };
+        self.input(incarnation, worker, Input::Tick);
+        self.flush(incarnation, worker);
+        self.read_socks(incarnation, worker);
+        let now = self.local(incarnation.node);
+        let Some(it) = self.worker(incarnation, worker) else { return };
         let wait = it.core.next_wakeup().since(now).clamp(Duration::from_millis(1), PROGRESS_EVERY);
-        let wait = self.node(life.node).clock.truth_of(wait);
-        self.after(wait, move |w| w.tick_worker(life, worker));
+        let wait = self.node(incarnation.node).clock.truth_of(wait);
+        self.after(wait, move |w| w.tick_worker(incarnation, worker));
     }
 
-    fn open_mail(&mut self, life: NodeLife, worker: u16, mail: Mail) {
+    fn open_mail(&mut self, incarnation: Incarnation, worker: u16, mail: Mail) {
         match mail {
-            Mail::Adopt(sock) => self.adopt(life, worker, sock),
-            Mail::Authenticated { conn, result } => self.input(life, worker, Input::Authenticated { conn, result }),
-            Mail::Claim(event) => self.input(life, worker, Input::Claim(event)),
+            Mail::Adopt(sock) => self.adopt(incarnation, worker, sock),
+            Mail::Authenticated { conn, result } => {
+                self.input(incarnation, worker, Input::Authenticated { conn, result })
+            }
+            Mail::Claim(event) => self.input(incarnation, worker, Input::Claim(event)),
             Mail::Local { from, runs, .. } => {
-                let origin = self.known_by(origin(life, WorkerId(from)));
-                self.input(life, worker, Input::Forwarded { origin, via: Via::Worker, runs: &runs })
+                let origin = self.known_by(origin(incarnation, WorkerId(from)));
+                self.input(incarnation, worker, Input::Forwarded { origin, via: Via::Worker, runs: &runs })
             }
             Mail::LocalAccepted { from, through } => {
-                self.input(life, worker, Input::Accepted { from: Holder::Worker(WorkerId(from)), through });
+                self.input(incarnation, worker, Input::Accepted { from: Holder::Worker(WorkerId(from)), through });
             }
             Mail::Forwarded { origin, runs, workers, seq, receipt } => {
                 let origin = self.known_by(origin);
@@ -211,30 +213,30 @@ impl World {
                     _ => None,
                 };
                 let via = Via::Node { workers: wrong.as_ref().map_or(&workers, |wrong| wrong), seq };
-                self.input(life, worker, Input::Forwarded { origin, via, runs: &runs });
-                self.receipt(life, receipt);
+                self.input(incarnation, worker, Input::Forwarded { origin, via, runs: &runs });
+                self.receipt(incarnation, receipt);
             }
             Mail::Accepted { peer, through } => {
-                self.input(life, worker, Input::Accepted { from: Holder::Peer(peer), through });
+                self.input(incarnation, worker, Input::Accepted { from: Holder::Peer(peer), through });
             }
-            Mail::Room { peer } => self.input(life, worker, Input::Room { to: Holder::Peer(peer) }),
+            Mail::Room { peer } => self.input(incarnation, worker, Input::Room { to: Holder::Peer(peer) }),
             Mail::PeerExpired { peer, sent } => {
                 self.shared_expired();
-                self.input(life, worker, Input::Sent { to: Holder::Peer(peer), through: sent });
-                self.input(life, worker, Input::Expired { holder: Holder::Peer(peer) });
+                self.input(incarnation, worker, Input::Sent { to: Holder::Peer(peer), through: sent });
+                self.input(incarnation, worker, Input::Expired { holder: Holder::Peer(peer) });
             }
             Mail::Interest { token, changes } => {
-                self.input(life, worker, Input::Interest { token, changes: &changes });
+                self.input(incarnation, worker, Input::Interest { token, changes: &changes });
             }
-            Mail::Barrier { token, seen } => self.input(life, worker, Input::Barrier { token, seen }),
-            Mail::Complete => self.input(life, worker, Input::InterestComplete),
-            Mail::Retained(news) => self.retained_news(life, worker, news),
-            Mail::Asked { asked, answer } => self.asked(life, worker, asked, answer),
-            Mail::Drain { broker, to, done } => self.drain(life, worker, broker, to, done),
-            Mail::Fetched { conn, reply } => self.input(life, worker, Input::Fetched { conn, reply }),
-            Mail::Will { token, broker, will } => self.open_will(life, worker, token, broker, &will),
-            Mail::Events(batch) => self.input(life, worker, Input::Events(&batch)),
-            Mail::Recheck => self.input(life, worker, Input::Recheck { broker: Some(BROKER) }),
+            Mail::Barrier { token, seen } => self.input(incarnation, worker, Input::Barrier { token, seen }),
+            Mail::Complete => self.input(incarnation, worker, Input::InterestComplete),
+            Mail::Retained(news) => self.retained_news(incarnation, worker, news),
+            Mail::Asked { asked, answer } => self.asked(incarnation, worker, asked, answer),
+            Mail::Drain { broker, to, done } => self.drain_worker(incarnation, worker, broker, to, done),
+            Mail::Fetched { conn, reply } => self.input(incarnation, worker, Input::Fetched { conn, reply }),
+            Mail::Will { token, broker, will } => self.open_will(incarnation, worker, token, broker, &will),
+            Mail::Events(batch) => self.input(incarnation, worker, Input::Events(&batch)),
+            Mail::Recheck => self.input(incarnation, worker, Input::Recheck { broker: Some(BROKER) }),
             Mail::Sync(done) => done.call(self, ()),
         }
     }
@@ -244,63 +246,63 @@ impl World {
     }
 
     /// One step of the core, and all that follows from it.
-    pub fn input(&mut self, life: NodeLife, worker: u16, input: Input<'_>) {
-        let effects = self.core_step(life, worker, input);
-        self.perform(life, worker, effects);
-        self.look_at_dirty(life, worker);
+    pub fn input(&mut self, incarnation: Incarnation, worker: u16, input: Input<'_>) {
+        let effects = self.core_step(incarnation, worker, input);
+        self.perform(incarnation, worker, effects);
+        self.look_at_dirty(incarnation, worker);
     }
 
-    pub fn core_step(&mut self, life: NodeLife, worker: u16, input: Input<'_>) -> VecDeque<Effect> {
-        let (now, wall) = (self.now, self.wall(life.node));
-        self.store(life.node);
+    pub fn core_step(&mut self, incarnation: Incarnation, worker: u16, input: Input<'_>) -> VecDeque<Effect> {
+        let (now, wall) = (self.now, self.wall(incarnation.node));
+        self.store(incarnation.node);
         let mut out = Vec::new();
-        let Node { broker, meta, lease, clock, .. } = self.node(life.node);
-        if let Some(broker) = broker.as_mut().filter(|b| b.life == life) {
+        let Node { broker, meta, lease, clock, .. } = self.node(incarnation.node);
+        if let Some(broker) = broker.as_mut().filter(|b| b.incarnation == incarnation) {
             let sight = Sight { until: lease.until, wall, meta };
             broker.workers[usize::from(worker)].core.step(clock.now(now), input, &sight, &mut out);
         }
         out.into()
     }
 
-    pub fn flush(&mut self, life: NodeLife, worker: u16) {
-        let now = self.local(life.node);
-        let Some(it) = self.worker(life, worker) else { return };
+    pub fn flush(&mut self, incarnation: Incarnation, worker: u16) {
+        let now = self.local(incarnation.node);
+        let Some(it) = self.worker(incarnation, worker) else { return };
         let mut out = Vec::new();
         it.core.flush(now, &mut out);
-        self.perform(life, worker, out.into());
-        self.look_at_dirty(life, worker);
-        if self.worker(life, worker).is_some_and(|it| it.core.has_batches()) {
-            self.turn_soon(life, worker);
+        self.perform(incarnation, worker, out.into());
+        self.look_at_dirty(incarnation, worker);
+        if self.worker(incarnation, worker).is_some_and(|it| it.core.has_batches()) {
+            self.turn_soon(incarnation, worker);
         }
     }
 
-    pub fn perform(&mut self, life: NodeLife, worker: u16, mut effects: VecDeque<Effect>) {
+    pub fn perform(&mut self, incarnation: Incarnation, worker: u16, mut effects: VecDeque<Effect>) {
         while let Some(effect) = effects.pop_front() {
             if let Effect::Send { to: Holder::Peer(peer), batch } = effect {
-                effects.extend(self.send_to_peer(life, worker, peer, batch));
+                effects.extend(self.send_to_peer(incarnation, worker, peer, batch));
             } else {
-                self.perform_one(life, worker, effect);
+                self.perform_one(incarnation, worker, effect);
             }
         }
     }
 
-    fn perform_one(&mut self, life: NodeLife, worker: u16, effect: Effect) {
-        let node = life.node;
+    fn perform_one(&mut self, incarnation: Incarnation, worker: u16, effect: Effect) {
+        let node = incarnation.node;
         match effect {
-            Effect::Authenticate { conn, request } => self.authenticate(life, worker, conn, *request),
+            Effect::Authenticate { conn, request } => self.authenticate(incarnation, worker, conn, *request),
             Effect::Claim(request) => self.claim(node, request),
             Effect::Report { nonce, report } => self.report(node, nonce, report),
             Effect::EventsPublished(answer) => self.events_published(node, answer),
             Effect::Abandon { broker, client, nonce } => self.abandon_claim(node, broker, client, nonce),
             Effect::Release { broker, client, epoch, nonce, leave, after } => {
-                self.note(|| format!("worker {worker} of {life}: gives {client} back: {leave:?}"));
+                self.note(|| format!("worker {worker} of {incarnation}: gives {client} back: {leave:?}"));
                 if let Some(home) = leave.keep.and_then(|keep| keep.home) {
-                    self.kept_is_named(&client, home.life);
+                    self.kept_is_named(&client, home.incarnation);
                 }
                 match after {
                     Some(conn) if self.cfg.sabotage != Sabotage::ReleaseBeforeFlush => {
                         let release = Effect::Release { broker, client, epoch, nonce, leave, after };
-                        if let Some(it) = self.worker(life, worker) {
+                        if let Some(it) = self.worker(incarnation, worker) {
                             it.releases.entry(conn).or_default().push(release);
                         }
                     }
@@ -309,15 +311,15 @@ impl World {
             }
             Effect::Subscribe { broker, filter, token } => {
                 let interest = Interest { broker, filter };
-                self.hub(life, interest::Input::Subscribe { worker: WorkerId(worker), interest, token });
+                self.exchange(incarnation, interest::Input::Subscribe { worker: WorkerId(worker), interest, token });
             }
             Effect::Unsubscribe { broker, filter } => {
                 let interest = Interest { broker, filter };
-                self.hub(life, interest::Input::Unsubscribe { worker: WorkerId(worker), interest });
+                self.exchange(incarnation, interest::Input::Unsubscribe { worker: WorkerId(worker), interest });
             }
-            Effect::InterestSeen { token } => self.interest_seen(life, worker, token),
+            Effect::InterestSeen { token } => self.interest_seen(incarnation, worker, token),
             Effect::Send { to: Holder::Worker(to), batch } => {
-                self.post(life, to.0, Mail::Local { from: worker, seq: batch.seq, runs: batch.runs });
+                self.post(incarnation, to.0, Mail::Local { from: worker, seq: batch.seq, runs: batch.runs });
             }
             effect @ (Effect::Persist(..)
             | Effect::Recall { .. }
@@ -327,10 +329,10 @@ impl World {
             | Effect::WillPublished { .. }
             | Effect::WillRefused { .. }
             | Effect::TimeWill { .. }
-            | Effect::Drained { .. }) => self.session_effect(life, worker, effect),
-            Effect::Send { to: Holder::Store, batch } => self.keep_batch(life, worker, batch),
+            | Effect::Drained { .. }) => self.session_effect(incarnation, worker, effect),
+            Effect::Send { to: Holder::Store, batch } => self.keep_batch(incarnation, worker, batch),
             Effect::ReadRetained { conn, filter, after, most, .. } => {
-                self.read_retained(life, worker, conn, filter, after, most);
+                self.read_retained(incarnation, worker, conn, filter, after, most);
             }
             Effect::CountSubscribers { .. } => unreachable!("the brokers here do not limit subscribers"),
             Effect::Ingest { .. } => unreachable!("the brokers here have no ingests"),
@@ -343,15 +345,15 @@ impl World {
         }
     }
 
-    fn send_to_peer(&mut self, life: NodeLife, worker: u16, peer: NodeId, batch: Batch) -> VecDeque<Effect> {
+    fn send_to_peer(&mut self, incarnation: Incarnation, worker: u16, peer: NodeId, batch: Batch) -> VecDeque<Effect> {
         let Batch { seq, runs, bytes } = batch;
-        let refused = match self.send_batch(life, worker, peer, runs) {
+        let refused = match self.send_batch(incarnation, worker, peer, runs) {
             Ok(sent) => {
                 if sent != seq {
-                    self.broken(format!("worker {worker} of {life} and its stream to {peer} count differently"));
+                    self.broken(format!("worker {worker} of {incarnation} and its stream to {peer} count differently"));
                 }
                 if self.cfg.sabotage == Sabotage::AcceptedWhenSent {
-                    self.post(life, worker, Mail::Accepted { peer, through: seq });
+                    self.post(incarnation, worker, Mail::Accepted { peer, through: seq });
                 }
                 return VecDeque::new();
             }
@@ -363,16 +365,16 @@ impl World {
                 Input::Expired { holder: Holder::Peer(peer) }
             }
         };
-        self.core_step(life, worker, refused)
+        self.core_step(incarnation, worker, refused)
     }
 
     /// The token is its own identifier.
-    fn authenticate(&mut self, life: NodeLife, worker: u16, conn: ConnKey, request: AuthRequest) {
+    fn authenticate(&mut self, incarnation: Incarnation, worker: u16, conn: ConnKey, request: AuthRequest) {
         let takes = self.rng.micros(100, 4000);
         self.after(takes, move |w| {
             let jti = String::from_utf8_lossy(request.password.as_deref().unwrap_or_default()).into_owned();
             let wall = UnixMillis(w.now.as_millis() as u64);
-            let good = rookery::auth::admits(&w.node(life.node).meta, BROKER, &jti, None, wall).is_ok();
+            let good = rookery::auth::admits(&w.node(incarnation.node).meta, BROKER, &jti, None, wall).is_ok();
             let admitted = || Admitted {
                 broker: BROKER,
                 client: request.client_id.as_str().into(),
@@ -385,16 +387,16 @@ impl World {
                 ingest: None,
             };
             let result = if good { Ok(admitted()) } else { Err(ReasonCode::NOT_AUTHORIZED) };
-            w.post(life, worker, Mail::Authenticated { conn, result });
+            w.post(incarnation, worker, Mail::Authenticated { conn, result });
         });
     }
 
     /// The connection's output is with the socket, or will never be: its claim may go back.
-    pub fn flushed(&mut self, life: NodeLife, worker: u16, conn: ConnKey) {
-        let Some(it) = self.worker(life, worker) else { return };
+    pub fn flushed(&mut self, incarnation: Incarnation, worker: u16, conn: ConnKey) {
+        let Some(it) = self.worker(incarnation, worker) else { return };
         for effect in it.releases.remove(&conn).into_iter().flatten() {
             if let Effect::Release { broker, client, epoch, nonce, leave, .. } = effect {
-                self.release_claim(life.node, broker, client, epoch, nonce, leave);
+                self.release_claim(incarnation.node, broker, client, epoch, nonce, leave);
             }
         }
     }

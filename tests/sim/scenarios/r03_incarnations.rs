@@ -1,4 +1,4 @@
-//! R3: a new life ends the one before it.
+//! R3: a new incarnation ends the one before it.
 
 use super::*;
 

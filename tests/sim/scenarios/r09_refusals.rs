@@ -20,9 +20,9 @@ fn r09_a_publish_that_a_live_node_does_not_take_closes_its_publisher() {
     s.end();
 }
 
-/// It is out of reach and its life ends: nothing is owed to it any more.
+/// It is out of reach and its incarnation ends: nothing is owed to it any more.
 #[test]
-fn r09_a_node_whose_life_ended_is_owed_nothing() {
+fn r09_a_node_whose_incarnation_ended_is_owed_nothing() {
     let mut s = Scene::new(3);
     s.subscribed("ann", TWO, "t");
     let publisher = s.up("bob", ONE);

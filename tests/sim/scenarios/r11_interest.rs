@@ -37,7 +37,7 @@ fn r11_the_barrier_ends_at_its_timeout() {
     s.end();
 }
 
-/// A peer whose life ends is waited for no longer.
+/// A peer whose incarnation ends is waited for no longer.
 #[test]
 fn r11_the_barrier_does_not_wait_for_the_dead() {
     let mut s = Scene::new(3);

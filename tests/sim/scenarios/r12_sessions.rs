@@ -40,7 +40,7 @@ fn r12_a_session_whose_home_died_goes_on_with_its_subscriptions() {
     s.0.hang_up(exact);
     s.run(50);
     s.0.kill_node(ONE);
-    s.must("its life is over", 8000, |w| w.node(TWO).live().len() == 2);
+    s.must("its incarnation is over", 8000, |w| w.node(TWO).live().len() == 2);
     let id = s.kept("kay", THREE, Terms::KEEP);
     assert!(s.present(id));
     let msg = s.0.publish(publisher, "t", QoS::AtLeastOnce);

@@ -34,7 +34,9 @@ impl Scene {
 
     fn ended(&mut self, node: NodeId) {
         self.0.kill_node(node);
-        self.must("its life is over", 8000, |w| w.node(ONE).live().iter().all(|life| life.node != node));
+        self.must("its incarnation is over", 8000, |w| {
+            w.node(ONE).live().iter().all(|incarnation| incarnation.node != node)
+        });
     }
 }
 

@@ -128,7 +128,7 @@ fn shared_a_session_that_goes_on_is_one_member() {
     s.run(200);
     s.kept("ned", TWO, Terms::KEEP);
     s.0.kill_node(ONE);
-    s.must("its life is over", 8000, |w| w.node(TWO).live().iter().all(|life| life.node != ONE));
+    s.must("its incarnation is over", 8000, |w| w.node(TWO).live().iter().all(|incarnation| incarnation.node != ONE));
     let other = s.member("gil", THREE);
     s.0.connect_keeper("lou", THREE, Terms::KEEP);
     let doubt = |w: &mut World| w.oracle.msg(msg).answered.is_some_and(|(_, it)| it == ReasonCode::UNSPECIFIED_ERROR);
@@ -145,7 +145,7 @@ fn shared_members_of_a_node_that_is_gone_get_nothing() {
     let other = s.member("hal", THREE);
     let publisher = s.up("ann", ONE);
     s.0.kill_node(TWO);
-    s.must("its life is over", 8000, |w| w.node(ONE).live().iter().all(|life| life.node != TWO));
+    s.must("its incarnation is over", 8000, |w| w.node(ONE).live().iter().all(|incarnation| incarnation.node != TWO));
     s.run(500);
     let msgs = s.many(publisher, 20);
     assert_eq!(s.got(&[other]), msgs);

@@ -12,7 +12,7 @@ use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, RouteIndex};
 use crate::core::view::{Admitted, Transport};
 use crate::mqtt::codec::Connect;
-use crate::mqtt::session::Outbound;
+use crate::mqtt::session::OutBuffer;
 
 /// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
 /// turn's worth.
@@ -32,7 +32,7 @@ pub(super) struct Conn {
     pub opened: Moment,
     /// An incomplete packet, or packets that arrived while nothing was read from the client.
     pub unread: BytesMut,
-    pub out: Outbound,
+    pub out: OutBuffer,
     /// The bytes of this connection in its tenant's account.
     pub accounted: usize,
     /// Whether it is in `Clients::dirty`.
@@ -166,7 +166,7 @@ impl Conn {
             transport,
             opened: now,
             unread: BytesMut::new(),
-            out: Outbound::default(),
+            out: OutBuffer::default(),
             accounted: 0,
             dirty: false,
             blocked_on: None,

@@ -34,7 +34,7 @@ pub use self::holding::Holding;
 pub use self::output::Skipped;
 use super::keys::{ConnKey, RouteIndex, TenantIndex};
 use super::view::{Admitted, Transport};
-use crate::mqtt::session::{Ending, Outbound, Settings};
+use crate::mqtt::session::{Ending, OutBuffer, Settings};
 
 /// All clients of a worker.
 #[derive(Debug, Default)]
@@ -381,7 +381,7 @@ impl Clients {
     }
 
     /// The output that waits for the connection's socket.
-    pub fn outbound(&mut self, key: ConnKey) -> Option<&mut Outbound> {
+    pub fn outbound(&mut self, key: ConnKey) -> Option<&mut OutBuffer> {
         self.conn_mut(key).map(|conn| &mut conn.out)
     }
 

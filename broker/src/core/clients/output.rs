@@ -11,7 +11,7 @@ use crate::core::keys::ConnKey;
 use crate::core::tenants::Receiver;
 use crate::core::view::Transport;
 use crate::mqtt::codec::{Packet, PacketId, QoS, ReasonCode, Version, encode, encode_within};
-use crate::mqtt::session::{Capacity, Delivery, Ending, GroupDelivery, Message, Outbound, connect};
+use crate::mqtt::session::{Capacity, Delivery, Ending, GroupDelivery, Message, OutBuffer, connect};
 
 /// First bytes of the acknowledgements that the server sends (MQTT 5 §2.1.2).
 const PUBACK: u8 = 0x40;
@@ -126,7 +126,7 @@ impl Clients {
 
     /// The client that is served over the connection, and its output.
     #[inline]
-    pub fn connected(&mut self, key: ConnKey) -> Option<(&mut Client, &mut Outbound)> {
+    pub fn connected(&mut self, key: ConnKey) -> Option<(&mut Client, &mut OutBuffer)> {
         let conn = self.conn_mut(key)?;
         match &mut conn.phase {
             Phase::Active(client) => Some((client, &mut conn.out)),

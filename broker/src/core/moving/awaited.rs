@@ -2,7 +2,7 @@
 //! session. This worker requests the state until it arrives, or until it is known to be lost.
 
 use rookery_cluster::handle::{Home, SessionAsked};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeLife};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Incarnation};
 
 use super::{ConnKey, Core, Effect, Fetched, Moves, ask};
 use crate::core::clients::Client;
@@ -36,9 +36,9 @@ impl Awaited {
 
 impl Moves {
     /// Waits for the state of the client's session, which `home` has. `key`: the connection under which the state is
-    /// requested. `life`: this node's incarnation.
-    pub fn await_state(&mut self, key: ConnKey, client: &Client, home: Home, life: NodeLife) {
-        if let Some(asked) = ask(client, true, life) {
+    /// requested. `incarnation`: this node's incarnation.
+    pub fn await_state(&mut self, key: ConnKey, client: &Client, home: Home, incarnation: Incarnation) {
+        if let Some(asked) = ask(client, true, incarnation) {
             self.awaited.insert(key, Awaited { home, asked, waits: true });
         }
     }

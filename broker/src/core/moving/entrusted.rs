@@ -97,13 +97,14 @@ impl Core {
     /// But if the client was connected in the meantime, the state is outdated.
     pub(in crate::core) fn on_offered(&mut self, ticket: u64, offer: &SessionOffer, out: &mut Vec<Effect>) {
         let KeptSession { broker, ref client, session } = offer.session;
-        let lost_here = |key: &ConnKey| self.moves.lost_at.get(key).map(|home| home.life) == Some(offer.from.life);
+        let lost_here =
+            |key: &ConnKey| self.moves.lost_at.get(key).map(|home| home.incarnation) == Some(offer.from.incarnation);
         let kept = self.clients.kept(broker, client, session).filter(|(key, _)| lost_here(key) && !self.lapsed);
         let kept = kept.map(|(key, client)| (key, client.epoch()));
         out.push(Effect::Entrusted { ticket, kept: kept.is_some() });
         if let Some((key, epoch)) = kept {
             self.moves.lost_at.remove(&key);
-            let (client, by) = (client.clone(), Some(self.life));
+            let (client, by) = (client.clone(), Some(self.incarnation));
             let asked = SessionAsked { broker, client, session, take: true, epoch, by };
             self.fetch_from(key, asked, offer.at, out);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, SessionAsked};
 use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::limits::{SESSION_FENCE_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use rookery_cluster::limits::{SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
 
 use super::{Core, Effect, Fetched};
 
@@ -13,7 +13,7 @@ use super::{Core, Effect, Fetched};
 /// the state could be sent after the other worker has given up.
 const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 const _: () =
-    assert!((LEAVE_WITHIN.as_millis() + SESSION_FENCE_TIMEOUT.as_millis()) < SESSION_FETCH_TIMEOUT.as_millis());
+    assert!((LEAVE_WITHIN.as_millis() + SESSION_DRAIN_TIMEOUT.as_millis()) < SESSION_FETCH_TIMEOUT.as_millis());
 
 /// A request for a session that cannot leave yet. Their number is bounded by the CONNECTs at other workers.
 #[derive(Debug)]

@@ -37,12 +37,13 @@ impl Core {
         now: Moment,
         source: Source,
         tenant: TenantIndex,
-        Plan { matches, members, keepers }: &Plan,
+        Plan { matches, members, replica_routes }: &Plan,
         message: &Message<'_>,
         retained: Option<&Arc<Retained>>,
     ) -> u16 {
-        let retained = keepers.as_ref().zip(retained);
-        let ordinary = retained.map_or(Cow::Borrowed(&*matches.routes), |(keepers, _)| keepers.with(&matches.routes));
+        let retained = replica_routes.as_ref().zip(retained);
+        let ordinary = retained
+            .map_or(Cow::Borrowed(&*matches.routes), |(replica_routes, _)| replica_routes.with(&matches.routes));
         let routes = members.with_routes(&ordinary);
         let waiter = self.waiter_for(now, source, !routes.is_empty());
         let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
@@ -60,8 +61,8 @@ impl Core {
             }
         }
         match retained.zip(waiter) {
-            Some(((keepers, retained), waiter)) => {
-                waiting + self.forward_retained(now, waiter, tenant, keepers, &routes, retained)
+            Some(((replica_routes, retained), waiter)) => {
+                waiting + self.forward_retained(now, waiter, tenant, replica_routes, &routes, retained)
             }
             None => waiting,
         }

@@ -15,7 +15,7 @@ use rookery_cluster::retained::Time;
 use rookery_cluster::topics::ShareStrategy;
 
 use crate::core::keys::{RouteIndex, TenantIndex};
-use crate::core::retain::{Keepers, Publisher};
+use crate::core::retain::{Publisher, ReplicaRoutes};
 use crate::core::routes::Blocked;
 use crate::core::share::{Chosen, Selection};
 use crate::core::tenants::Matches;
@@ -93,7 +93,7 @@ impl Origin {
 pub(in crate::core) struct Plan {
     pub(super) matches: Rc<Matches>,
     pub(super) members: Chosen,
-    pub(super) keepers: Option<Keepers>,
+    pub(super) replica_routes: Option<ReplicaRoutes>,
 }
 
 impl Plan {
@@ -141,12 +141,12 @@ impl Core {
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
-        let plan = Plan { matches, members, keepers: self.keepers(message.retain) };
-        if plan.keepers.as_ref().is_some_and(Keepers::suffice) && self.is_behind_store() {
+        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain) };
+        if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
-        let mut all = routes.iter().chain(plan.keepers.iter().flat_map(Keepers::routes)).copied();
+        let mut all = routes.iter().chain(plan.replica_routes.iter().flat_map(ReplicaRoutes::routes)).copied();
         // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
         if message.will.is_none()
             && let Some(route) = all.clone().find(|&to| self.routes.is_crowded(to, broker, now))
@@ -185,16 +185,16 @@ impl Core {
         plan: &Plan,
         message: &mut Message<'_>,
     ) -> Result<Published, Ending> {
-        let (tenant, Plan { matches, members, keepers }) = (origin.tenant, plan);
+        let (tenant, Plan { matches, members, replica_routes }) = (origin.tenant, plan);
         let retained =
-            match keepers.as_ref().map(|to| self.retained(tenant, to, origin.publisher, message, origin.time)) {
+            match replica_routes.as_ref().map(|to| self.retained(tenant, to, origin.publisher, message, origin.time)) {
                 None => None,
                 Some(Ok(retained)) => retained,
                 // Nobody could be told, so a will is delivered but not retained. That is counted.
                 Some(Err(Ending { reason: ReasonCode::QUOTA_EXCEEDED, .. })) if message.will.is_some() => None,
                 Some(Err(why)) => return Err(why),
             };
-        message.mark = self.next_mark(message.qos);
+        message.dedup_key = self.next_dedup_key(message.qos);
         let broker = self.tenants[tenant].broker();
         let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
         self.deliver(now, tenant, &receivers, origin.session, message);
@@ -207,7 +207,7 @@ impl Core {
         Ok(Published {
             reason: if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS },
             waiting,
-            confirmations: keepers.as_ref().map(Keepers::needed).zip(retained.filter(|it| it.durable)),
+            confirmations: replica_routes.as_ref().map(ReplicaRoutes::needed).zip(retained.filter(|it| it.durable)),
         })
     }
 }

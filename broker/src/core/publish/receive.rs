@@ -12,7 +12,7 @@ use crate::core::routes::encoding::{self, Framed, Group, Item, Payloads};
 use crate::core::tenants::{Matches, Receiver};
 use crate::core::{Dropped, Via};
 use crate::mqtt::codec::{QoS, Sender, Version, decode_publish};
-use crate::mqtt::session::{Mark, Message};
+use crate::mqtt::session::{DedupKey, Message};
 
 impl Core {
     pub(in crate::core) fn on_forwarded(&mut self, now: Moment, origin: u64, via: Via<'_>, runs: &[Run]) {
@@ -89,7 +89,7 @@ impl Core {
         }
         let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
         let mut message = Message::new(publish.topic, &publish);
-        message.mark = Mark { origin, number: publish.packet_id };
+        message.dedup_key = DedupKey { origin, number: publish.packet_id };
         if ordinary {
             self.deliver(now, tenant, to, None, &mut message);
         }
@@ -110,7 +110,7 @@ impl Core {
     ) -> bool {
         let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
         let mut message = Message::new(publish.topic, &publish);
-        message.mark = Mark { origin, number: publish.packet_id };
+        message.dedup_key = DedupKey { origin, number: publish.packet_id };
         self.deliver(now, tenant, to, None, &mut message);
         true
     }
@@ -136,7 +136,7 @@ impl Core {
             for (number, payload) in payloads.clone() {
                 let publish = encoding::publish(topic, group.qos, payload);
                 let mut message = Message::new(topic, &publish);
-                message.mark = Mark { origin, number };
+                message.dedup_key = DedupKey { origin, number };
                 self.deliver(now, tenant, std::slice::from_ref(receiver), None, &mut message);
             }
         }

@@ -10,7 +10,7 @@ use rookery_cluster::handle::{Holder, InterestChange, Retained};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::retained::Record;
 
-use super::{Core, Effect, Keepers};
+use super::{Core, Effect, ReplicaRoutes};
 use crate::core::keys::TenantIndex;
 use crate::core::routes::Waiter;
 
@@ -63,8 +63,8 @@ impl Core {
     /// deleted. A node that has just started may lack the tombstone, and would keep a deleted message.
     pub(in crate::core) fn retain_again(&mut self, now: Moment) {
         for key in self.clients.lacking_confirmations() {
-            let Some(keepers) = self.keepers(true).filter(Keepers::suffice) else { return };
-            if keepers.routes.iter().any(|&route| self.routes.is_stuck(route, now)) {
+            let Some(replica_routes) = self.replica_routes(true).filter(ReplicaRoutes::suffice) else { return };
+            if replica_routes.routes.iter().any(|&route| self.routes.is_stuck(route, now)) {
                 return;
             }
             let Some(client) = self.clients.publisher(key) else { continue };
@@ -73,7 +73,10 @@ impl Core {
                 let (waiting, needed) = match self.current_record(tenant, retained) {
                     Some(retained) => {
                         let waiter = Waiter::Publisher { conn: key, ack };
-                        (self.forward_retained(now, waiter, tenant, &keepers, &[], &retained), keepers.needed())
+                        (
+                            self.forward_retained(now, waiter, tenant, &replica_routes, &[], &retained),
+                            replica_routes.needed(),
+                        )
                     }
                     // The message was deleted, and its tombstone is not needed any more.
                     None => (0, 0),
@@ -90,7 +93,7 @@ impl Core {
     fn current_record(&self, tenant: TenantIndex, retained: Arc<Retained>) -> Option<Arc<Retained>> {
         let retaining = self.retention.by.as_ref()?;
         let Record { stamp, expires, message } = retaining.record(self.tenants[tenant].broker(), &retained.topic)?;
-        let by = (stamp.node != self.life.node).then_some(stamp.node);
+        let by = (stamp.node != self.incarnation.node).then_some(stamp.node);
         let topic = retained.topic.clone();
         Some(Arc::new(Retained { time: stamp.time, by, topic, expires, message, durable: true }))
     }

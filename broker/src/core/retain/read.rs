@@ -97,7 +97,7 @@ impl Core {
         if client.has_seen(&message) || options.no_local && by == Some(Publisher::of(client.id())) {
             return;
         }
-        message.mark = self.next_mark(publish.qos);
+        message.dedup_key = self.next_dedup_key(publish.qos);
         let ids: Vec<u32> = options.id.into_iter().collect();
         match self.clients.deliver_own(now, key, &mut message, options.qos, true, &ids) {
             Some(Delivery::Written | Delivery::Queued) => {

@@ -11,7 +11,7 @@ use bytes::{BufMut, BytesMut};
 use super::directions::Directions;
 use super::will_name;
 use crate::mqtt::codec::{MAX_PACKET, PacketId, PublishProperties, PublishRef, QoS, split};
-use crate::mqtt::session::{Message, SHARE_FROM, WillMark};
+use crate::mqtt::session::{Message, SHARE_FROM, WillKey};
 
 const _: () = assert!(SHARE_FROM <= u16::MAX as usize);
 
@@ -114,7 +114,7 @@ impl Encoder {
         };
         self.body.put_u16(message.payload.len() as u16);
         if kind != GROUP {
-            self.body.put_u16(message.mark.number.map_or(0, PacketId::get));
+            self.body.put_u16(message.dedup_key.number.map_or(0, PacketId::get));
         }
         self.body.extend_from_slice(message.payload);
         // A chunk is closed long before its length exceeds four bytes.
@@ -150,7 +150,7 @@ fn kind(message: &Message<'_>) -> Option<u8> {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Framed<'a> {
     /// The will's name, if it is a will.
-    pub name: Option<WillMark>,
+    pub name: Option<WillKey>,
     /// The shared subscriptions that it is for.
     pub directions: Option<Directions<'a>>,
     pub item: Item<'a>,
@@ -292,7 +292,7 @@ mod tests {
     fn what_stands_before_a_publish_is_read_with_it() {
         let choice = Choice { strategy: ShareStrategy::Local, key: 0 };
         let plain = publish("t", QoS::AtMostOnce, b"x");
-        let name = WillMark { name: WillName { shard: GroupId(1), epoch: Epoch(2) }, client: Some(3) };
+        let name = WillKey { name: WillName { shard: GroupId(1), epoch: Epoch(2) }, client: Some(3) };
         let mut to = Encoder::default();
         let mut will = Message::new("t", &plain);
         will.will = Some(name);
@@ -324,7 +324,7 @@ mod tests {
                 let publish = PublishRef { retain: *retain, ..publish(topic, qos, payload) };
                 let mut message = Message::new(topic, &publish);
                 let number = PacketId::new(told.len() as u16 + 1).filter(|_| qos != QoS::AtMostOnce);
-                message.mark.number = number;
+                message.dedup_key.number = number;
                 to.put(&message);
                 told.push((topic.clone(), qos, *retain, number, payload.clone()));
             }

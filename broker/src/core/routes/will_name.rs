@@ -11,7 +11,7 @@
 use bytes::{BufMut, BytesMut};
 use rookery_cluster::ids::{Epoch, GroupId, WillName};
 
-use crate::mqtt::session::WillMark;
+use crate::mqtt::session::WillKey;
 
 /// The first byte.
 const FIRST: u8 = 0x0a;
@@ -20,7 +20,7 @@ const VERSION: u8 = 1;
 const FIXED: usize = 1 + 4 + 8;
 
 /// Appends a name.
-pub fn encode(to: &mut BytesMut, WillMark { name, client }: WillMark) {
+pub fn encode(to: &mut BytesMut, WillKey { name, client }: WillKey) {
     let hash = client.map(u64::to_be_bytes);
     let hash = hash.as_ref().map_or(&[][..], |hash| hash);
     to.put_u8(FIRST);
@@ -37,7 +37,7 @@ pub fn ahead(run: &[u8]) -> bool {
 }
 
 /// Decodes the name at the start of `run`, and returns the rest, too. `None` if it is invalid or of an unknown version.
-pub fn decode(run: &[u8]) -> Option<(WillMark, &[u8])> {
+pub fn decode(run: &[u8]) -> Option<(WillKey, &[u8])> {
     let (first, rest) = run.split_first()?;
     let (len, rest) = rest.split_first_chunk()?;
     let (body, rest) = rest.split_at_checked(u32::from_be_bytes(*len) as usize)?;
@@ -46,7 +46,7 @@ pub fn decode(run: &[u8]) -> Option<(WillMark, &[u8])> {
     let (epoch, body) = body.split_first_chunk()?;
     let client = body.first_chunk().map(|hash| u64::from_be_bytes(*hash));
     let name = WillName { shard: GroupId(u32::from_be_bytes(*shard)), epoch: Epoch(u64::from_be_bytes(*epoch)) };
-    ((*first, *version) == (FIRST, VERSION)).then_some((WillMark { name, client }, rest))
+    ((*first, *version) == (FIRST, VERSION)).then_some((WillKey { name, client }, rest))
 }
 
 #[cfg(test)]
@@ -60,12 +60,12 @@ mod tests {
     #[test]
     fn the_bytes_of_version_1() {
         let mut bytes = BytesMut::new();
-        let without = WillMark { name: name(0x0506), client: None };
+        let without = WillKey { name: name(0x0506), client: None };
         encode(&mut bytes, without);
         assert_eq!(bytes[..], [10, 0, 0, 0, 13, 1, 1, 2, 3, 4, 0, 0, 0, 0, 0, 0, 5, 6]);
         assert_eq!(decode(&bytes), Some((without, &[][..])), "of an earlier node");
         bytes.clear();
-        let will = WillMark { client: Some(0x0708), ..without };
+        let will = WillKey { client: Some(0x0708), ..without };
         encode(&mut bytes, will);
         assert_eq!(bytes[..], [10, 0, 0, 0, 21, 1, 1, 2, 3, 4, 0, 0, 0, 0, 0, 0, 5, 6, 0, 0, 0, 0, 0, 0, 7, 8]);
         // A later version may have more fields at the end.

@@ -54,7 +54,7 @@ impl Core {
             }
             let selection = Selection::without(gone, &directions, &message);
             for filter in directions.filters() {
-                message.mark = self.next_mark(message.qos);
+                message.dedup_key = self.next_dedup_key(message.qos);
                 self.stats.publishes_redelivered += 1;
                 taken_by.extend(self.give_to_group(self.clock, tenant, filter, selection, &mut message));
             }

@@ -27,7 +27,8 @@ fn peers_start_again(record: Option<Record>) -> (World, ConnKey, [Vec<Sent>; 2])
     w.step(Input::Tick);
     assert_eq!(sends(&w.flush()), [], "the store has not accepted it yet");
     w.accept(Holder::Store);
-    *kept.lock().unwrap() = record.or_else(|| first[0].1.records(w.core.life.node).next().map(|(_, record)| record));
+    *kept.lock().unwrap() =
+        record.or_else(|| first[0].1.records(w.core.incarnation.node).next().map(|(_, record)| record));
     w.step(Input::Tick);
     let again = sends(&w.flush()).into_iter().map(one).collect();
     (w, p, [first, again])
@@ -54,7 +55,8 @@ fn what_died_with_who_had_to_keep_it_is_handed_on_once_more() {
 fn what_was_replaced_meanwhile_is_handed_on_as_it_is_now() {
     let stamp = Stamp { time: Time(70), node: NodeId(3) };
     let (w, _, [_, again]) = peers_start_again(Some(Record { stamp, expires: None, message: None }));
-    let written = |(_, run): &Sent| run.records(w.core.life.node).map(|(_, record)| record.stamp).collect::<Vec<_>>();
+    let written =
+        |(_, run): &Sent| run.records(w.core.incarnation.node).map(|(_, record)| record.stamp).collect::<Vec<_>>();
     assert!(again.len() == 3 && again.iter().all(|sent| written(sent) == [stamp]), "{again:?}");
     assert!(again.iter().all(|(_, run)| run.retained[0].message.is_none()));
 }

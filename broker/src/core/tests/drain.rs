@@ -42,7 +42,7 @@ fn r14_what_was_published_before_is_accepted_before_the_worker_says_that_it_is_d
 }
 
 #[test]
-fn r14_a_home_whose_life_is_over_is_owed_nothing() {
+fn r14_a_home_whose_incarnation_is_over_is_owed_nothing() {
     let mut w = World::new();
     published(&mut w);
     assert_eq!(w.step(drain(1)), []);

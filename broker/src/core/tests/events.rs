@@ -96,7 +96,7 @@ fn p14_events_that_are_published_again_come_once_and_in_order() {
     assert_eq!(publish(&mut leader, 1..=2), []);
     assert_eq!(publish(&mut leader, 1..=2), answer(None), "the first try is under way");
     let [Effect::Send { batch, .. }] = &leader.flush()[..] else { panic!("one batch") };
-    let origin = origin(leader.core.life, WorkerId(0));
+    let origin = origin(leader.core.incarnation, WorkerId(0));
     next.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
     assert_eq!(leader.step(Input::Accepted { from: PEER, through: 1 }), answer(Some(2)));
     assert_eq!(publish(&mut next, 1..=3), answer(Some(3)));

@@ -11,7 +11,8 @@ mod lost;
 mod resumed;
 
 const ID: SessionId = SessionId(40);
-const ELSEWHERE: Home = Home { life: NodeLife { node: NodeId(2), incarnation: Incarnation(1) }, worker: WorkerId(1) };
+const ELSEWHERE: Home =
+    Home { incarnation: Incarnation { node: NodeId(2), number: IncarnationNumber(1) }, worker: WorkerId(1) };
 
 fn here(w: &World) -> Home {
     w.core.here()
@@ -191,7 +192,7 @@ fn a_session_moves_to_another_worker_with_what_it_queued_and_nothing_comes_twice
 
     let (conn, nonce) = new.claiming_by(durable(false));
     let asks = new.step(granted(nonce, 2, true, Some(home)));
-    let own = Some(new.core.life);
+    let own = Some(new.core.incarnation);
     let fetch = |take| Effect::Fetch { conn, home, asked: SessionAsked { by: own, ..asked(take, 2) } };
     assert_eq!(asks, [fetch(false)]);
     let described = ask(&mut old, &asked(false, 2));
@@ -206,7 +207,11 @@ fn a_session_moves_to_another_worker_with_what_it_queued_and_nothing_comes_twice
     let sent = old.flush();
     let [Effect::Send { to, batch }] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!(*to, sibling);
-    new.step(Input::Forwarded { origin: origin(old.core.life, WorkerId(0)), via: Via::Worker, runs: &batch.runs });
+    new.step(Input::Forwarded {
+        origin: origin(old.core.incarnation, WorkerId(0)),
+        via: Via::Worker,
+        runs: &batch.runs,
+    });
     assert_eq!(new.step(Input::Barrier { token, seen: true }), [fetch(true)]);
     let mut state = old.step(Input::Asked { ticket: 4, asked: &asked(true, 2) });
     let Some(Effect::Answer { reply, .. }) = state.pop() else { panic!("{state:?}") };
@@ -237,7 +242,7 @@ fn r16_a_will_that_is_published_again_comes_to_a_session_that_moved_here_since_t
             }
             wills::fire(&mut leader, token, &due);
             let [Effect::Send { batch, .. }] = &leader.flush()[..] else { panic!("one batch") };
-            let origin = origin(leader.core.life, WorkerId(0));
+            let origin = origin(leader.core.incarnation, WorkerId(0));
             w.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
         };
         publish(&mut w, 1);
@@ -493,7 +498,7 @@ fn r14_a_session_waits_for_what_its_client_published() {
 
 /// Otherwise the state would be lost with the requesting node.
 #[test]
-fn r14_a_session_is_not_given_to_a_life_that_ended_while_it_waited() {
+fn r14_a_session_is_not_given_to_an_incarnation_that_ended_while_it_waited() {
     let mut w = World::new();
     w.peer_wants("t");
     let (conn, _) = first(&mut w);
@@ -501,8 +506,8 @@ fn r14_a_session_is_not_given_to_a_life_that_ended_while_it_waited() {
     w.packet(conn, Version::V5, &Packet::Publish(Box::new(publish)));
     w.flush();
     w.step(Input::Closed { conn });
-    let gone = NodeLife { node: NodeId(7), incarnation: Incarnation(1) };
-    let ask = |node, epoch| SessionAsked { by: Some(NodeLife { node, ..gone }), ..asked(true, epoch) };
+    let gone = Incarnation { node: NodeId(7), number: IncarnationNumber(1) };
+    let ask = |node, epoch| SessionAsked { by: Some(Incarnation { node, ..gone }), ..asked(true, epoch) };
     assert_eq!(w.step(Input::Asked { ticket: 1, asked: &ask(gone.node, 2) }), []);
     assert_eq!(w.step(Input::Asked { ticket: 2, asked: &ask(NodeId(8), 3) }), []);
     let refused = Effect::Answer { ticket: 1, reply: Fetched::Unreachable };
@@ -553,7 +558,7 @@ fn r14_a_session_goes_on_where_all_of_it_is_and_not_where_a_part_was_left_behind
 
     let (conn, nonce) = all.claiming_by(durable(false));
     let asks = all.step(granted(nonce, 3, true, Some(here(&part))));
-    let asked_here = SessionAsked { by: Some(home.life), ..asked(false, 3) };
+    let asked_here = SessionAsked { by: Some(home.incarnation), ..asked(false, 3) };
     assert_eq!(asks, [Effect::Fetch { conn, home: here(&part), asked: asked_here }]);
     let reply = ask(&mut part, &asked(false, 3));
     assert_eq!(reply, Fetched::Awaits(home));

@@ -52,7 +52,7 @@ fn r16_a_will_that_is_published_again_comes_to_nobody_who_has_had_it() {
         fire(&mut leader, 6, &due);
         assert_eq!(had(&mut leader, here), 1);
         let [Effect::Send { batch, .. }] = &leader.flush()[..] else { panic!("one batch") };
-        let origin = origin(leader.core.life, WorkerId(0));
+        let origin = origin(leader.core.incarnation, WorkerId(0));
         next.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
         assert_eq!(had(&mut next, there), 1);
         // The shard was not told of the publish, so its leader tries again.
@@ -132,7 +132,7 @@ fn a_will_is_not_for_a_subscription_with_no_local_of_who_left_it() {
         leader.peer_wants("t");
         fire(&mut leader, 6, &will(QoS::AtLeastOnce, false));
         let [Effect::Send { batch, .. }] = &leader.flush()[..] else { panic!("one batch") };
-        let origin = origin(leader.core.life, WorkerId(0));
+        let origin = origin(leader.core.incarnation, WorkerId(0));
         next.step(Input::Forwarded { origin, via: Via::Worker, runs: &batch.runs });
         let own = usize::from(!no_local);
         assert_eq!([had(&mut leader, conns[0]), had(&mut leader, conns[1])], [own, 1]);

@@ -4,7 +4,7 @@
 use rookery_cluster::clock::Moment;
 
 use super::message::Kept;
-use super::{Ending, Message, Outbound, Session};
+use super::{Ending, Message, OutBuffer, Session};
 use crate::mqtt::codec::{PacketId, PublishHead, QoS, ReasonCode, publish_len};
 
 /// More bytes than a PUBLISH has besides its topic, forwarded properties, subscription identifiers and payload: the
@@ -58,7 +58,7 @@ impl Session {
     pub fn deliver(
         &mut self,
         now: Moment,
-        out: &mut Outbound,
+        out: &mut OutBuffer,
         message: &mut Message<'_>,
         granted: QoS,
         retain: bool,
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// What would happen now to a message of this QoS and size.
-    pub fn capacity(&self, out: &Outbound, qos: QoS, bytes: usize) -> Capacity {
+    pub fn capacity(&self, out: &OutBuffer, qos: QoS, bytes: usize) -> Capacity {
         let window = &self.window;
         match qos {
             QoS::AtMostOnce if out.len() < window.outbound_bytes => Capacity::Now,
@@ -122,7 +122,13 @@ impl Session {
 
     /// Writes a PUBLISH, with a topic alias if the client allows one and the packet is not close to the client's
     /// maximum.
-    fn write(&mut self, out: &mut Outbound, message: &mut Message<'_>, head: PublishHead<'_>, tight: bool) -> Delivery {
+    fn write(
+        &mut self,
+        out: &mut OutBuffer,
+        message: &mut Message<'_>,
+        head: PublishHead<'_>,
+        tight: bool,
+    ) -> Delivery {
         let head = if tight { head } else { self.aliases_out.shorten(head) };
         if message.write(out, self.version, &head) { Delivery::Written } else { Delivery::Dropped(Dropped::TooLarge) }
     }
@@ -139,7 +145,7 @@ impl Session {
     ///
     /// # Errors
     /// A queued message cannot be encoded any more.
-    pub fn pump(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
+    pub fn pump(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         self.send_again(now, out)?;
         while self.window.idle_but_for_queue() && self.window.open(out) {
             let Some(kept) = self.window.queue.pop_front() else { break };
@@ -163,7 +169,7 @@ impl Session {
         Ok(())
     }
 
-    fn send_again(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
+    fn send_again(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         while self.window.sent < self.window.inflight.len() && self.window.open(out) {
             let at = self.window.sent;
             let entry = &mut self.window.inflight[at];
@@ -202,7 +208,7 @@ impl Session {
 
     fn write_kept(
         &mut self,
-        out: &mut Outbound,
+        out: &mut OutBuffer,
         kept: &Kept,
         id: PacketId,
         left: Option<u32>,
@@ -223,7 +229,7 @@ impl Session {
     ///
     /// # Errors
     /// As [`Session::pump`].
-    pub fn resume(&mut self, now: Moment, out: &mut Outbound) -> Result<(), Ending> {
+    pub fn resume(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         for at in 0..self.window.releasing.len() {
             self.write_pubrel(out, self.window.releasing[at], ReasonCode::SUCCESS);
         }

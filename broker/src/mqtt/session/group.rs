@@ -3,7 +3,7 @@
 use bytes::BytesMut;
 
 use super::deliver::PUBLISH_OVERHEAD;
-use super::{Outbound, Session};
+use super::{OutBuffer, Session};
 use crate::mqtt::codec::{Forwardable, PublishHead, encode_publish_header, publish_len};
 
 /// The result of delivering a group of messages.
@@ -22,7 +22,7 @@ impl Session {
     /// as of one [`deliver`](Session::deliver) for each.
     pub fn deliver_group<'a>(
         &mut self,
-        out: &mut Outbound,
+        out: &mut OutBuffer,
         topic: &str,
         payloads: impl Iterator<Item = &'a [u8]>,
     ) -> GroupDelivery {
@@ -84,7 +84,7 @@ mod tests {
             let settings = Settings { outbound_bytes: 1000, ..Settings::default() };
             let session = || Session::new("c".into(), &connect, &settings, Moment::default());
             let payloads: Vec<Vec<u8>> = (0..40).map(|n| vec![n; [0, 10, 10, 120, 250][usize::from(n) % 5]]).collect();
-            let (mut one_by_one, mut expected) = (Outbound::default(), GroupDelivery::default());
+            let (mut one_by_one, mut expected) = (OutBuffer::default(), GroupDelivery::default());
             let mut single = session();
             for payload in &payloads {
                 let publish = PublishRef {
@@ -104,7 +104,7 @@ mod tests {
                     Delivery::Written | Delivery::Queued => expected.written += 1,
                 }
             }
-            let mut group = Outbound::default();
+            let mut group = OutBuffer::default();
             let delivered = session().deliver_group(&mut group, "t", payloads.iter().map(Vec::as_slice));
             assert_eq!(delivered, expected);
             assert!(expected.slow > 0 && expected.too_large > 0 && expected.written > 0);

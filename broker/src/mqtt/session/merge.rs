@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use super::Mark;
+use super::DedupKey;
 use super::message::Kept;
 
 /// What tells a recent message from all others. A message that came for a shared subscription is one of its own.
 pub(super) type Identity = (u64, Option<Arc<str>>);
 
 pub(super) fn identity(kept: &Kept) -> Identity {
-    (kept.message.mark, kept.share.clone())
+    (kept.message.dedup_key, kept.share.clone())
 }
 
 /// Merges two queues of a moved session: that from `there`, its previous worker, and the messages that arrived only
@@ -28,7 +28,7 @@ pub(super) fn merge(there: Vec<Kept>, here: VecDeque<Kept>, known: &BTreeSet<Ide
     let mut goes_before: BTreeMap<Identity, Vec<usize>> = BTreeMap::new();
     for kept in here {
         let identity = identity(&kept);
-        let order = (Mark::origin_of(identity.0), kept.message.topic.clone());
+        let order = (DedupKey::origin_of(identity.0), kept.message.topic.clone());
         if identity.0 == 0 || !known.contains(&identity) {
             since_common.entry(order).or_default().push(only_here.len());
             only_here.push(Some(kept));
@@ -55,12 +55,13 @@ mod tests {
     use crate::mqtt::codec::QoS;
 
     const QOS: QoS = QoS::AtLeastOnce;
-    /// A mark of another worker.
+    /// A deduplication key of another worker.
     const M: u64 = 1 << 16 | 1;
 
-    fn kept(topic: &str, mark: u64, share: Option<&str>) -> Kept {
+    fn kept(topic: &str, dedup_key: u64, share: Option<&str>) -> Kept {
         let (properties, payload) = (Bytes::new(), Bytes::new());
-        let stored = Stored { topic: topic.into(), qos: QOS, retain: false, expiry: None, properties, payload, mark };
+        let stored =
+            Stored { topic: topic.into(), qos: QOS, retain: false, expiry: None, properties, payload, dedup_key };
         let (ids, share) = (Box::default(), share.map(Arc::from));
         Kept { message: stored.into(), since: Moment::default(), qos: QOS, ids, retain: false, share }
     }
@@ -68,9 +69,15 @@ mod tests {
     /// The marks of the merged queue. `there` and `here` are topics with marks; `sent` are marks that were sent from
     /// there before.
     fn merged(sent: &[u64], there: &[(&str, u64)], here: &[(&str, u64)]) -> Vec<u64> {
-        let queue = |all: &[(&str, u64)]| all.iter().map(|(topic, mark)| kept(topic, *mark, None)).collect::<Vec<_>>();
-        let known = sent.iter().chain(there.iter().map(|(_, mark)| mark)).map(|mark| (*mark, None)).collect();
-        merge(queue(there), queue(here).into(), &known).iter().map(|kept| kept.message.mark).collect()
+        let queue = |all: &[(&str, u64)]| {
+            all.iter().map(|(topic, dedup_key)| kept(topic, *dedup_key, None)).collect::<Vec<_>>()
+        };
+        let known = sent
+            .iter()
+            .chain(there.iter().map(|(_, dedup_key)| dedup_key))
+            .map(|dedup_key| (*dedup_key, None))
+            .collect();
+        merge(queue(there), queue(here).into(), &known).iter().map(|kept| kept.message.dedup_key).collect()
     }
 
     #[test]

@@ -7,15 +7,15 @@ use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::WillName;
 
-use super::{Outbound, SHARE_FROM};
+use super::{OutBuffer, SHARE_FROM};
 use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
 };
 
 /// Identifies a message among those of the last while. A session that moves collects messages at two workers, and finds
-/// duplicates by their marks (R14). Numbers repeat after 65,535, which is more than arrive during a move.
+/// duplicates by these keys (R14). Numbers repeat after 65,535, which is more than arrive during a move.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct DedupKey {
     /// The worker, on any node, that received it from its publisher; see `broker::core::origin`.
     pub origin: u64,
     /// Its number at that worker. It travels in place of the packet identifier. `None` at QoS 0, as sessions do not
@@ -23,13 +23,13 @@ pub struct Mark {
     pub number: Option<PacketId>,
 }
 
-impl Mark {
+impl DedupKey {
     /// As one integer; 0 for none.
     pub fn value(self) -> u64 {
         self.number.map_or(0, |number| self.origin << 16 | u64::from(number.get()))
     }
 
-    /// The origin part of [`Mark::value`].
+    /// The origin part of [`DedupKey::value`].
     pub(super) fn origin_of(value: u64) -> u64 {
         value >> 16
     }
@@ -37,7 +37,7 @@ impl Mark {
 
 /// Identifies a will or a client event on every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WillMark {
+pub struct WillKey {
     /// A subscriber that has received a will of this name does not get it again (R16).
     pub name: WillName,
     /// A hash of the client ID that left the will; `None` from nodes of earlier versions.
@@ -63,9 +63,9 @@ pub struct Message<'a> {
     /// another member gets the message.
     pub share: Option<Arc<str>>,
     /// Identifies it among recent messages.
-    pub mark: Mark,
+    pub dedup_key: DedupKey,
     /// Set if it is a will or a client event.
-    pub will: Option<WillMark>,
+    pub will: Option<WillKey>,
     /// Encoded QoS 0 packets by version, kept as soon as a second client of that version needs one.
     encoded: [Encoded; 2],
     shared: Option<Bytes>,
@@ -90,8 +90,8 @@ pub(super) struct Stored {
     pub expiry: Option<u32>,
     pub properties: Bytes,
     pub payload: Bytes,
-    /// [`Mark::value`].
-    pub mark: u64,
+    /// [`DedupKey::value`].
+    pub dedup_key: u64,
 }
 
 impl Stored {
@@ -139,7 +139,7 @@ impl<'a> Message<'a> {
             payload: publish.payload,
             share: None,
             will: None,
-            mark: Mark::default(),
+            dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: None,
             stored: None,
@@ -172,7 +172,7 @@ impl<'a> Message<'a> {
             payload: &stored.payload,
             will: None,
             share: kept.share.clone(),
-            mark: Mark::default(),
+            dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: Some(stored.payload.clone()),
             stored: Some(kept.message.clone()),
@@ -187,9 +187,9 @@ impl<'a> Message<'a> {
     }
 
     /// Encodes the publish for other workers and nodes. The format is always an MQTT 5 PUBLISH, whose packet identifier
-    /// is the number of its [`Mark`].
+    /// is the number of its [`DedupKey`].
     pub fn encode_transfer(&self, to: &mut BytesMut) -> Result<usize, EncodeError> {
-        let id = (self.qos != QoS::AtMostOnce).then_some(self.mark.number.unwrap_or(PacketId::MIN));
+        let id = (self.qos != QoS::AtMostOnce).then_some(self.dedup_key.number.unwrap_or(PacketId::MIN));
         encode_publish(to, Version::V5, &self.head(self.qos, self.retain, id, &[]), self.properties, self.payload)
     }
 
@@ -243,14 +243,14 @@ impl<'a> Message<'a> {
             expiry: self.expiry,
             properties: properties.freeze(),
             payload: self.shared_payload(),
-            mark: self.mark.value(),
+            dedup_key: self.dedup_key.value(),
         });
         self.stored.insert(stored).clone()
     }
 
     /// Writes the packet; `false` if it cannot be encoded. Only a field that is too long causes that, and the decoder
     /// refuses such fields.
-    pub(super) fn write(&mut self, out: &mut Outbound, version: Version, head: &PublishHead<'_>) -> bool {
+    pub(super) fn write(&mut self, out: &mut OutBuffer, version: Version, head: &PublishHead<'_>) -> bool {
         if self.payload.len() >= SHARE_FROM {
             let payload_len = self.payload.len();
             let header = out.write(|to| encode_publish_header(to, version, head, self.properties, payload_len));

@@ -2,7 +2,7 @@
 //!
 //! The core calls, in this order: [`connect::check`] on the CONNECT of an authenticated client, then [`Session::new`]
 //! and [`connect::connack`]. From then on it calls the `on_X` methods for packets that came in, and `deliver` for
-//! messages to the client. They append what must be sent to an [`Outbound`]. An [`Ending`] ends the connection.
+//! messages to the client. They append what must be sent to an [`OutBuffer`]. An [`Ending`] ends the connection.
 
 mod ack;
 mod alias;
@@ -14,7 +14,7 @@ mod group;
 mod keepalive;
 mod merge;
 mod message;
-mod outbound;
+mod out_buffer;
 mod park;
 mod publish;
 mod rate;
@@ -33,8 +33,8 @@ use rookery_cluster::ids::ClientId;
 pub use ack::{Owed, PendingAcks};
 pub use deliver::{Capacity, Delivery, Dropped};
 pub use group::GroupDelivery;
-pub use message::{Mark, Message, WillMark};
-pub use outbound::{Outbound, SHARE_FROM};
+pub use message::{DedupKey, Message, WillKey};
+pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use park::BadSession;
 pub use publish::Incoming;
 pub use rate::Rates;

@@ -51,7 +51,7 @@ struct MovedMessage {
     expiry: Option<u32>,
     properties: Bytes,
     payload: Bytes,
-    mark: u64,
+    dedup_key: u64,
     qos: u8,
     published_qos: u8,
     share: Option<Box<str>>,
@@ -189,7 +189,7 @@ fn moved(now: Moment, kept: &Kept) -> MovedMessage {
         expiry: stored.expiry,
         properties: stored.properties.clone(),
         payload: stored.payload.clone(),
-        mark: stored.mark,
+        dedup_key: stored.dedup_key,
         qos: kept.qos as u8,
         published_qos: stored.qos as u8,
         share: kept.share.as_deref().map(Box::from),
@@ -200,7 +200,8 @@ fn moved(now: Moment, kept: &Kept) -> MovedMessage {
 }
 
 fn kept(now: Moment, moved: MovedMessage, away: Duration) -> Result<Kept, BadSession> {
-    let MovedMessage { topic, retain_published, expiry, properties, payload, mark, ids, retain, waited, .. } = moved;
+    let MovedMessage { topic, retain_published, expiry, properties, payload, dedup_key, ids, retain, waited, .. } =
+        moved;
     // The message keeps the time that it has waited. If this node's clock started later than that, the difference is
     // taken off the expiry.
     let waited = Duration::from_millis(waited).saturating_add(away);
@@ -209,7 +210,7 @@ fn kept(now: Moment, moved: MovedMessage, away: Duration) -> Result<Kept, BadSes
     let expiry = expiry.map(|seconds| seconds.saturating_sub(unknown).max(1));
     let qos = |qos: u8| QoS::from_u8(qos).ok_or(BadSession);
     let published = qos(moved.published_qos)?;
-    let stored = Stored { topic, qos: published, retain: retain_published, expiry, properties, payload, mark };
+    let stored = Stored { topic, qos: published, retain: retain_published, expiry, properties, payload, dedup_key };
     let (qos, share) = (qos(moved.qos)?, moved.share.map(Arc::from));
     Ok(Kept { message: stored.into(), since: Moment(now.0 - known), qos, ids, retain, share })
 }
@@ -220,7 +221,7 @@ mod tests {
 
     use super::*;
     use crate::mqtt::codec::{Packet, Publish, ReasonCode, Sender, Version, decode_publish, encode, split};
-    use crate::mqtt::session::Mark;
+    use crate::mqtt::session::DedupKey;
 
     #[test]
     fn r14_what_comes_for_a_group_alone_is_no_copy_of_what_came_for_the_session() {
@@ -237,10 +238,10 @@ mod tests {
         let frame = split(&bytes, usize::MAX).expect("a frame").expect("whole");
         let publish =
             decode_publish(Version::V5, Sender::Client, frame.first_byte, frame.body(&bytes)).expect("decodes");
-        let mark = Mark { origin: 7, number: PacketId::new(1) };
+        let dedup_key = DedupKey { origin: 7, number: PacketId::new(1) };
         let give = |to: &mut Session, share: Option<&str>| {
             let mut message = Message::new("t", &publish);
-            (message.mark, message.share) = (mark, share.map(Arc::from));
+            (message.dedup_key, message.share) = (dedup_key, share.map(Arc::from));
             assert_eq!(to.deliver_parked(now, &mut message, QoS::AtLeastOnce, false, &[]), Delivery::Queued);
         };
         give(&mut there, None);
@@ -291,7 +292,7 @@ mod tests {
         let left = |now: u64, waited: u64, expiry: u32| {
             let (topic, ids) = ("t".into(), Box::default());
             let (properties, payload) = (Bytes::new(), Bytes::new());
-            let (retain_published, retain, mark, qos) = (false, false, 1, 1);
+            let (retain_published, retain, dedup_key, qos) = (false, false, 1, 1);
             let expiry = Some(expiry);
             let (published_qos, share) = (qos, None);
             let message = MovedMessage {
@@ -301,7 +302,7 @@ mod tests {
                 expiry,
                 properties,
                 payload,
-                mark,
+                dedup_key,
                 qos,
                 ids,
                 retain,

@@ -6,7 +6,7 @@
 use rookery_cluster::clock::Moment;
 
 use super::window::Stage;
-use super::{Ending, Outbound, Session};
+use super::{Ending, OutBuffer, Session};
 use crate::mqtt::codec::{Ack, Packet, PacketId, QoS, ReasonCode, encode};
 
 const fn contradiction(what: &'static str) -> Ending {
@@ -18,7 +18,7 @@ impl Session {
     ///
     /// # Errors
     /// The publish has QoS 2.
-    pub fn on_puback(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<(), Ending> {
+    pub fn on_puback(&mut self, now: Moment, out: &mut OutBuffer, packet_id: PacketId) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce)) => Err(contradiction("PUBACK for a QoS 2 publish")),
             Some(Stage::Releasing) => Err(contradiction("PUBACK in answer to PUBREL")),
@@ -32,19 +32,19 @@ impl Session {
         }
     }
 
-    /// The topic and [`Mark::value`](super::Mark::value) of a publish that waits for PUBACK or PUBREC. `None` if the
-    /// message is not kept.
+    /// The topic and [`DedupKey::value`](super::Mark::value) of a publish that waits for PUBACK or PUBREC. `None` if
+    /// the message is not kept.
     pub fn unacknowledged_publish(&self, packet_id: PacketId) -> Option<(String, u64)> {
         let sent = self.window.inflight.iter().find(|sent| sent.id == packet_id)?;
         let kept = &sent.kept.as_ref()?.message;
-        Some((kept.topic.to_string(), kept.mark))
+        Some((kept.topic.to_string(), kept.dedup_key))
     }
 
     /// PUBREC: the client has the message, or refuses it (a reason code of 0x80 or more).
     ///
     /// # Errors
     /// The publish has QoS 1, or the client refuses a message that it has confirmed.
-    pub fn on_pubrec(&mut self, now: Moment, out: &mut Outbound, ack: &Ack) -> Result<(), Ending> {
+    pub fn on_pubrec(&mut self, now: Moment, out: &mut OutBuffer, ack: &Ack) -> Result<(), Ending> {
         let (packet_id, refused) = (ack.packet_id, ack.reason.is_error());
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce)) => {
@@ -73,7 +73,7 @@ impl Session {
     ///
     /// # Errors
     /// The publish has QoS 1, or its PUBREC has not come.
-    pub fn on_pubcomp(&mut self, now: Moment, out: &mut Outbound, packet_id: PacketId) -> Result<(), Ending> {
+    pub fn on_pubcomp(&mut self, now: Moment, out: &mut OutBuffer, packet_id: PacketId) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
             Some(Stage::Releasing) => {
                 self.window.released(packet_id);
@@ -85,7 +85,7 @@ impl Session {
         }
     }
 
-    pub(super) fn write_pubrel(&self, out: &mut Outbound, packet_id: PacketId, reason: ReasonCode) {
+    pub(super) fn write_pubrel(&self, out: &mut OutBuffer, packet_id: PacketId, reason: ReasonCode) {
         let pubrel = Packet::Pubrel(Ack::new(packet_id, reason));
         if let Err(error) = out.write(|to| encode(&pubrel, self.version, to).map(|_| ())) {
             tracing::error!(%error, "bug: PUBREL could not be encoded and is not sent");

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use super::message::Kept;
-use super::{Outbound, Settings};
+use super::{OutBuffer, Settings};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
 
 /// A PUBLISH that the client has not acknowledged.
@@ -91,7 +91,7 @@ impl SendWindow {
     }
 
     /// Whether one more PUBLISH may be sent.
-    pub fn open(&self, out: &Outbound) -> bool {
+    pub fn open(&self, out: &OutBuffer) -> bool {
         self.sent + self.releasing.len() < self.size && out.len() < self.outbound_bytes
     }
 
@@ -239,7 +239,7 @@ mod tests {
     fn acknowledged_out_of_order_frees_room_all_the_same() {
         let mut w = window();
         w.size = 2;
-        let out = Outbound::default();
+        let out = OutBuffer::default();
         let (a, b) = (w.begin(QoS::AtLeastOnce, None), w.begin(QoS::AtLeastOnce, None));
         assert!(!w.open(&out));
         assert!(w.acknowledge(b).is_some());

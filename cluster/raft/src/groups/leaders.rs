@@ -26,7 +26,7 @@ impl Groups {
     /// Whether the replica on this node runs and is in touch with the group's leader, or leads. Sends nothing.
     pub fn hears_leader(&self, group: GroupId) -> bool {
         let runs = |replica: Replica| !matches!(replica.standing(), Standing::Stopped(_));
-        self.0.replica(group).is_some_and(runs) && self.0.beats.is_led(group)
+        self.0.replica(group).is_some_and(runs) && self.0.node_heartbeats.is_led(group)
     }
 
     /// Looks for the leader of a group in the way that a proposal does. `None` if no leader answers, or if proposals

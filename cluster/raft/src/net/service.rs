@@ -94,7 +94,7 @@ async fn take_calls(inner: Arc<Inner>, peer: NodeId, mut calls: Streaming<Calls>
                 continue;
             };
             let started = match start(&inner, peer, call).await {
-                // A beat is answered at once.
+                // A node heartbeat is answered at once.
                 Started::Done(body) => {
                     if answers.send(reply(id, body)).await.is_err() {
                         return;
@@ -145,8 +145,8 @@ enum Started {
 /// Gives proposals to the Raft core before it returns, which keeps them in order. The other calls have no order.
 async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
     let group = GroupId(call.group);
-    if call.kind == i32::from(CallKind::Beat) {
-        return Started::Done(inner.beats().beaten(&call.body).map_err(bad));
+    if call.kind == i32::from(CallKind::NodeHeartbeat) {
+        return Started::Done(inner.node_heartbeats().on_node_heartbeat(&call.body).map_err(bad));
     }
     let Some(replica) = inner.replica(group) else {
         return Started::Refused((ReplyStatus::NoGroup, format!("no replica of group {group} here")));
@@ -162,7 +162,7 @@ async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
         return Started::Raft(replica, kind, call.body);
     }
     // openraft would append it for some seconds more, and the caller could not know whether it will be committed.
-    if !inner.beats().holds(group) {
+    if !inner.node_heartbeats().holds(group) {
         return Started::Done(Ok(wire::answer_to_bytes(&Answer::NotLeader(None))));
     }
     match propose(&replica, &call.body).await {
@@ -220,7 +220,7 @@ async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<By
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;
             answer.map(|answer| wire::answer_to_bytes(&answer)).map_err(stopped)
         }
-        CallKind::Propose | CallKind::Beat | CallKind::Unspecified => {
+        CallKind::Propose | CallKind::NodeHeartbeat | CallKind::Unspecified => {
             Err((ReplyStatus::Refused, "unknown kind of call".to_owned()))
         }
     }

@@ -11,7 +11,7 @@ use crate::types::{
     AppendRequest, AppendResponse, Batch, TransferRequest, TransferResponse, VoteRequest, VoteResponse,
 };
 
-/// A claim in a beat: group, term, and whether its leader holds it.
+/// A claim in a node heartbeat: group, term, and whether its leader holds it.
 const CLAIM_BYTES: usize = 13;
 
 pub(crate) fn append_to_bytes(rpc: &AppendRequest) -> Bytes {
@@ -145,7 +145,7 @@ pub(crate) fn transfer_reply_from_bytes(bytes: &Bytes) -> Result<TransferRespons
 }
 
 /// The groups that a node leads.
-pub(crate) fn beat_to_bytes(from: NodeId, claims: &[Claim]) -> Bytes {
+pub(crate) fn node_heartbeat_to_bytes(from: NodeId, claims: &[Claim]) -> Bytes {
     let mut w = Writer::new(claims.len() * CLAIM_BYTES + 12);
     w.u64(from.0);
     w.count(claims.len());
@@ -157,7 +157,7 @@ pub(crate) fn beat_to_bytes(from: NodeId, claims: &[Claim]) -> Bytes {
     w.done()
 }
 
-pub(crate) fn beat_from_bytes(bytes: &Bytes) -> Result<(NodeId, Vec<Claim>), BadBytes> {
+pub(crate) fn node_heartbeat_from_bytes(bytes: &Bytes) -> Result<(NodeId, Vec<Claim>), BadBytes> {
     let mut r = Reader::new(bytes)?;
     let from = NodeId(r.u64()?);
     let n = r.count(CLAIM_BYTES)?;
@@ -167,7 +167,7 @@ pub(crate) fn beat_from_bytes(bytes: &Bytes) -> Result<(NodeId, Vec<Claim>), Bad
     Ok((from, claims))
 }
 
-/// The groups in which the receiver of a beat does not follow its sender.
+/// The groups in which the receiver of a node heartbeat does not follow its sender.
 pub(crate) fn strangers_to_bytes(groups: &[GroupId]) -> Bytes {
     let mut w = Writer::new(groups.len() * 4 + 4);
     w.count(groups.len());
@@ -311,10 +311,13 @@ mod tests {
     }
 
     #[test]
-    fn beats_and_their_answers_come_back() {
+    fn node_heartbeats_and_their_answers_come_back() {
         let claim = |group, holds| Claim { group: GroupId(group), term: 7, holds };
         let claims = vec![claim(0, true), claim(16, false)];
-        assert_eq!(beat_from_bytes(&beat_to_bytes(NodeId(3), &claims)).unwrap(), (NodeId(3), claims));
+        assert_eq!(
+            node_heartbeat_from_bytes(&node_heartbeat_to_bytes(NodeId(3), &claims)).unwrap(),
+            (NodeId(3), claims)
+        );
         let groups = vec![GroupId(0), GroupId(5)];
         assert_eq!(strangers_from_bytes(&strangers_to_bytes(&groups)).unwrap(), groups);
     }

@@ -15,8 +15,8 @@ type Vote = (u64, NodeId);
 
 #[derive(Clone)]
 enum Sent {
-    Beat(Vec<Claim>),
-    /// To a beat.
+    NodeHeartbeat(Vec<Claim>),
+    /// To a node heartbeat.
     Answer(Vec<GroupId>),
     PreVote(Vote),
     PreVoted(Vote),
@@ -103,8 +103,8 @@ impl World {
         let node = self.nodes.get_mut(&to).unwrap();
         let counts = matches!(sent, Sent::Voted(_));
         match sent {
-            Sent::Beat(claims) => {
-                let strangers = node.pulse.beaten(from, &claims, now);
+            Sent::NodeHeartbeat(claims) => {
+                let strangers = node.pulse.on_node_heartbeat(from, &claims, now);
                 self.send(to, from, Sent::Answer(strangers));
             }
             Sent::Answer(strangers) => {
@@ -174,7 +174,7 @@ impl World {
         if !due.heartbeats.is_empty() {
             self.all(id, &Sent::Append(vote));
         }
-        due.beats.into_iter().for_each(|(to, claims)| self.send(id, to, Sent::Beat(claims)));
+        due.node_heartbeats.into_iter().for_each(|(to, claims)| self.send(id, to, Sent::NodeHeartbeat(claims)));
     }
 
     fn run(&mut self, time: Duration) {
@@ -274,28 +274,28 @@ fn who_comes_back_from_a_pause_learns_that_it_leads_no_more() {
 }
 
 #[test]
-fn a_member_that_takes_no_beats_gets_heartbeats_as_ever() {
+fn a_member_that_takes_no_node_heartbeats_gets_those_of_each_group() {
     let (me, old) = (NodeId(1), NodeId(2));
     let mut pulse = Pulse::new(me);
     pulse.add(GROUP, TIMES, Moment::default(), 0);
     let all = BTreeSet::from([me, old]);
     let standing = Standing { term: 1, leads: true, voters: vec![all.clone()], members: all, answered: None };
-    let beats = |pulse: &mut Pulse, from: u64| {
+    let node_heartbeats = |pulse: &mut Pulse, from: u64| {
         let mut heartbeats = 0;
         for ms in from..from + 1000 {
             let now = Moment(Duration::from_millis(ms));
             pulse.see(GROUP, standing.clone(), now);
             let due = pulse.turn(now, 0);
             heartbeats += due.heartbeats.len();
-            assert!(due.next <= (now + META_BEAT).lazily());
+            assert!(due.next <= (now + META_NODE_HEARTBEAT).lazily());
         }
         heartbeats
     };
-    assert_eq!(beats(&mut pulse, 0), 1, "not known yet");
+    assert_eq!(node_heartbeats(&mut pulse, 0), 1, "not known yet");
     pulse.answered(old, None, Moment(Duration::from_millis(999)));
-    assert_eq!(beats(&mut pulse, 1000), 10);
+    assert_eq!(node_heartbeats(&mut pulse, 1000), 10);
     pulse.answered(old, Some(Vec::new()), Moment(Duration::from_millis(1999)));
-    assert!(beats(&mut pulse, 2000) <= 1, "it was upgraded");
+    assert!(node_heartbeats(&mut pulse, 2000) <= 1, "it was upgraded");
 }
 
 #[test]
@@ -314,12 +314,12 @@ fn the_only_voter_leads_at_once() {
 struct Pair {
     pulse: Pulse,
     now: Moment,
-    /// How long the follower takes to answer a beat.
+    /// How long the follower takes to answer a node heartbeat.
     round_trip: Duration,
     /// Whether the replicas answer heartbeats.
     replicas_answer: bool,
     heartbeat_answered: Moment,
-    beat_answers: Vec<Moment>,
+    node_heartbeat_answers: Vec<Moment>,
 }
 
 impl Pair {
@@ -330,37 +330,38 @@ impl Pair {
         let mut pulse = Pulse::new(NodeId(1));
         let now = Moment::default();
         pulse.add(GROUP, TIMES, now, 0);
-        let (round_trip, beat_answers) = Default::default();
-        let mut pair = Self { pulse, now, round_trip, replicas_answer: true, heartbeat_answered: now, beat_answers };
+        let (round_trip, node_heartbeat_answers) = Default::default();
+        let mut pair =
+            Self { pulse, now, round_trip, replicas_answer: true, heartbeat_answered: now, node_heartbeat_answers };
         pair.run(60);
         pair
     }
 
-    /// Returns how many beats and heartbeats the leader sent in these seconds.
+    /// Returns how many node heartbeats and heartbeats the leader sent in these seconds.
     fn run(&mut self, seconds: u64) -> (usize, usize) {
         let (end, mut sent) = (self.now + Duration::from_secs(seconds), (0, 0));
         while self.now < end {
             self.now = self.now + STEP;
             let (now, members) = (self.now, BTreeSet::from([NodeId(1), Self::FOLLOWER]));
-            for _ in self.beat_answers.extract_if(.., |at| *at <= now) {
+            for _ in self.node_heartbeat_answers.extract_if(.., |at| *at <= now) {
                 self.pulse.answered(Self::FOLLOWER, Some(Vec::new()), now);
             }
             let answered = Some(now.since(self.heartbeat_answered));
             let standing = Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered };
             self.pulse.see(GROUP, standing, now);
             let due = self.pulse.turn(now, 0);
-            self.beat_answers.extend(due.beats.keys().map(|_| now + self.round_trip));
+            self.node_heartbeat_answers.extend(due.node_heartbeats.keys().map(|_| now + self.round_trip));
             if self.replicas_answer && !due.heartbeats.is_empty() {
                 self.heartbeat_answered = now;
             }
-            sent = (sent.0 + due.beats.len(), sent.1 + due.heartbeats.len());
+            sent = (sent.0 + due.node_heartbeats.len(), sent.1 + due.heartbeats.len());
         }
         sent
     }
 }
 
 #[test]
-fn an_idle_leader_sends_little_while_its_beats_are_answered_promptly() {
+fn an_idle_leader_sends_little_while_its_node_heartbeats_are_answered_promptly() {
     let mut pair = Pair::calm();
     assert_eq!(pair.run(16), (32, 2));
     pair.round_trip = Duration::from_millis(150);

@@ -66,7 +66,7 @@ impl Replica {
 
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), ProposeError> {
         let mut metrics = self.raft.metrics();
-        let answers = self.beats.answers(to);
+        let answers = self.node_heartbeats.answers(to);
         let term = {
             let now = metrics.borrow_and_update();
             let status = self.status_of(&now);
@@ -79,7 +79,7 @@ impl Replica {
             }
             status.term
         };
-        self.beats.hand_over(self.group, term);
+        self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
         // A leader that has left the group never hears of its successor.
         let left = |m: &RaftMetrics<Types>| m.membership_config.membership().get_node(&self.me.0).is_none();

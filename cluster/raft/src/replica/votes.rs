@@ -57,37 +57,37 @@ impl Replica {
             };
             vote.is_committed() && leader_of(vote) == Leader { node: me, term } && sets.iter().all(majority)
         });
-        self.beats.holds(self.group) && confirmed.await.unwrap_or(false)
+        self.node_heartbeats.holds(self.group) && confirmed.await.unwrap_or(false)
     }
 
     pub(crate) async fn append(&self, rpc: AppendRequest) -> Answer<AppendResponse> {
         let leader = leader_of(&rpc.vote);
-        self.beats.heard(self.group, leader);
+        self.node_heartbeats.heard(self.group, leader);
         let reply = self.raft.append_entries(rpc).await?;
         if !matches!(reply, AppendResponse::HigherVote(_)) {
-            self.beats.follow(self.group, leader);
+            self.node_heartbeats.follow(self.group, leader);
         }
         Ok(reply)
     }
 
     pub(crate) async fn install(&self, vote: Vote, snapshot: Snapshot) -> Answer<SnapshotResponse<Types>> {
-        self.beats.heard(self.group, leader_of(&vote));
+        self.node_heartbeats.heard(self.group, leader_of(&vote));
         Ok(self.raft.install_full_snapshot(vote, snapshot).await?)
     }
 
     /// Whether this replica would vote for the sender.
     pub(crate) async fn pre_vote(&self, rpc: VoteRequest) -> Answer<VoteResponse> {
-        let admits = self.beats.admits(self.group, self.standing_of());
+        let admits = self.node_heartbeats.admits(self.group, self.standing_of());
         let reply = self.judge(rpc, admits).await?;
         if reply.vote_granted {
-            self.beats.yields(self.group);
+            self.node_heartbeats.yields(self.group);
         }
         Ok(reply)
     }
 
     pub(crate) async fn vote(&self, mut rpc: VoteRequest) -> Answer<VoteResponse> {
         if !rpc.leadership_transfer {
-            if !self.beats.admits(self.group, self.standing_of()) {
+            if !self.node_heartbeats.admits(self.group, self.standing_of()) {
                 return self.judge(rpc, false).await;
             }
             // openraft's own lease, which this passes by, is as long as the calls to a distant peer may take.
@@ -95,7 +95,7 @@ impl Replica {
         }
         let reply = self.raft.vote(rpc).await?;
         if reply.vote_granted {
-            self.beats.voted(self.group);
+            self.node_heartbeats.voted(self.group);
         }
         Ok(reply)
     }

@@ -55,7 +55,7 @@ impl PeerChannels for Peers {
     }
 }
 
-/// What a group of a node keeps over its lives.
+/// What a group of a node keeps over its restarts.
 #[derive(Clone)]
 pub struct Kept {
     pub log: Arc<dyn GroupLog>,
@@ -77,13 +77,13 @@ pub struct Node {
     pub kept: BTreeMap<GroupId, Kept>,
     addresses: Addresses,
     wires: Arc<Wires>,
-    life: Option<(Runtime, Groups)>,
+    running: Option<(Runtime, Groups)>,
 }
 
 impl Node {
     fn new(id: NodeId, dir: &Path, addresses: &Addresses, wires: &Arc<Wires>) -> Node {
         let dir = dir.join(id.to_string());
-        Node { id, dir, kept: BTreeMap::new(), addresses: addresses.clone(), wires: wires.clone(), life: None }
+        Node { id, dir, kept: BTreeMap::new(), addresses: addresses.clone(), wires: wires.clone(), running: None }
     }
 
     /// Starts the node, without its groups.
@@ -115,13 +115,13 @@ impl Node {
             (groups, address)
         });
         self.addresses.lock().insert(self.id, address);
-        self.life = Some((runtime, groups));
+        self.running = Some((runtime, groups));
     }
 
     /// Starts a group that the node keeps, or a new one.
     pub fn add(&mut self, group: GroupId) -> Result<(), StartError> {
         let kept = self.kept.entry(group).or_default().clone();
-        let (runtime, groups) = self.life.as_ref().unwrap();
+        let (runtime, groups) = self.running.as_ref().unwrap();
         runtime.block_on(groups.add_group(config(group, &kept)))
     }
 
@@ -135,18 +135,18 @@ impl Node {
 
     /// Ends everything at once: no task of the node runs any further.
     pub fn kill(&mut self) {
-        if let Some((runtime, groups)) = self.life.take() {
+        if let Some((runtime, groups)) = self.running.take() {
             drop(groups);
             runtime.shutdown_timeout(Duration::from_secs(10));
         }
     }
 
     pub fn alive(&self) -> bool {
-        self.life.is_some()
+        self.running.is_some()
     }
 
     pub fn groups(&self) -> &Groups {
-        &self.life.as_ref().unwrap().1
+        &self.running.as_ref().unwrap().1
     }
 
     pub fn status(&self) -> GroupStatus {
@@ -159,7 +159,7 @@ impl Node {
 
     /// Does something on the node's runtime.
     pub fn on<T>(&self, f: impl AsyncFnOnce(&Groups) -> T) -> T {
-        let (runtime, groups) = self.life.as_ref().unwrap();
+        let (runtime, groups) = self.running.as_ref().unwrap();
         runtime.block_on(f(groups))
     }
 }

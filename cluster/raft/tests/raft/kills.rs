@@ -17,10 +17,10 @@ fn kills() -> u32 {
 }
 
 /// The nodes that writers may use, by node.
-type Doors = Arc<Mutex<Vec<(NodeId, Groups)>>>;
+type Nodes = Arc<Mutex<Vec<(NodeId, Groups)>>>;
 
 /// Writes until told to stop; the same bytes again whenever the outcome is not known.
-async fn writer(client: u64, doors: Doors, stop: Arc<AtomicBool>) -> BTreeSet<(u64, u64)> {
+async fn writer(client: u64, usable: Nodes, stop: Arc<AtomicBool>) -> BTreeSet<(u64, u64)> {
     let mut acknowledged = BTreeSet::new();
     for seq in 0.. {
         let bytes = command(1, client, seq, 64);
@@ -29,9 +29,9 @@ async fn writer(client: u64, doors: Doors, stop: Arc<AtomicBool>) -> BTreeSet<(u
                 return acknowledged;
             }
             let door = {
-                let doors = doors.lock();
-                let n = doors.len();
-                doors.get((client as usize + turn) % n.max(1)).map(|(_, groups)| groups.clone())
+                let usable = usable.lock();
+                let n = usable.len();
+                usable.get((client as usize + turn) % n.max(1)).map(|(_, groups)| groups.clone())
             };
             let Some(door) = door else { continue };
             match door.propose(GROUP, bytes.clone()).await {
@@ -56,10 +56,10 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
     // Small, so that snapshots and purges happen meanwhile.
     let kept = |_: &_| Kept { snapshot_bytes: 100_000, ..Kept::default() };
     let mut cluster = Cluster::with(3, kept);
-    let doors: Doors = Arc::default();
-    *doors.lock() = cluster.nodes.iter().map(|node| (node.id, node.groups().clone())).collect();
+    let usable: Nodes = Arc::default();
+    *usable.lock() = cluster.nodes.iter().map(|node| (node.id, node.groups().clone())).collect();
     let stop = Arc::new(AtomicBool::new(false));
-    let (their_doors, their_stop) = (doors.clone(), stop.clone());
+    let (their_doors, their_stop) = (usable.clone(), stop.clone());
     let writers = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -73,12 +73,12 @@ fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
         eventually("writes go on", || {
             cluster.node(leader).view().order.len() > before + 20 || !cluster.node(leader).status().leads
         });
-        doors.lock().retain(|(id, _)| *id != leader);
+        usable.lock().retain(|(id, _)| *id != leader);
         cluster.node(leader).kill();
         cluster.leader();
         let node = cluster.node(leader);
         node.restart();
-        doors.lock().push((leader, node.groups().clone()));
+        usable.lock().push((leader, node.groups().clone()));
     }
     cluster.leader();
     stop.store(true, Ordering::Relaxed);

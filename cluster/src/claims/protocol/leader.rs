@@ -25,7 +25,7 @@ use super::views::ShardUpdate;
 use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
 use crate::handle::{EventBatch, EventsPublished, FiringWill};
-use crate::ids::{BrokerId, Epoch, GroupId, NodeId, NodeLife, Nonce, WillName};
+use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Nonce, WillName};
 use crate::level::Level;
 use crate::limits::CLAIM_RESEND;
 use crate::retained::Time;
@@ -39,8 +39,8 @@ pub type LedShards = BTreeMap<GroupId, ShardView>;
 
 /// What the leader needs of the metadata that this node has applied.
 pub trait Metadata {
-    /// Whether the metadata group has ended `life`.
-    fn has_ended(&self, life: NodeLife) -> bool;
+    /// Whether the metadata group has ended `incarnation`.
+    fn has_ended(&self, incarnation: Incarnation) -> bool;
     /// Whether there is such a broker.
     fn has_broker(&self, broker: BrokerId) -> bool;
     /// The committed level (R17).
@@ -55,10 +55,10 @@ pub enum Action {
     /// Propose a command to a shard, once.
     Propose(GroupId, Command),
     /// Propose to a shard that an incarnation has ended. Then call [`Leader::end_proposed`].
-    ProposeEnd(GroupId, NodeLife),
+    ProposeEnd(GroupId, Incarnation),
     /// Confirm that this node leads the shard. Then report to the metadata leader that the incarnation does not carry
     /// out a revocation. (A former leader may not know of the release.)
-    ReportStuck(GroupId, NodeLife),
+    ReportStuck(GroupId, Incarnation),
     /// Read the state of a shard, linearizably. Then call [`Leader::wills_read`] with these wills.
     ReadWills(GroupId, Vec<u64>),
     /// Post a will to a worker, which publishes it. The worker answers by [`Leader::will_published`],
@@ -104,7 +104,7 @@ pub struct Stats {
 pub struct Leader {
     revocations: Revocations,
     /// Incarnations whose end is being proposed to a shard.
-    ending: BTreeSet<(GroupId, NodeLife)>,
+    ending: BTreeSet<(GroupId, Incarnation)>,
     time: ShardTime,
     wills: Wills,
     events: Events,
@@ -148,12 +148,12 @@ impl Leader {
         actions
     }
 
-    /// Checks all shards. `life` is this node's incarnation. `others_wait` says that a shard which this node does not
-    /// lead has work for its leader: this node may become that leader.
+    /// Checks all shards. `incarnation` is this node's incarnation. `others_wait` says that a shard which this node
+    /// does not lead has work for its leader: this node may become that leader.
     pub fn check(
         &mut self,
         now: Moment,
-        life: Option<NodeLife>,
+        incarnation: Option<Incarnation>,
         led: &LedShards,
         others_wait: bool,
         meta: &impl Metadata,
@@ -167,7 +167,7 @@ impl Leader {
         for (group, view) in led {
             self.check_shard(now, *group, view, meta, &mut actions);
         }
-        if let Some(by) = life {
+        if let Some(by) = incarnation {
             let millis = u64::try_from(now.0.as_millis()).unwrap_or(u64::MAX);
             // A tick that is lost is not repeated, because the next one covers its time as well.
             let tick = |view: &ShardView| Command::TickAfter { by, millis, timers_set: view.timers_set };
@@ -179,8 +179,8 @@ impl Leader {
         actions.extend(behind.map(|(group, _)| Action::Propose(*group, Command::Level { to })));
         actions.extend(self.deleted.find(now, led, meta));
         let stuck = self.revocations.stuck(now, led, &mut self.stats.stuck).into_iter();
-        let alive = stuck.filter(|(life, _)| !meta.has_ended(*life));
-        actions.extend(alive.map(|(life, group)| Action::ReportStuck(group, life)));
+        let alive = stuck.filter(|(incarnation, _)| !meta.has_ended(*incarnation));
+        actions.extend(alive.map(|(incarnation, group)| Action::ReportStuck(group, incarnation)));
         actions.push(Action::Notify(notices));
         actions
     }
@@ -203,16 +203,19 @@ impl Leader {
 
     /// Tells a shard which of the incarnations in its state have ended.
     fn end_incarnations(&mut self, group: GroupId, view: &ShardView, meta: &impl Metadata, actions: &mut Vec<Action>) {
-        let ended = view.lives.keys().filter(|life| !view.has_ended(**life) && meta.has_ended(**life));
+        let ended = view
+            .incarnations
+            .keys()
+            .filter(|incarnation| !view.has_ended(**incarnation) && meta.has_ended(**incarnation));
         // Only the last one of each node, because it ends all earlier ones. Incarnations are in ascending order.
-        let last: BTreeMap<NodeId, NodeLife> = ended.map(|life| (life.node, *life)).collect();
-        let new = last.into_values().filter(|life| self.ending.insert((group, *life)));
-        actions.extend(new.map(|life| Action::ProposeEnd(group, life)));
+        let last: BTreeMap<NodeId, Incarnation> = ended.map(|incarnation| (incarnation.node, *incarnation)).collect();
+        let new = last.into_values().filter(|incarnation| self.ending.insert((group, *incarnation)));
+        actions.extend(new.map(|incarnation| Action::ProposeEnd(group, incarnation)));
     }
 
     /// The end of an incarnation was proposed to a shard. If that failed, it is proposed again.
-    pub fn end_proposed(&mut self, group: GroupId, life: NodeLife) {
-        self.ending.remove(&(group, life));
+    pub fn end_proposed(&mut self, group: GroupId, incarnation: Incarnation) {
+        self.ending.remove(&(group, incarnation));
     }
 
     /// Takes the state of a shard, or `None` if this node does not lead it any more. Publishes those of `wills` that
@@ -288,7 +291,7 @@ fn notice(effect: Effect) -> Notice {
         Effect::Grant { key, to, epoch, session } => Notice { to, key, kind: NoticeKind::Granted { epoch, session } },
         Effect::Discard { key, session, home } => {
             // For a worker, and not for a connection.
-            let to = Claimant { life: home.life, nonce: Nonce(0) };
+            let to = Claimant { incarnation: home.incarnation, nonce: Nonce(0) };
             Notice { to, key, kind: NoticeKind::Discard { session, worker: home.worker } }
         }
         Effect::Refuse { key, to, why } => Notice { to, key, kind: NoticeKind::Refused(why) },

@@ -47,11 +47,12 @@ impl NoticeQueues {
 mod tests {
     use super::*;
     use crate::control::NoticeKind;
-    use crate::ids::{BrokerId, Epoch, Incarnation, NodeLife, Nonce};
+    use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, Nonce};
     use crate::sessions::{ClaimKey, Claimant};
 
     fn notices(count: usize) -> Vec<Notice> {
-        let to = Claimant { life: NodeLife { node: NodeId(2), incarnation: Incarnation(1) }, nonce: Nonce(1) };
+        let to =
+            Claimant { incarnation: Incarnation { node: NodeId(2), number: IncarnationNumber(1) }, nonce: Nonce(1) };
         let key = ClaimKey { broker: BrokerId(1), client: "c".into() };
         vec![Notice { to, key, kind: NoticeKind::Revoked { epoch: Epoch(1) } }; count]
     }

@@ -132,9 +132,10 @@ fn parts(changes: Changes) -> VecDeque<Changes> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::{BrokerId, Incarnation, NodeId, NodeLife};
+    use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 
-    const BY: Claimant = Claimant { life: NodeLife { node: NodeId(1), incarnation: Incarnation(1) }, nonce: Nonce(1) };
+    const BY: Claimant =
+        Claimant { incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) }, nonce: Nonce(1) };
     const WORKER: WorkerId = WorkerId(3);
 
     fn key() -> ClaimKey {

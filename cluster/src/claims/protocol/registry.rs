@@ -25,7 +25,7 @@ use crate::clock::Moment;
 use crate::consensus::ProposeError;
 use crate::control::{Notice, NoticeKind};
 use crate::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
-use crate::ids::{Epoch, NodeLife, Nonce, WorkerId};
+use crate::ids::{Epoch, Incarnation, Nonce, WorkerId};
 use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal};
 
 /// The bounds of a [`Registry`].
@@ -68,7 +68,7 @@ pub struct Stats {
 #[derive(Debug)]
 pub struct Registry {
     bounds: Bounds,
-    life: Option<NodeLife>,
+    incarnation: Option<Incarnation>,
     /// By nonce, which is unique in an incarnation of the node.
     connections: BTreeMap<Nonce, Connection>,
     pending: PendingClaims,
@@ -112,9 +112,9 @@ struct GrantedClaim {
 impl Registry {
     /// An empty registry.
     pub fn new(bounds: Bounds) -> Self {
-        let (life, connections, releasing, reporting, reused_by, timer, stats) = Default::default();
+        let (incarnation, connections, releasing, reporting, reused_by, timer, stats) = Default::default();
         let (pending, resting) = (PendingClaims::new(bounds.pending), RestingClaims::new(bounds.resting));
-        Self { bounds, life, connections, pending, releasing, reporting, resting, reused_by, timer, stats }
+        Self { bounds, incarnation, connections, pending, releasing, reporting, resting, reused_by, timer, stats }
     }
 
     /// Counts since the start.
@@ -142,25 +142,28 @@ impl Registry {
 
     // ---- events from workers ----
 
-    /// A connection claims its client ID. `life` is this node's incarnation.
-    pub fn claim(&mut self, now: Moment, life: Option<NodeLife>, request: ClaimRequest) -> Vec<Action> {
+    /// A connection claims its client ID. `incarnation` is this node's incarnation.
+    pub fn claim(&mut self, now: Moment, incarnation: Option<Incarnation>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
         let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient } =
             request;
         let key = ClaimKey { broker, client };
-        let Some(life) = life else { return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)] };
+        let Some(incarnation) = incarnation else {
+            return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)];
+        };
         if self.connections.contains_key(&nonce) {
             return Vec::new();
         }
-        let (by, can_rest) = (Claimant { life, nonce }, will.is_none() && watched.is_none() && session_expiry == 0);
-        if can_rest && let Some(grant) = self.resting.take(&key, life) {
+        let (by, can_rest) =
+            (Claimant { incarnation, nonce }, will.is_none() && watched.is_none() && session_expiry == 0);
+        if can_rest && let Some(grant) = self.resting.take(&key, incarnation) {
             return vec![self.reuse(key, by, worker, grant)];
         }
         if !self.pending.has_room(broker) {
             self.stats.refused_busy += 1;
             return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)];
         }
-        let rested = self.resting.take(&key, life);
+        let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
         let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient));
         self.pending.add(broker, nonce, claim.timer());
@@ -244,7 +247,7 @@ impl Registry {
 
     /// Takes a notice of a shard's leader.
     pub fn notice(&mut self, now: Moment, notice: Notice) -> Vec<Action> {
-        if self.life != Some(notice.to.life) {
+        if self.incarnation != Some(notice.to.incarnation) {
             // Claims of an earlier incarnation are void, so there is nothing to release (R3).
             return Vec::new();
         }
@@ -362,11 +365,11 @@ impl Registry {
     }
 
     /// Sets this node's incarnation. Claims of another incarnation are void.
-    pub fn set_life(&mut self, life: Option<NodeLife>) -> Vec<Action> {
-        self.life = life;
-        self.resting.retain(|grant| Some(grant.by.life) == life);
+    pub fn set_incarnation(&mut self, incarnation: Option<Incarnation>) -> Vec<Action> {
+        self.incarnation = incarnation;
+        self.resting.retain(|grant| Some(grant.by.incarnation) == incarnation);
         let all = self.connections.values().map(|connection| connection.by);
-        let void: Vec<Claimant> = all.filter(|by| Some(by.life) != life).collect();
+        let void: Vec<Claimant> = all.filter(|by| Some(by.incarnation) != incarnation).collect();
         let mut actions = Vec::new();
         for by in void {
             actions.extend(self.refuse(by, ClaimRefusal::Unavailable));
@@ -415,7 +418,13 @@ impl Registry {
             Renewal::Proposed => Proposal::Abandon { key: client, nonce },
             Renewal::Needed | Renewal::NotNeeded => Proposal::Release { key: client, nonce, epoch, leave },
         };
-        Some(Action::Propose(Request { life: by.life, key, proposal, urgency, purpose: Purpose::Release(by, epoch) }))
+        Some(Action::Propose(Request {
+            incarnation: by.incarnation,
+            key,
+            proposal,
+            urgency,
+            purpose: Purpose::Release(by, epoch),
+        }))
     }
 
     fn remove(&mut self, by: Claimant) -> Option<Connection> {

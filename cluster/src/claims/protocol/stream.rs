@@ -15,7 +15,7 @@ use super::flush::FLUSH_EVERY;
 use super::sizes::{PROPOSAL_OVERHEAD, bytes_of};
 use crate::clock::Moment;
 use crate::consensus::ProposeError;
-use crate::ids::{BrokerId, Epoch, NodeLife, Sequence};
+use crate::ids::{BrokerId, Epoch, Incarnation, Sequence};
 use crate::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
 use crate::sessions::{Bounded, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
@@ -113,28 +113,28 @@ enum Queued {
 }
 
 impl<W> Stream<W> {
-    /// The stream of a node in its incarnation `life`. It has at most `window` proposals in flight, and refuses more
-    /// than `max_waiting` in its queue.
-    pub fn new(life: NodeLife, window: usize, max_waiting: usize) -> Self {
-        let outbox = Outbox::new(life, window, max_waiting);
+    /// The stream of a node in its incarnation `incarnation`. It has at most `window` proposals in flight, and refuses
+    /// more than `max_waiting` in its queue.
+    pub fn new(incarnation: Incarnation, window: usize, max_waiting: usize) -> Self {
+        let outbox = Outbox::new(incarnation, window, max_waiting);
         let (first_round, phase, queued) = (outbox.round(), Phase::Idle, Queued::Nothing);
         Self { outbox, first_round, phase, queued, in_flight: 0, heard: Epoch(0) }
     }
 
-    /// From now on `life` proposes. Returns those who waited for outcomes of an earlier incarnation, which nobody will
-    /// know.
+    /// From now on `incarnation` proposes. Returns those who waited for outcomes of an earlier incarnation, which
+    /// nobody will know.
     ///
     /// # Errors
     /// A later incarnation proposes already.
-    pub fn begin_life(&mut self, life: NodeLife) -> Result<Vec<W>, ProposeError> {
-        if life < self.outbox.life() {
+    pub fn begin_incarnation(&mut self, incarnation: Incarnation) -> Result<Vec<W>, ProposeError> {
+        if incarnation < self.outbox.incarnation() {
             return Err(ProposeError::Unavailable);
         }
-        if life == self.outbox.life() {
+        if incarnation == self.outbox.incarnation() {
             return Ok(Vec::new());
         }
         let waiters = self.outbox.give_up_all();
-        self.outbox.renew(life);
+        self.outbox.renew(incarnation);
         (self.first_round, self.in_flight, self.queued) = (self.outbox.round(), 0, Queued::Nothing);
         if self.phase != Phase::AwaitsFlush {
             self.phase = Phase::Idle;

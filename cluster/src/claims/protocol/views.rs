@@ -93,7 +93,7 @@ fn is_routine(before: &ShardView, now: &ShardView) -> bool {
     now.epoch > before.epoch
         && !before.has_to_publish()
         && !now.has_to_publish()
-        && before.lives.keys().eq(now.lives.keys())
+        && before.incarnations.keys().eq(now.incarnations.keys())
         && before.expired == now.expired
         && (before.waits() || !now.waits())
 }

@@ -1,4 +1,4 @@
-//! Clusters of hubs with links that break, workers that lag, and nodes that restart, on random schedules.
+//! Clusters of exchanges with links that break, workers that lag, and nodes that restart, on random schedules.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,8 +33,8 @@ struct Worker {
 }
 
 struct Node {
-    life: NodeLife,
-    hub: Hub,
+    incarnation: Incarnation,
+    exchange: Exchange,
     workers: Vec<Worker>,
     complete: bool,
     /// How much of the membership log this node knows.
@@ -44,8 +44,8 @@ struct Node {
 /// A link's two directions; messages in flight are lost when it breaks.
 struct Wire {
     link: Link,
-    from: NodeLife,
-    to: NodeLife,
+    from: Incarnation,
+    to: Incarnation,
     messages: VecDeque<Message>,
     replies: VecDeque<u64>,
 }
@@ -54,7 +54,7 @@ struct World {
     nodes: BTreeMap<u64, Node>,
     wires: BTreeMap<(u64, u64), Wire>,
     /// Lives in the order in which they registered; a later one of a node ends the earlier.
-    members: Vec<NodeLife>,
+    members: Vec<Incarnation>,
     last: u64,
 }
 
@@ -66,17 +66,17 @@ impl World {
     }
 
     fn start(&mut self, node: u64, incarnation: u64) {
-        let life = NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) };
-        self.members.push(life);
+        let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) };
+        self.members.push(incarnation);
         let workers = (0..WORKERS).map(|_| Worker::default()).collect();
-        let started = Node { life, hub: Hub::new(WORKERS), workers, complete: false, known: 0 };
+        let started = Node { incarnation, exchange: Exchange::new(WORKERS), workers, complete: false, known: 0 };
         self.nodes.insert(node, started);
         self.learn_live(node);
     }
 
     fn learn_live(&mut self, node: u64) {
         let known = self.members.len();
-        let mut live: BTreeMap<NodeId, Incarnation> = self.members.iter().map(|l| (l.node, l.incarnation)).collect();
+        let mut live: BTreeMap<NodeId, IncarnationNumber> = self.members.iter().map(|l| (l.node, l.number)).collect();
         live.remove(&NodeId(node));
         self.nodes.get_mut(&node).unwrap().known = known;
         self.input(node, Input::Live(live));
@@ -84,7 +84,7 @@ impl World {
 
     fn input(&mut self, node: u64, input: Input) {
         let mut out = Vec::new();
-        self.nodes.get_mut(&node).unwrap().hub.step(Moment::default(), input, &mut out);
+        self.nodes.get_mut(&node).unwrap().exchange.step(Moment::default(), input, &mut out);
         for output in out {
             self.perform(node, output);
         }
@@ -158,19 +158,25 @@ impl World {
     fn connect(&mut self, from: u64, to: u64) {
         self.break_wire(from, to);
         let (a, b) = (&self.nodes[&from], &self.nodes[&to]);
-        let (from_life, to_life) = (a.life, b.life);
-        let knows = |node: &Node, life: NodeLife| {
-            self.members[..node.known].iter().rev().find(|l| l.node == life.node) == Some(&life)
+        let (from_incarnation, to_incarnation) = (a.incarnation, b.incarnation);
+        let knows = |node: &Node, incarnation: Incarnation| {
+            self.members[..node.known].iter().rev().find(|l| l.node == incarnation.node) == Some(&incarnation)
         };
-        if !knows(a, to_life) || !knows(b, from_life) {
+        if !knows(a, to_incarnation) || !knows(b, from_incarnation) {
             return;
         }
         self.last += 1;
         let link = self.last;
-        let wire = Wire { link, from: from_life, to: to_life, messages: VecDeque::new(), replies: VecDeque::new() };
+        let wire = Wire {
+            link,
+            from: from_incarnation,
+            to: to_incarnation,
+            messages: VecDeque::new(),
+            replies: VecDeque::new(),
+        };
         self.wires.insert((from, to), wire);
-        self.input(to, Input::Opened { peer: from_life, link });
-        self.input(from, Input::Connected { peer: to_life, link });
+        self.input(to, Input::Opened { peer: from_incarnation, link });
+        self.input(from, Input::Connected { peer: to_incarnation, link });
     }
 
     fn deliver(&mut self, from: u64, to: u64, again: bool) -> bool {
@@ -230,7 +236,7 @@ impl World {
     }
 
     fn restart(&mut self, node: u64) {
-        let incarnation = self.nodes[&node].life.incarnation.0 + 1;
+        let incarnation = self.nodes[&node].incarnation.number.0 + 1;
         for other in (1..=NODES).filter(|other| *other != node) {
             self.wires.remove(&(node, other));
             self.break_wire(other, node);
@@ -285,11 +291,11 @@ impl World {
         for (node, me) in &self.nodes {
             assert!(me.complete);
             let own: Interests = me.workers.iter().flat_map(|w| w.own.iter().cloned()).collect();
-            assert_eq!(me.hub.own(), &own);
+            assert_eq!(me.exchange.own(), &own);
             assert!(me.workers.iter().all(|w| w.waiting.is_empty()), "every barrier ended");
             for (_, peer) in self.nodes.iter().filter(|(other, _)| *other != node) {
                 for worker in &peer.workers {
-                    assert_eq!(held(worker, Holder::Peer(me.life.node)), own);
+                    assert_eq!(held(worker, Holder::Peer(me.incarnation.node)), own);
                 }
             }
             for (a, holder) in me.workers.iter().enumerate() {

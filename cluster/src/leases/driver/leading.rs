@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::{error, info, warn};
 
 use super::Lease;
-use crate::ids::{GroupId, NodeId, NodeLife};
+use crate::ids::{GroupId, Incarnation, NodeId};
 use crate::leases::{Duty, Renewal, Request, Verdict};
 use crate::limits::{LEASE, LEASE_ANSWER};
 use crate::names::named;
@@ -19,12 +19,12 @@ const _: () = assert!(CHECK_EVERY.as_millis() * 4 < LEASE.as_millis());
 
 impl Lease {
     /// Answers a request for renewal as the metadata leader. The request must have arrived before this call (R2).
-    pub async fn renew_for(&self, Renewal { life, disk_hangs, follows }: Renewal) -> Verdict {
+    pub async fn renew_for(&self, Renewal { incarnation, disk_hangs, follows }: Renewal) -> Verdict {
         let it = &self.0;
         let asked = it.clock.now();
         let round = match follows {
-            Some(term) if it.consensus.leads_with(GroupId::METADATA, life.node, term).await => None,
-            _ => match self.ask_quorum(life).await {
+            Some(term) if it.consensus.leads_with(GroupId::METADATA, incarnation.node, term).await => None,
+            _ => match self.ask_quorum(incarnation).await {
                 None => return Verdict::NotLeader,
                 round => round,
             },
@@ -36,24 +36,27 @@ impl Lease {
         }
         // Reads the term first. If a later term has begun since, the table refuses the request.
         let leads = self.term_led();
-        let (live, ended, drained) =
-            (it.meta.live().contains(&life), it.meta.has_ended(life), it.meta.is_drained(life.node));
-        let request = Request { life, asked, round, disk_hangs, live, ended, drained };
+        let (live, ended, drained) = (
+            it.meta.live().contains(&incarnation),
+            it.meta.has_ended(incarnation),
+            it.meta.is_drained(incarnation.node),
+        );
+        let request = Request { incarnation, asked, round, disk_hangs, live, ended, drained };
         it.table.lock().answer(it.clock.now(), leads, request)
     }
 
-    /// `from` reports to this node, the metadata leader, that `life` does not carry out a revocation.
-    pub fn stuck(&self, life: NodeLife, from: NodeId) {
+    /// `from` reports to this node, the metadata leader, that `incarnation` does not carry out a revocation.
+    pub fn stuck(&self, incarnation: Incarnation, from: NodeId) {
         self.0.stats.reported_stuck.fetch_add(1, Ordering::Relaxed);
-        error!(%life, reported_by = %from, "node {} does not carry out a revocation; its lease will not be renewed", named(life.node));
-        self.0.table.lock().stuck(life);
+        error!(%incarnation, reported_by = %from, "node {} does not carry out a revocation; its lease will not be renewed", named(incarnation.node));
+        self.0.table.lock().stuck(incarnation);
     }
 
-    /// Has a quorum confirm that this node leads group 0, for a request of `life`. Returns how long the round took, or
-    /// `None` if it failed.
-    async fn ask_quorum(&self, life: NodeLife) -> Option<Duration> {
+    /// Has a quorum confirm that this node leads group 0, for a request of `incarnation`. Returns how long the round
+    /// took, or `None` if it failed.
+    async fn ask_quorum(&self, incarnation: Incarnation) -> Option<Duration> {
         let it = &self.0;
-        let delay = it.table.lock().delay(it.clock.now(), life);
+        let delay = it.table.lock().delay(it.clock.now(), incarnation);
         if delay > Duration::ZERO {
             tokio::time::sleep(delay).await;
         }
@@ -78,7 +81,7 @@ impl Lease {
             match duty {
                 Duty::TakeOver { term } if self.take_over(term).await => continue,
                 Duty::TakeOver { .. } | Duty::Follow => {}
-                Duty::End { term, lives } => self.end_lives(term, lives).await,
+                Duty::End { term, incarnations } => self.end_incarnations(term, incarnations).await,
             }
             let changed = self.0.consensus.changed(GroupId::METADATA, status);
             let now = self.0.clock.now();
@@ -102,12 +105,12 @@ impl Lease {
         keeps
     }
 
-    async fn end_lives(&self, term: u64, lives: Vec<NodeLife>) {
-        let ends = lives.into_iter().map(|life| async move {
-            warn!(%life, "the lease of node {} ran out; its clients are free to connect elsewhere", named(life.node));
-            match self.0.meta.expire(life, Some(term)).await {
+    async fn end_incarnations(&self, term: u64, incarnations: Vec<Incarnation>) {
+        let ends = incarnations.into_iter().map(|incarnation| async move {
+            warn!(%incarnation, "the lease of node {} ran out; its clients are free to connect elsewhere", named(incarnation.node));
+            match self.0.meta.expire(incarnation, Some(term)).await {
                 Ok(()) => drop(self.0.stats.expiries.fetch_add(1, Ordering::Relaxed)),
-                Err(why) => warn!(%life, "the end of node {}'s lease was not committed: {why}", named(life.node)),
+                Err(why) => warn!(%incarnation, "the end of node {}'s lease was not committed: {why}", named(incarnation.node)),
             }
         });
         futures_util::future::join_all(ends).await;

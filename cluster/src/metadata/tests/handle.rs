@@ -6,7 +6,7 @@ use super::*;
 use crate::clock::{Clock, Moment};
 use crate::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use crate::control::{MetaPort, NodeMetadata};
-use crate::ids::{GroupId, Incarnation, NodeLife};
+use crate::ids::{GroupId, Incarnation, IncarnationNumber};
 use crate::metadata::handle::machine;
 
 /// A group with one replica, which first fails in the given ways.
@@ -138,11 +138,11 @@ async fn a_node_registers_though_an_earlier_answer_was_lost() {
         [vec![Fault::Unavailable; 10_000], vec![Fault::LostAnswer, Fault::Unavailable]].concat();
     assert_eq!(node.register().await, Err(ProposeError::Unknown));
     fake.faults.lock().unwrap().clear();
-    let life = |incarnation| NodeLife { node: NodeId(1), incarnation: Incarnation(incarnation) };
-    assert_eq!(node.register().await, Ok(life(2)));
+    let incarnation = |incarnation| Incarnation { node: NodeId(1), number: IncarnationNumber(incarnation) };
+    assert_eq!(node.register().await, Ok(incarnation(2)));
     let restarted = start();
     assert_eq!(restarted.register().await, Err(ProposeError::Unavailable), "it starts again with incarnation 1");
-    assert_eq!(restarted.register().await, Ok(life(3)));
+    assert_eq!(restarted.register().await, Ok(incarnation(3)));
 }
 
 #[tokio::test]

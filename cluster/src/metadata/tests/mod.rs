@@ -99,6 +99,6 @@ fn add_node(n: u8) -> CommandBody {
 }
 
 fn register(node: u64, incarnation: u64) -> CommandBody {
-    let (node, incarnation) = (NodeId(node), crate::ids::Incarnation(incarnation));
+    let (node, incarnation) = (NodeId(node), crate::ids::IncarnationNumber(incarnation));
     CommandBody::RegisterIncarnation { node, incarnation, card: NodeCard::default() }
 }

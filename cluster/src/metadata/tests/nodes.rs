@@ -1,10 +1,10 @@
 use super::*;
-use crate::ids::{ClusterId, GroupId, Incarnation, NodeLife};
+use crate::ids::{ClusterId, GroupId, Incarnation, IncarnationNumber};
 use crate::metadata::CommandBody as Body;
 use crate::metadata::RefusedKind::*;
 
-fn life(node: u64, incarnation: u64) -> NodeLife {
-    NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) }
+fn incarnation(node: u64, number: u64) -> Incarnation {
+    Incarnation { node: NodeId(node), number: IncarnationNumber(number) }
 }
 
 fn live(log: &Log) -> Vec<(u64, u64)> {
@@ -19,42 +19,42 @@ fn ids_are_given_once() {
     log.done(Body::RemoveNode { node: NodeId(2) });
     assert_eq!(log.created(add_node(2)), Created::Node(NodeId(3)));
     assert_eq!(log.refused(add_node(2)), AlreadyExists);
-    assert!(log.state.is_expired(life(2, 7)), "a removed node");
-    assert!(!log.state.is_expired(life(4, 1)), "an unknown node");
+    assert!(log.state.is_expired(incarnation(2, 7)), "a removed node");
+    assert!(!log.state.is_expired(incarnation(4, 1)), "an unknown node");
 }
 
 #[test]
-fn a_newer_life_expires_the_older() {
+fn a_newer_incarnation_expires_the_older() {
     let mut log = Log::default();
     log.created(add_node(1));
     assert_eq!(live(&log), []);
     log.done(register(1, 5));
     assert_eq!(live(&log), [(1, 5)]);
-    assert!(!log.state.is_expired(life(1, 5)) && log.state.is_expired(life(1, 4)));
+    assert!(!log.state.is_expired(incarnation(1, 5)) && log.state.is_expired(incarnation(1, 4)));
     assert_eq!(log.refused(register(1, 5)), Precondition);
     assert_eq!(log.refused(register(1, 4)), Precondition);
     let seen = log.state.applied();
     log.done(register(1, 6));
     assert_eq!(live(&log), [(1, 6)]);
-    assert!(log.state.is_expired(life(1, 5)));
+    assert!(log.state.is_expired(incarnation(1, 5)));
     let changes: Vec<_> = log.state.changes_since(seen).unwrap().cloned().collect();
-    assert_eq!(changes, [Change::LeaseExpired(life(1, 5)), Change::Node(NodeId(1))]);
+    assert_eq!(changes, [Change::LeaseExpired(incarnation(1, 5)), Change::Node(NodeId(1))]);
 }
 
 #[test]
-fn an_expired_life_stays_expired() {
+fn an_expired_incarnation_stays_expired() {
     let mut log = Log::default();
     log.created(add_node(1));
     log.done(register(1, 1));
-    assert_eq!(log.refused(Body::ExpireLease { life: life(1, 2) }), Precondition);
-    log.done(Body::ExpireLease { life: life(1, 1) });
-    log.done(Body::ExpireLease { life: life(1, 1) });
-    assert_eq!((live(&log), log.state.is_expired(life(1, 1))), (vec![], true));
+    assert_eq!(log.refused(Body::ExpireLease { incarnation: incarnation(1, 2) }), Precondition);
+    log.done(Body::ExpireLease { incarnation: incarnation(1, 1) });
+    log.done(Body::ExpireLease { incarnation: incarnation(1, 1) });
+    assert_eq!((live(&log), log.state.is_expired(incarnation(1, 1))), (vec![], true));
     assert_eq!(log.refused(register(1, 1)), Precondition);
     log.done(register(1, 2));
-    log.done(Body::ExpireLease { life: life(1, 1) });
+    log.done(Body::ExpireLease { incarnation: incarnation(1, 1) });
     assert_eq!(live(&log), [(1, 2)], "expiring an older incarnation does not affect the newer one");
-    assert_eq!(log.refused(Body::ExpireLease { life: life(9, 1) }), NotFound);
+    assert_eq!(log.refused(Body::ExpireLease { incarnation: incarnation(9, 1) }), NotFound);
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn a_node_leaves_when_it_holds_nothing() {
         |nodes: &[u64]| Body::SetReplicas { groups: vec![(GroupId(3), nodes.iter().map(|n| NodeId(*n)).collect())] };
     log.done(replicas(&[1, 2]));
     assert_eq!(log.refused(Body::RemoveNode { node: NodeId(2) }), Precondition);
-    log.done(Body::ExpireLease { life: life(2, 1) });
+    log.done(Body::ExpireLease { incarnation: incarnation(2, 1) });
     assert_eq!(log.refused(Body::RemoveNode { node: NodeId(2) }), Precondition);
     log.done(replicas(&[1]));
     log.done(Body::RemoveNode { node: NodeId(2) });
@@ -108,17 +108,17 @@ fn a_node_is_removed_once_no_group_needs_it() {
     assert!(log.state.is_drained(node));
     assert_eq!(log.refused(register(3, 3)), Precondition, "a removed node cannot register");
     assert_eq!(log.refused(Body::RemoveNode { node }), Precondition, "its lease is still live");
-    log.done(Body::ExpireLease { life: life(3, 2) });
+    log.done(Body::ExpireLease { incarnation: incarnation(3, 2) });
     assert!(!log.state.was_removed(node));
     log.done(Body::RemoveNode { node });
-    assert!(log.state.was_removed(node) && !log.state.is_leaving(node) && log.state.is_expired(life(3, 2)));
+    assert!(log.state.was_removed(node) && !log.state.is_leaving(node) && log.state.is_expired(incarnation(3, 2)));
     assert!(!log.state.was_removed(NodeId(4)), "an unknown node");
     assert_eq!(log.refused(Body::LeaveNode { node }), NotFound);
 }
 
 #[test]
 fn no_group_loses_its_quorum_or_its_last_replica() {
-    let expire = |node| Body::ExpireLease { life: life(node, 1) };
+    let expire = |node| Body::ExpireLease { incarnation: incarnation(node, 1) };
     let leave = |node| Body::LeaveNode { node: NodeId(node) };
     let mut log = three();
     log.done(expire(2));
@@ -225,7 +225,7 @@ fn an_old_binary_cannot_come_back_to_a_higher_level() {
     let mut log = Log::default();
     log.created(add_node(1));
     let card = NodeCard { level: Level(0), ..NodeCard::default() };
-    let (node, incarnation) = (NodeId(1), Incarnation(1));
+    let (node, incarnation) = (NodeId(1), IncarnationNumber(1));
     assert_eq!(log.refused(Body::RegisterIncarnation { node, incarnation, card }), Precondition);
     log.done(register(1, 1));
     log.done(Body::RaiseLevel { to: Level::LATEST });

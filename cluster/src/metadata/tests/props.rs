@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::consensus::Replicated;
-use crate::ids::{GroupId, Incarnation, NodeLife, TokenId};
+use crate::ids::{GroupId, Incarnation, IncarnationNumber, TokenId};
 use crate::metadata::CommandBody as Body;
 
 /// Commands with few different IDs and names, so that they conflict: many are refused, many are not.
@@ -42,11 +42,11 @@ fn body() -> impl Strategy<Value = Body> {
         (1..5_u8).prop_map(add_node),
         (1..5_u64, 1..4_u64).prop_map(|(node, incarnation)| register(node, incarnation)),
         (1..5_u64, 1..4_u64).prop_map(|(node, incarnation)| Body::ExpireLease {
-            life: NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) }
+            incarnation: Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) }
         }),
         (1..5_u64).prop_map(|term| Body::LeadLeases { term }),
         (1..5_u64, 1..4_u64, 1..5_u64).prop_map(|(node, incarnation, term)| Body::ExpireLeaseInTerm {
-            life: NodeLife { node: NodeId(node), incarnation: Incarnation(incarnation) },
+            incarnation: Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) },
             term,
         }),
         (1..5_u64).prop_map(|node| Body::RemoveNode { node: NodeId(node) }),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::wire::{envelope, hex};
 use super::*;
-use crate::ids::Incarnation;
+use crate::ids::IncarnationNumber;
 use crate::metadata::CommandBody as Body;
 
 /// Clients show certificates of this authority, if the broker has no other one.
@@ -149,7 +149,7 @@ fn secrets_are_encrypted_only_with_a_key_that_every_node_has() {
     }
     let mut register = |node| {
         let card = NodeCard { level: Level::SIXTH, ..Default::default() };
-        let (node, incarnation) = (NodeId(node), Incarnation(1));
+        let (node, incarnation) = (NodeId(node), IncarnationNumber(1));
         log.done(Body::RegisterIncarnation { node, incarnation, card });
     };
     register(1);

@@ -1,6 +1,6 @@
 use super::*;
 use crate::consensus::Replicated;
-use crate::ids::{ClusterId, GroupId, Incarnation, NodeLife, TokenId};
+use crate::ids::{ClusterId, GroupId, Incarnation, IncarnationNumber, TokenId};
 use crate::metadata::CommandBody as Body;
 
 /// One command of each variant, in the order of the enum.
@@ -41,12 +41,12 @@ pub(super) fn one_of_each() -> Vec<Body> {
         Body::RemoveJoinToken { hash },
         Body::AddNode { name: "n".into(), key_hash: [6; 32], join_token: Some(hash), voter_eligible: true },
         Body::SetNodeKey { node, key_hash: [8; 32] },
-        Body::RegisterIncarnation { node, incarnation: Incarnation(2), card },
-        Body::ExpireLease { life: NodeLife { node, incarnation: Incarnation(2) } },
+        Body::RegisterIncarnation { node, incarnation: IncarnationNumber(2), card },
+        Body::ExpireLease { incarnation: Incarnation { node, number: IncarnationNumber(2) } },
         Body::RemoveNode { node },
         Body::SetReplicas { groups: vec![(GroupId(1), vec![node])] },
         Body::LeadLeases { term: 5 },
-        Body::ExpireLeaseInTerm { life: NodeLife { node, incarnation: Incarnation(2) }, term: 5 },
+        Body::ExpireLeaseInTerm { incarnation: Incarnation { node, number: IncarnationNumber(2) }, term: 5 },
         Body::LeaveNode { node },
         Body::LeftGroups { node, groups: vec![GroupId(0), GroupId(7)] },
         Body::ChangeBroker { id: broker, patch: preset, limits: vec![("retain".into(), 1)] },

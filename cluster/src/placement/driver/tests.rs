@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::*;
 use crate::clock::{Clock, UnixMillis};
 use crate::consensus::{Applied, BoxFuture, Consensus, Replicated};
-use crate::ids::{Incarnation, LogIndex};
+use crate::ids::{IncarnationNumber, LogIndex};
 use crate::metadata::{Level, MetadataMachine, NodeCard, handle};
 use crate::rng::SystemRng;
 
@@ -96,7 +96,7 @@ async fn join(metadata: &Metadata, node: u64) {
     let (name, key_hash) = (format!("n{node}"), [node as u8; 32]);
     let add = CommandBody::AddNode { name, key_hash, join_token: None, voter_eligible: true };
     metadata.propose(add).await.unwrap();
-    let (node, incarnation, card) = (NodeId(node), Incarnation(1), NodeCard::default());
+    let (node, incarnation, card) = (NodeId(node), IncarnationNumber(1), NodeCard::default());
     metadata.propose(CommandBody::RegisterIncarnation { node, incarnation, card }).await.unwrap();
 }
 
@@ -144,13 +144,13 @@ async fn the_level_rises_once_every_node_supports_it() {
         let card = NodeCard { level, ..NodeCard::default() };
         metadata.propose(CommandBody::RegisterIncarnation { node: NodeId(2), incarnation, card })
     };
-    register(Incarnation(2), Level::FIRST).await.unwrap();
+    register(IncarnationNumber(2), Level::FIRST).await.unwrap();
     let _placement = Placement::start(NodeId(1), Arc::new(Still), raft.clone(), metadata.clone());
     // The controller has placed the groups, so it has seen all nodes. Then it checks them twice more.
     metadata.watch().wait_for(|v| !v.replicas(GroupId(16)).is_empty()).await.unwrap();
     tokio::time::sleep(2 * LOOK_EVERY).await;
     assert_eq!(metadata.view().level(), Level::FIRST, "node 2 supports only the first level");
-    register(Incarnation(3), Level::SECOND).await.unwrap();
+    register(IncarnationNumber(3), Level::SECOND).await.unwrap();
     metadata.watch().wait_for(|v| v.level() == Level::SECOND).await.unwrap();
 }
 
@@ -223,8 +223,8 @@ async fn a_node_that_stops_hands_every_group_to_a_live_voter() {
     plan_shards(&metadata, 3, [1, 2, 3]).await;
     let led = GroupStatus { voters: [1, 2, 3].map(NodeId).to_vec(), ..raft.status(GroupId::METADATA) };
     raft.groups.send_modify(|groups| groups.extend((0..=16).map(|group| (GroupId(group), led.clone()))));
-    let life = crate::ids::NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
-    metadata.propose(CommandBody::ExpireLease { life }).await.unwrap();
+    let incarnation = crate::ids::Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+    metadata.propose(CommandBody::ExpireLease { incarnation }).await.unwrap();
     crate::placement::step_down(NodeId(1), &*raft, &metadata).await;
     assert!(raft.groups.borrow().values().all(|it| it.leader == Some(NodeId(3))));
 }

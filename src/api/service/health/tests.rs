@@ -1,5 +1,5 @@
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{Incarnation, LogIndex, NodeLife, RequestId};
+use rookery_cluster::ids::{Incarnation, IncarnationNumber, LogIndex, RequestId};
 use rookery_cluster::join::reach::{BrokenLink, Fault};
 use rookery_cluster::metadata::{Command, CommandBody, NodeCard, apply};
 
@@ -18,7 +18,7 @@ fn in_regions(regions: &[&str]) -> State {
         let card = NodeCard { region: (*region).to_owned(), ..NodeCard::default() };
         step(
             &mut state,
-            CommandBody::RegisterIncarnation { node: NodeId(n.into()), incarnation: Incarnation(1), card },
+            CommandBody::RegisterIncarnation { node: NodeId(n.into()), incarnation: IncarnationNumber(1), card },
         );
     }
     state
@@ -33,8 +33,8 @@ fn step(state: &mut State, body: CommandBody) {
 const NO_REPORTS: &BTreeMap<NodeId, Option<Report>> = &BTreeMap::new();
 
 fn member(node: u64, state: MemberState) -> Member {
-    let life = NodeLife { node: NodeId(node), incarnation: Incarnation(1) };
-    Member { life, address: ([127, 0, 0, 1], 7946).into(), state, card: None }
+    let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(1) };
+    Member { incarnation, address: ([127, 0, 0, 1], 7946).into(), state, card: None }
 }
 
 fn metadata(leader: Option<u64>) -> Vec<(GroupId, GroupStatus)> {
@@ -129,7 +129,10 @@ fn the_status_says_which_losses_the_cluster_bears() {
     assert_eq!(layout(&in_regions(&["eu"; 5]), five), ("one node; not the region eu".into(), vec![]));
     let mut spread = in_regions(&["eu", "us", "ap", "eu", "us"]);
     assert_eq!(layout(&spread, five), ("one node; any one region".into(), vec![]));
-    step(&mut spread, CommandBody::ExpireLease { life: NodeLife { node: NodeId(3), incarnation: Incarnation(1) } });
+    step(
+        &mut spread,
+        CommandBody::ExpireLease { incarnation: Incarnation { node: NodeId(3), number: IncarnationNumber(1) } },
+    );
     assert_eq!(layout(&spread, five), ("no node; not the region eu, not the region us".into(), vec![]));
 }
 

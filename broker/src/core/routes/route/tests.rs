@@ -148,7 +148,7 @@ fn it_is_drained_once_all_that_came_of_the_broker_is_accepted() {
     assert!(d.await_all(B, drain));
     d.expired(|waiter| done.push(waiter));
     assert_eq!(done[3..], [drain]);
-    assert!(!d.await_all(B, drain), "its next life has had nothing yet");
+    assert!(!d.await_all(B, drain), "its next incarnation has had nothing yet");
 }
 
 #[test]
@@ -160,5 +160,5 @@ fn expiry_voids_what_waited() {
     assert_eq!(d.expired(|waiter| done.push(waiter)), (1, Vec::new()));
     assert_eq!(done, [publisher(3)]);
     put(&mut d, b"b");
-    assert_eq!(d.next(Moment::default()).map(|b| b.seq), Some(1), "the next life's stream starts at 1");
+    assert_eq!(d.next(Moment::default()).map(|b| b.seq), Some(1), "the next incarnation's stream starts at 1");
 }

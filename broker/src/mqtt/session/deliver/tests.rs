@@ -23,14 +23,14 @@ fn publish(change: impl FnOnce(&mut Publish)) -> BytesMut {
     bytes
 }
 
-fn deliver(s: &mut Session, out: &mut Outbound, bytes: &[u8]) -> Delivery {
+fn deliver(s: &mut Session, out: &mut OutBuffer, bytes: &[u8]) -> Delivery {
     let frame = split(bytes, usize::MAX).expect("a frame").expect("whole");
     let publish = decode_publish(Version::V5, Sender::Client, frame.first_byte, frame.body(bytes)).expect("decodes");
     let mut message = Message::new(publish.topic, &publish);
     s.deliver(Moment::default(), out, &mut message, QoS::AtLeastOnce, false, &[])
 }
 
-fn sent(out: &mut Outbound) -> Vec<Publish> {
+fn sent(out: &mut OutBuffer) -> Vec<Publish> {
     let bytes = out.take();
     let mut rest = &bytes[..];
     let mut all = Vec::new();
@@ -47,7 +47,7 @@ fn sent(out: &mut Outbound) -> Vec<Publish> {
 #[test]
 fn properties_count_for_the_queue() {
     let mut s = session(|_, settings| settings.queue_bytes = 5000);
-    let mut out = Outbound::default();
+    let mut out = OutBuffer::default();
     let large = publish(|p| p.properties.user_properties = vec![("k".into(), "v".repeat(4000))]);
     assert_eq!(deliver(&mut s, &mut out, &large), Delivery::Written);
     assert_eq!(deliver(&mut s, &mut out, &large), Delivery::Queued);
@@ -57,7 +57,7 @@ fn properties_count_for_the_queue() {
 #[test]
 fn time_in_the_queue_counts_for_the_expiry() {
     let mut s = session(|_, _| {});
-    let mut out = Outbound::default();
+    let mut out = OutBuffer::default();
     for expiry in [100, 5, 30] {
         deliver(&mut s, &mut out, &publish(|p| p.properties.message_expiry = Some(expiry)));
     }
@@ -75,12 +75,12 @@ fn the_largest_packet_that_the_client_takes_is_sent() {
     let bytes = publish(|p| p.payload = "x".repeat(50).into());
     for (most, outcome) in [(bytes.len(), Delivery::Written), (bytes.len() - 1, Delivery::Dropped(Dropped::TooLarge))] {
         let mut s = session(|c, _| c.properties.maximum_packet_size = NonZeroU32::new(most as u32));
-        assert_eq!(deliver(&mut s, &mut Outbound::default(), &bytes), outcome);
+        assert_eq!(deliver(&mut s, &mut OutBuffer::default(), &bytes), outcome);
     }
 }
 
 /// Everything that was sent: identifier, DUP and payload of each PUBLISH, identifier and reason of each PUBREL.
-fn sent_any(out: &mut Outbound) -> Vec<(u16, bool, String)> {
+fn sent_any(out: &mut OutBuffer) -> Vec<(u16, bool, String)> {
     let bytes = out.take();
     let mut rest = &bytes[..];
     let mut all = Vec::new();
@@ -106,7 +106,7 @@ fn numbered(n: u32) -> BytesMut {
     })
 }
 
-fn deliver_twice(s: &mut Session, out: &mut Outbound, bytes: &[u8]) -> Delivery {
+fn deliver_twice(s: &mut Session, out: &mut OutBuffer, bytes: &[u8]) -> Delivery {
     let frame = split(bytes, usize::MAX).expect("a frame").expect("whole");
     let publish = decode_publish(Version::V5, Sender::Client, frame.first_byte, frame.body(bytes)).expect("decodes");
     let mut message = Message::new(publish.topic, &publish);
@@ -116,7 +116,7 @@ fn deliver_twice(s: &mut Session, out: &mut Outbound, bytes: &[u8]) -> Delivery 
 #[test]
 fn a_handshake_at_qos_2_occupies_the_window_until_pubcomp() {
     let mut s = session(|_, _| {});
-    let (mut out, now) = (Outbound::default(), Moment::default());
+    let (mut out, now) = (OutBuffer::default(), Moment::default());
     assert_eq!(deliver_twice(&mut s, &mut out, &numbered(2)), Delivery::Written);
     assert_eq!(deliver_twice(&mut s, &mut out, &numbered(4)), Delivery::Queued);
     assert_eq!(sent_any(&mut out), [(1, false, "2".into())]);
@@ -145,7 +145,7 @@ fn a_handshake_at_qos_2_occupies_the_window_until_pubcomp() {
 fn what_was_not_acknowledged_is_sent_again_in_its_order_before_what_waits() {
     let mut s = session(|_, settings| settings.send_maximum = 4);
     s.window.keeps = true;
-    let (mut out, now) = (Outbound::default(), Moment::default());
+    let (mut out, now) = (OutBuffer::default(), Moment::default());
     for n in 1..=6 {
         deliver_twice(&mut s, &mut out, &numbered(n));
     }
@@ -173,7 +173,7 @@ fn what_was_not_acknowledged_is_sent_again_in_its_order_before_what_waits() {
 fn what_has_become_too_large_is_counted_and_released() {
     let mut s = session(|_, settings| settings.send_maximum = 2);
     s.window.keeps = true;
-    let (mut out, now) = (Outbound::default(), Moment::default());
+    let (mut out, now) = (OutBuffer::default(), Moment::default());
     let large = publish(|p| (p.payload, p.qos) = ("x".repeat(100).into(), QoS::ExactlyOnce));
     for bytes in [&large, &numbered(2), &large] {
         deliver_twice(&mut s, &mut out, bytes);
@@ -191,7 +191,7 @@ fn what_has_become_too_large_is_counted_and_released() {
 #[test]
 fn topic_aliases_are_used_where_the_client_takes_them() {
     let mut s = session(|connect, _| connect.properties.topic_alias_maximum = Some(1));
-    let mut out = Outbound::default();
+    let mut out = OutBuffer::default();
     let bytes = publish(|p| (p.qos, p.packet_id) = (QoS::AtMostOnce, None));
     deliver(&mut s, &mut out, &bytes);
     deliver(&mut s, &mut out, &bytes);

@@ -71,7 +71,7 @@ fn connect(version: Version) -> (Connect, Settings) {
     (connect, Settings { send_maximum: 1, ..Settings::default() })
 }
 
-fn deliver(session: &mut Session, out: &mut Outbound, qos: QoS) -> Delivery {
+fn deliver(session: &mut Session, out: &mut OutBuffer, qos: QoS) -> Delivery {
     let mut bytes = BytesMut::new();
     let publish = Publish { topic: "t".into(), qos, packet_id: Some(ID), ..Publish::default() };
     encode(&Packet::Publish(Box::new(publish)), Version::V5, &mut bytes).expect("encodes");
@@ -81,7 +81,7 @@ fn deliver(session: &mut Session, out: &mut Outbound, qos: QoS) -> Delivery {
 }
 
 /// What was sent: QoS and DUP of a PUBLISH, or the reason code of a PUBREL.
-fn sent(out: &mut Outbound, version: Version) -> Vec<Result<(QoS, bool), ReasonCode>> {
+fn sent(out: &mut OutBuffer, version: Version) -> Vec<Result<(QoS, bool), ReasonCode>> {
     let bytes = out.take();
     let mut rest = &bytes[..];
     let mut all = Vec::new();
@@ -98,7 +98,7 @@ fn sent(out: &mut Outbound, version: Version) -> Vec<Result<(QoS, bool), ReasonC
 
 fn session_at(before: Before, version: Version) -> Session {
     let (connect, settings) = connect(version);
-    let (mut session, mut out) = (Session::new("c".into(), &connect, &settings, NOW), Outbound::default());
+    let (mut session, mut out) = (Session::new("c".into(), &connect, &settings, NOW), OutBuffer::default());
     match before {
         Before::Free => {}
         Before::Sent(qos) => assert_eq!(deliver(&mut session, &mut out, qos), Delivery::Written),
@@ -112,7 +112,7 @@ fn session_at(before: Before, version: Version) -> Session {
 
 /// What the session's next connection sends.
 fn next_connection(session: &mut Session, version: Version) -> Vec<Result<(QoS, bool), ReasonCode>> {
-    let ((connect, settings), mut out) = (connect(version), Outbound::default());
+    let ((connect, settings), mut out) = (connect(version), OutBuffer::default());
     session.park();
     session.reconnect(&connect, &settings, NOW);
     session.resume(NOW, &mut out).expect("goes on");
@@ -126,7 +126,7 @@ fn check(version: Version, before: Before, (answer, reason, outcome): (Answer, R
         // It was sent over an earlier connection and not yet over this one.
         session.park();
     }
-    let (ack, mut out) = (Ack::new(ID, reason), Outbound::default());
+    let (ack, mut out) = (Ack::new(ID, reason), OutBuffer::default());
     let result = match answer {
         Answer::Puback => session.on_puback(NOW, &mut out, ID),
         Answer::Pubrec => session.on_pubrec(NOW, &mut out, &ack),

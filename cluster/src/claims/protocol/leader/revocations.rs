@@ -9,7 +9,7 @@ use tracing::error;
 use super::LedShards;
 use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
-use crate::ids::{Epoch, GroupId, NodeLife};
+use crate::ids::{Epoch, GroupId, Incarnation};
 use crate::limits::{CLAIM_RESEND, LEASE};
 use crate::sessions::ClaimKey;
 
@@ -62,7 +62,7 @@ impl Revocations {
 
     /// The incarnations that do not carry out a revocation, each with the shard that it belongs to. Adds the number of
     /// these revocations to `count`.
-    pub fn stuck(&mut self, now: Moment, led: &LedShards, count: &mut u64) -> BTreeMap<NodeLife, GroupId> {
+    pub fn stuck(&mut self, now: Moment, led: &LedShards, count: &mut u64) -> BTreeMap<Incarnation, GroupId> {
         let mut stuck = BTreeMap::new();
         for ((group, key), sent) in &mut self.0 {
             if now.since(sent.since) < STUCK_AFTER {
@@ -70,10 +70,10 @@ impl Revocations {
             }
             sent.since = now;
             let Some(revocation) = led.get(group).and_then(|view| view.pending.get(key)) else { continue };
-            let life = revocation.holder.life;
+            let incarnation = revocation.holder.incarnation;
             *count += 1;
-            error!(%group, %life, client = %key.client, "a node does not close the connection of a client that connected again elsewhere");
-            stuck.insert(life, *group);
+            error!(%group, %incarnation, client = %key.client, "a node does not close the connection of a client that connected again elsewhere");
+            stuck.insert(incarnation, *group);
         }
         stuck
     }

@@ -1,23 +1,23 @@
 use bytes::Bytes;
 
 use super::*;
-use crate::ids::Incarnation;
+use crate::ids::IncarnationNumber;
 use crate::sessions::{Revocation, Tally};
 
-const OWN: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
-const OTHER: NodeLife = NodeLife { node: NodeId(2), incarnation: Incarnation(1) };
+const OWN: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const OTHER: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 const SHARD: GroupId = GroupId(3);
 
 /// Metadata that has every broker except `deleted`, and has ended these incarnations.
 #[derive(Default)]
 struct Meta {
     deleted: Option<BrokerId>,
-    ended: Vec<NodeLife>,
+    ended: Vec<Incarnation>,
 }
 
 impl Metadata for Meta {
-    fn has_ended(&self, life: NodeLife) -> bool {
-        self.ended.contains(&life)
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
+        self.ended.contains(&incarnation)
     }
     fn has_broker(&self, broker: BrokerId) -> bool {
         self.deleted != Some(broker)
@@ -48,9 +48,9 @@ fn check(leader: &mut Leader, now: u64, view: &ShardView, meta: &Meta) -> Vec<Ac
 #[test]
 fn a_revocation_is_repeated_until_it_is_carried_out_and_its_node_is_reported() {
     let (mut leader, meta, mut view) = (Leader::default(), Meta::default(), ShardView::default());
-    let (holder, epoch) = (Claimant { life: OTHER, nonce: Nonce(7) }, Epoch(5));
+    let (holder, epoch) = (Claimant { incarnation: OTHER, nonce: Nonce(7) }, Epoch(5));
     let revoke = || Action::Notify(vec![Notice { to: holder, key: key(), kind: NoticeKind::Revoked { epoch } }]);
-    view.pending.insert(key(), Revocation { holder, epoch, next: Claimant { life: OWN, nonce: Nonce(8) } });
+    view.pending.insert(key(), Revocation { holder, epoch, next: Claimant { incarnation: OWN, nonce: Nonce(8) } });
     check(&mut leader, 0, &ShardView::default(), &meta);
     assert_eq!(leader.next_check(), at(1000), "no shard waits");
     let effects = vec![Effect::Revoke { key: key(), holder, epoch }];
@@ -70,16 +70,16 @@ fn a_revocation_is_repeated_until_it_is_carried_out_and_its_node_is_reported() {
 #[test]
 fn a_shard_is_told_of_the_last_incarnation_that_ended() {
     let (mut leader, mut view) = (Leader::default(), ShardView::default());
-    let later = NodeLife { incarnation: Incarnation(2), ..OTHER };
+    let later = Incarnation { number: IncarnationNumber(2), ..OTHER };
     let meta = Meta { ended: vec![OTHER, later], ..Meta::default() };
-    [OWN, OTHER, later].into_iter().for_each(|life| _ = view.lives.insert(life, 1));
+    [OWN, OTHER, later].into_iter().for_each(|incarnation| _ = view.incarnations.insert(incarnation, 1));
     let expire = [Action::ProposeEnd(SHARD, later)];
     assert_eq!(leader.metadata_changed(&led(&view), &meta), expire);
     assert_eq!(leader.metadata_changed(&led(&view), &meta), [], "it is being proposed");
     leader.end_proposed(SHARD, later);
     assert_eq!(leader.metadata_changed(&led(&view), &meta), expire, "the proposal failed");
     leader.end_proposed(SHARD, later);
-    view.expired.insert(later.node, later.incarnation);
+    view.expired.insert(later.node, later.number);
     assert_eq!(leader.metadata_changed(&led(&view), &meta), []);
 }
 

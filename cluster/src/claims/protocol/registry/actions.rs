@@ -3,7 +3,7 @@
 use crate::claims::protocol::stream::Urgency;
 use crate::clock::Moment;
 use crate::handle::{ClaimEvent, ClaimRefusal};
-use crate::ids::{Epoch, GroupId, NodeLife, Nonce, WorkerId};
+use crate::ids::{Epoch, GroupId, Incarnation, Nonce, WorkerId};
 use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal, Ticket};
 
 /// What the driver must do.
@@ -30,7 +30,7 @@ pub enum Action {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request {
     /// The incarnation that proposes.
-    pub life: NodeLife,
+    pub incarnation: Incarnation,
     /// The client.
     pub key: ClaimKey,
     /// The proposal.
@@ -78,7 +78,13 @@ impl GivenUp {
 
 pub(super) fn abandon(key: ClaimKey, by: Claimant) -> Action {
     let proposal = Proposal::Abandon { key: key.clone(), nonce: by.nonce };
-    Action::Propose(Request { life: by.life, key, proposal, urgency: Urgency::Now, purpose: Purpose::Abandon })
+    Action::Propose(Request {
+        incarnation: by.incarnation,
+        key,
+        proposal,
+        urgency: Urgency::Now,
+        purpose: Purpose::Abandon,
+    })
 }
 
 pub(super) fn post_refusal(key: ClaimKey, nonce: Nonce, worker: WorkerId, why: ClaimRefusal) -> Action {

@@ -112,7 +112,7 @@ impl Registry {
         let key = self.connections.get(&by.nonce)?.key.clone();
         let proposal = self.pending_claim(by)?.proposal(key.clone(), by.nonce);
         let purpose = Purpose::Claim(key.clone(), by);
-        Some(Action::Propose(Request { life: by.life, key, proposal, urgency: Urgency::Now, purpose }))
+        Some(Action::Propose(Request { incarnation: by.incarnation, key, proposal, urgency: Urgency::Now, purpose }))
     }
 
     /// The shard has removed the claim of `by`, which waited there, and allows it to claim again.

@@ -17,7 +17,13 @@ impl Registry {
     pub(super) fn renew(&mut self, key: ClaimKey, Grant { by, epoch }: Grant) -> Action {
         self.stats.renewed += 1;
         let proposal = Proposal::Renew { key: key.clone(), nonce: by.nonce, epoch };
-        Action::Propose(Request { life: by.life, key, proposal, urgency: Urgency::Now, purpose: Purpose::Renewal(by) })
+        Action::Propose(Request {
+            incarnation: by.incarnation,
+            key,
+            proposal,
+            urgency: Urgency::Now,
+            purpose: Purpose::Renewal(by),
+        })
     }
 
     /// Takes the answer to a renewal. If there is none, the next revocation repeats the renewal.

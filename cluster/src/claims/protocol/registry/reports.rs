@@ -11,10 +11,16 @@ impl Registry {
     /// order, so the shard has the report before the release.
     pub fn report(&mut self, nonce: Nonce, report: Report) -> Vec<Action> {
         let Some(Connection { key, by, .. }) = self.connections.get(&nonce) else { return Vec::new() };
-        let (key, life) = (key.clone(), by.life);
+        let (key, incarnation) = (key.clone(), by.incarnation);
         let proposal = Proposal::Report { key: key.clone(), nonce, report };
         self.reporting += 1;
-        vec![Action::Propose(Request { life, key, proposal, urgency: Urgency::CanWait, purpose: Purpose::Report })]
+        vec![Action::Propose(Request {
+            incarnation,
+            key,
+            proposal,
+            urgency: Urgency::CanWait,
+            purpose: Purpose::Report,
+        })]
     }
 
     /// Whether the shards have answered all reports.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::clock::Moment;
-use crate::ids::{Epoch, NodeLife};
+use crate::ids::{Epoch, Incarnation};
 use crate::limits::CLAIM_RESEND;
 use crate::sessions::{ClaimKey, Claimant};
 
@@ -52,9 +52,9 @@ impl RestingClaims {
         self.claims.len()
     }
 
-    /// Removes the claim of a client, and returns it if it belongs to `life`.
-    pub fn take(&mut self, key: &ClaimKey, life: NodeLife) -> Option<Grant> {
-        self.remove(key).filter(|grant| grant.by.life == life)
+    /// Removes the claim of a client, and returns it if it belongs to `incarnation`.
+    pub fn take(&mut self, key: &ClaimKey, incarnation: Incarnation) -> Option<Grant> {
+        self.remove(key).filter(|grant| grant.by.incarnation == incarnation)
     }
 
     fn remove(&mut self, key: &ClaimKey) -> Option<Grant> {

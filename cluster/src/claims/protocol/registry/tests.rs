@@ -1,15 +1,15 @@
 use super::*;
-use crate::ids::{BrokerId, Incarnation, NodeId};
+use crate::ids::{BrokerId, IncarnationNumber, NodeId};
 use crate::sessions::Outcome;
 
-pub const LIFE: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
+pub const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 
 pub fn key() -> ClaimKey {
     ClaimKey { broker: BrokerId(1), client: "c".into() }
 }
 
 pub fn by(nonce: u64) -> Claimant {
-    Claimant { life: LIFE, nonce: Nonce(nonce) }
+    Claimant { incarnation: INCARNATION, nonce: Nonce(nonce) }
 }
 
 pub fn at(millis: u64) -> Moment {
@@ -18,7 +18,7 @@ pub fn at(millis: u64) -> Moment {
 
 pub fn registry(pending: usize, releasing: usize, resting: usize) -> Registry {
     let mut registry = Registry::new(Bounds { pending, releasing, resting });
-    registry.set_life(Some(LIFE));
+    registry.set_incarnation(Some(INCARNATION));
     registry
 }
 
@@ -40,7 +40,7 @@ pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
 
 /// A connection without a will or a session claims the client ID.
 pub fn claim(registry: &mut Registry, now: u64, nonce: u64) -> Vec<Action> {
-    without_timers(registry.claim(at(now), Some(LIFE), request(key(), nonce, 0)))
+    without_timers(registry.claim(at(now), Some(INCARNATION), request(key(), nonce, 0)))
 }
 
 pub fn without_timers(mut actions: Vec<Action>) -> Vec<Action> {
@@ -85,7 +85,13 @@ fn post_revoked(nonce: u64, epoch: u64) -> Action {
 fn release(epoch: u64, urgency: Urgency) -> Action {
     let (by, epoch) = (by(1), Epoch(epoch));
     let proposal = Proposal::Release { key: key(), nonce: by.nonce, epoch, leave: Leave::default() };
-    Action::Propose(Request { life: LIFE, key: key(), proposal, urgency, purpose: Purpose::Release(by, epoch) })
+    Action::Propose(Request {
+        incarnation: INCARNATION,
+        key: key(),
+        proposal,
+        urgency,
+        purpose: Purpose::Release(by, epoch),
+    })
 }
 
 fn disconnect(registry: &mut Registry, now: u64, nonce: u64) -> Vec<Action> {
@@ -110,7 +116,7 @@ fn a_broker_with_many_pending_claims_leaves_room_for_others() {
         loop {
             let nonce: u64 = nonces.next().expect("endless");
             let key = ClaimKey { broker: BrokerId(broker), client: format!("c{nonce}").as_str().into() };
-            if !proposes_claim(&without_timers(registry.claim(at(0), Some(LIFE), request(key, nonce, 0)))) {
+            if !proposes_claim(&without_timers(registry.claim(at(0), Some(INCARNATION), request(key, nonce, 0)))) {
                 return accepted;
             }
             accepted += 1;
@@ -123,8 +129,8 @@ fn a_broker_with_many_pending_claims_leaves_room_for_others() {
     }
     assert!(registry.counts().1 <= 1000 + 8 * MIN_PENDING);
     assert_eq!(registry.stats().refused_busy, 9);
-    registry.set_life(None);
-    registry.set_life(Some(LIFE));
+    registry.set_incarnation(None);
+    registry.set_incarnation(Some(INCARNATION));
     assert_eq!((registry.counts(), flood(&mut registry, 1)), ((0, 0), 500));
 }
 
@@ -149,11 +155,11 @@ fn a_resting_claim_is_released_at_once_if_it_is_revoked_or_cannot_be_reused() {
     assert!(proposes_claim(&claim(&mut registry, 10, 2)));
     // Another incarnation of the node cannot reuse it.
     let mut registry = rested(1);
-    registry.set_life(Some(NodeLife { incarnation: Incarnation(2), ..LIFE }));
+    registry.set_incarnation(Some(Incarnation { number: IncarnationNumber(2), ..INCARNATION }));
     assert_eq!(registry.resting(), 0);
     // Nor can a connection with a session.
     let mut registry = rested(1);
-    let actions = without_timers(registry.claim(at(10), Some(LIFE), request(key(), 2, 60)));
+    let actions = without_timers(registry.claim(at(10), Some(INCARNATION), request(key(), 2, 60)));
     assert!(actions[0] == release(1, Urgency::Now) && proposes_claim(&actions[1..]), "{actions:?}");
     // Without room it does not rest.
     assert!(proposes_claim(&claim(&mut rested(0), 10, 2)));
@@ -165,7 +171,7 @@ fn a_reused_claim_is_renewed_before_it_is_revoked() {
     let purpose = Purpose::Renewal(by(1));
     let renew = || {
         let (proposal, purpose) = (proposal.clone(), purpose.clone());
-        Action::Propose(Request { life: LIFE, key: key(), proposal, urgency: Urgency::Now, purpose })
+        Action::Propose(Request { incarnation: INCARNATION, key: key(), proposal, urgency: Urgency::Now, purpose })
     };
     let contested = || {
         let mut registry = rested(1);
@@ -213,7 +219,7 @@ fn the_number_of_resting_claims_is_bounded() {
     let mut registry = registry(10, 10, 3);
     for nonce in 0..10 {
         let key = ClaimKey { broker: BrokerId(1), client: format!("c{nonce}").as_str().into() };
-        registry.claim(at(nonce), Some(LIFE), request(key.clone(), nonce, 0));
+        registry.claim(at(nonce), Some(INCARNATION), request(key.clone(), nonce, 0));
         registry.answered(at(nonce), Purpose::Claim(key.clone(), by(nonce)), Ok(granted(nonce + 1)));
         let actions = registry.release(at(nonce), key, Nonce(nonce), Epoch(nonce + 1), Leave::default());
         assert_eq!(without_timers(actions).is_empty(), nonce < 3, "the others are released");

@@ -1,14 +1,15 @@
 //! Claims without an answer.
 
 use super::tests::{
-    LIFE, answer, at, by, claim, granted, granted_event, key, notice, proposes_claim, registry, request, without_timers,
+    INCARNATION, answer, at, by, claim, granted, granted_event, key, notice, proposes_claim, registry, request,
+    without_timers,
 };
 use super::*;
 use crate::ids::GroupId;
 use crate::sessions::Outcome;
 use crate::sessions::Ticket;
 
-const WAITING: Outcome = Outcome::Waiting { holder: Claimant { life: LIFE, nonce: Nonce(99) } };
+const WAITING: Outcome = Outcome::Waiting { holder: Claimant { incarnation: INCARNATION, nonce: Nonce(99) } };
 const GROUP: GroupId = GroupId(1);
 
 fn post_unavailable() -> Action {
@@ -17,7 +18,13 @@ fn post_unavailable() -> Action {
 
 fn abandon() -> Action {
     let proposal = Proposal::Abandon { key: key(), nonce: Nonce(1) };
-    Action::Propose(Request { life: LIFE, key: key(), proposal, urgency: Urgency::Now, purpose: Purpose::Abandon })
+    Action::Propose(Request {
+        incarnation: INCARNATION,
+        key: key(),
+        proposal,
+        urgency: Urgency::Now,
+        purpose: Purpose::Abandon,
+    })
 }
 
 /// A connection has claimed the client ID at 0, and the claim is in a stream.
@@ -57,7 +64,7 @@ fn a_waiting_claim_is_repeated_until_it_times_out() {
 fn storm(count: u64) -> (Registry, impl Fn(&mut Registry, u64, u64)) {
     let key = |nonce| ClaimKey { client: format!("c{nonce}").into(), ..key() };
     let mut registry = registry(1000, 10, 10);
-    (1..=count).for_each(|nonce| drop(registry.claim(at(0), Some(LIFE), request(key(nonce), nonce, 0))));
+    (1..=count).for_each(|nonce| drop(registry.claim(at(0), Some(INCARNATION), request(key(nonce), nonce, 0))));
     let grant = move |registry: &mut Registry, second: u64, nonce| {
         registry.answered(at(second * 1000), Purpose::Claim(key(nonce), by(nonce)), Ok(granted(nonce)));
     };
@@ -100,7 +107,7 @@ fn r05_a_claim_that_has_waited_long_does_not_take_over_from_a_later_one() {
 #[test]
 fn the_claim_of_an_administrator_does_not_wait_longer_in_a_storm() {
     let (mut registry, grant) = storm(1);
-    registry.claim(at(0), Some(LIFE), ClaimRequest { patient: false, ..request(key(), 2, 0) });
+    registry.claim(at(0), Some(INCARNATION), ClaimRequest { patient: false, ..request(key(), 2, 0) });
     grant(&mut registry, 11, 1);
     registry.on_timer(at(12_000));
     assert_eq!(registry.stats().timed_out, 1);

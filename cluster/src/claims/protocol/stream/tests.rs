@@ -1,15 +1,15 @@
 use super::*;
-use crate::ids::{Incarnation, NodeId, Nonce};
+use crate::ids::{IncarnationNumber, NodeId, Nonce};
 use crate::sessions::{ClaimKey, Numbered};
 
-const LIFE: NodeLife = NodeLife { node: NodeId(1), incarnation: Incarnation(1) };
+const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 
 fn at(millis: u64) -> Moment {
     Moment(Duration::from_millis(millis))
 }
 
 fn stream() -> Stream<u64> {
-    Stream::new(LIFE, 4, 100)
+    Stream::new(INCARNATION, 4, 100)
 }
 
 /// Queues a proposal with this nonce.
@@ -148,9 +148,9 @@ fn a_later_incarnation_starts_over() {
     s.flush();
     let (batch, _) = sent(&mut s, 0);
     _ = push(&mut s, 1, 2, Urgency::Now);
-    let later = NodeLife { incarnation: Incarnation(2), ..LIFE };
-    assert_eq!((s.begin_life(later), s.begin_life(later)), (Ok(vec![1, 2]), Ok(vec![])));
-    assert_eq!(s.begin_life(LIFE), Err(ProposeError::Unavailable));
+    let later = Incarnation { number: IncarnationNumber(2), ..INCARNATION };
+    assert_eq!((s.begin_incarnation(later), s.begin_incarnation(later)), (Ok(vec![1, 2]), Ok(vec![])));
+    assert_eq!(s.begin_incarnation(INCARNATION), Err(ProposeError::Unavailable));
     assert_eq!(next(&mut s, 2), Next::Wait);
     assert_eq!(push(&mut s, 3, 3, Urgency::Now), Wake::AtFlush);
     s.flush();

@@ -1,0 +1,108 @@
+//! Certificates for clients: the configured one, or one that the cluster's authority signs for each broker's name on
+//! demand. Watches the files of the configured one.
+
+use std::sync::Arc;
+
+use rookery_cluster::clock::SharedClock;
+use rookery_cluster::metadata::Metadata;
+use rookery_cluster::pki::{DynamicResolver, NameVerdict};
+use rookery_cluster::rng::SharedRng;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+
+use crate::admission::{NameOf, broker_of_name};
+use crate::config::{Config, TlsFiles};
+use crate::lifecycle::authority::Authority;
+use crate::lifecycle::{NodeError, bootstrap};
+use crate::listeners::pem::explain;
+use crate::listeners::reload::{LOOK_EVERY, Pem, Reload, ReloadStats};
+use crate::listeners::tls::ClientTls;
+
+/// The certificates for clients, and the watch over their files.
+pub struct ClientCertificates {
+    pub tls: Arc<ClientTls>,
+    resolver: Arc<DynamicResolver>,
+    clock: SharedClock,
+    /// Set if there are configured files.
+    reload: Option<(Reload, TlsFiles)>,
+}
+
+impl ClientCertificates {
+    /// Reads the configured files, if there are any.
+    ///
+    /// # Errors
+    /// They cannot be read, or are not a certificate with its private key.
+    pub fn load(
+        config: &Config,
+        metadata: &Metadata,
+        authority: &Authority,
+        clock: &SharedClock,
+        rng: &SharedRng,
+    ) -> Result<Self, NodeError> {
+        let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
+        names.extend(bootstrap::hosts(config));
+        let mut resolver = DynamicResolver::new(judge(metadata.clone(), config.node.domain.clone()), names);
+        let mut reload = None;
+        if let Some(given) = &config.listeners.tls {
+            let refused = |why: String| NodeError::Certificate(why);
+            let (begun, pem) = Reload::begin(Arc::new(given.clone())).map_err(|error| refused(error.to_string()))?;
+            resolver =
+                resolver.with_files(&pem.cert, &pem.key).map_err(|error| refused(explain(given, &pem, &error)))?;
+            reload = Some((begun, given.clone()));
+        }
+        match authority.ca(&metadata.view()) {
+            Ok(ca) => resolver = resolver.with_signer(Arc::new(ca), clock.clone(), rng.clone())?,
+            Err(why) => tracing::warn!(
+                why,
+                "this node cannot sign certificates for the host names of brokers: clients get one without them"
+            ),
+        }
+        let resolver = Arc::new(resolver);
+        let (known, domain) = (metadata.clone(), config.node.domain.clone());
+        let asks = move |name: &str| {
+            let view = known.view();
+            let NameOf::Broker(id) = broker_of_name(&view, name, &domain) else { return false };
+            view.proof(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
+        };
+        let tls = ClientTls::new(resolver.clone(), clock.clone(), Box::new(asks))?;
+        Ok(Self { tls, resolver, clock: clock.clone(), reload })
+    }
+
+    /// Counts of changed files that were loaded or refused.
+    pub fn stats(&self) -> Option<Arc<ReloadStats>> {
+        self.reload.as_ref().map(|(reload, _)| reload.stats())
+    }
+
+    /// Checks the files for changes as long as this future is polled, and at once on SIGHUP.
+    pub async fn keep(self) {
+        let Self { tls, resolver, clock, reload } = self;
+        let Some((reload, files)) = reload else { return };
+        let take = |pem: &Pem| -> Result<(), String> {
+            let taken = resolver.replace_files(&pem.cert, &pem.key, clock.wall()).and_then(|()| tls.renew());
+            taken.map_err(|error| explain(&files, pem, &error))
+        };
+        let asked = Arc::new(Notify::new());
+        tokio::join!(reload.run(LOOK_EVERY, asked.clone(), take), hang_ups(&asked));
+    }
+}
+
+async fn hang_ups(asked: &Notify) {
+    match signal(SignalKind::hangup()) {
+        Ok(mut signals) => {
+            while signals.recv().await.is_some() {
+                asked.notify_one();
+            }
+        }
+        Err(error) => {
+            tracing::warn!(%error, "cannot listen for SIGHUP; certificate files are still checked every 2 seconds")
+        }
+    }
+}
+
+fn judge(metadata: Metadata, domain: String) -> Box<dyn Fn(&str) -> NameVerdict + Send + Sync> {
+    Box::new(move |name| match broker_of_name(&metadata.view(), name, &domain) {
+        NameOf::Broker(_) => NameVerdict::Issue,
+        NameOf::Nobody => NameVerdict::Refuse,
+        NameOf::Other => NameVerdict::Default,
+    })
+}

@@ -1,0 +1,123 @@
+//! Hubs on a node.
+
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::control::Handover;
+use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::threads::Threads;
+use tokio::task::JoinSet;
+
+use super::{AskHook, Counter, Hubs, Parts, Peers};
+use crate::admission::settings_of;
+use crate::features::context::Context;
+use crate::listeners::{Visit, Visits};
+use crate::messages::Messages;
+use crate::telemetry::Page;
+
+/// The hubs of this node.
+pub struct HubsFeature {
+    context: Arc<Context>,
+    /// Set while the node serves. The reference is weak because the hubs hold the node's services.
+    hubs: OnceLock<Weak<Hubs>>,
+}
+
+impl Peers for Handover {
+    fn ask(&self, node: NodeId, order: Bytes, within: Duration) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move { self.clients(node, &ClientsAsked::Hub(order), within).await.ok()?.hub.pop() })
+    }
+}
+
+impl HubsFeature {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, hubs: OnceLock::new() }
+    }
+
+    /// Starts the hubs, which end with `tasks`. Returns what takes connections from the listeners.
+    pub fn start(&self, tasks: &mut JoinSet<()>, messages: Messages, ask_hook: AskHook) -> Visits {
+        let context = &self.context;
+        // As many as there are workers, since each message passes both.
+        let threads = Threads::on_demand("hubs", context.config.node.workers.max(1));
+        let hubs = Hubs::new(Parts {
+            node: context.node,
+            state: context.metadata.watch(),
+            settings: settings_of,
+            messages,
+            budgets: context.budgets.clone(),
+            peers: Box::new(context.handover.clone()),
+            ask_hook,
+            web: context.outbound.clone(),
+            sealer: context.sealer.clone(),
+            clock: context.clock.clone(),
+            rng: context.rng.clone(),
+            domain: context.config.node.domain.clone(),
+            threads: threads.lazy_handle(),
+        });
+        let _ = self.hubs.set(Arc::downgrade(&hubs));
+        let owned = (threads, hubs.clone());
+        tasks.spawn(async move {
+            let _owned = owned;
+            std::future::pending::<()>().await;
+        });
+        Arc::new(move |mut visit: Visit, from| {
+            let serving = hubs.clone();
+            hubs.spawn(async move {
+                let tls = visit.is_secure().then(|| visit.certificates());
+                let charge = visit.charge().clone();
+                if visit.attach().is_ok() {
+                    serving.serve(Box::pin(visit), from, tls, charge).await;
+                }
+            });
+        })
+    }
+
+    fn get(&self) -> Option<Arc<Hubs>> {
+        self.hubs.get()?.upgrade()
+    }
+
+    /// Carries out an order. A node that does not serve yet has no connections, and reports that.
+    pub async fn answer(&self, order: Bytes) -> Option<ClientsFound> {
+        let report = match self.get() {
+            Some(hubs) => hubs.answer(order).await?,
+            None => super::empty_report(),
+        };
+        Some(ClientsFound { hub: vec![report], ..ClientsFound::default() })
+    }
+
+    /// See [`Hubs::stop`].
+    pub async fn stop(&self) {
+        if let Some(hubs) = self.get() {
+            hubs.stop().await;
+        }
+    }
+
+    pub fn metrics(&self, page: &mut Page) {
+        let Some(hubs) = self.get() else { return };
+        let counted =
+            |counter, label| hubs.counted(counter).into_iter().map(move |(of, n)| ([(label, of.to_owned())], n));
+        page.gauge("rookery_hub_connections", "Connections of hubs, and their sessions that wait.", hubs.connections());
+        page.counters(
+            "rookery_hub_refused_total",
+            "Connections to hubs that were refused, by reason.",
+            counted(Counter::Refused, "reason"),
+        );
+        page.counters(
+            "rookery_hub_ended_total",
+            "Connections of hubs that have ended, by cause.",
+            counted(Counter::Ended, "cause"),
+        );
+        page.counters(
+            "rookery_hub_requests_total",
+            "Requests to the REST API of hubs, by how they ended.",
+            counted(Counter::Requests, "outcome"),
+        );
+        page.counters(
+            "rookery_hub_events_total",
+            "Events for the event handlers of hubs, by how they ended.",
+            counted(Counter::Events, "outcome"),
+        );
+    }
+}

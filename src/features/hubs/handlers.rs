@@ -1,0 +1,317 @@
+//! Sends events to the handlers of hubs, by the same way out and with the same rule for addresses as on-publish hooks.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rookery_broker::budgets::{Budgets, Charge, Hold, Payer};
+use rookery_cluster::clock::Moment;
+use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::ids::BrokerId;
+use rookery_cluster::metadata::{Hub, HubHandler, State};
+use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
+use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
+use rookery_webpubsub::events::{self, Event, Pairs, RETRIES, STATE_HEADER, Source};
+use rookery_webpubsub::profile::Profile;
+use rookery_webpubsub::url;
+use tokio::time::{sleep, timeout};
+
+use super::members::{Member, Seat};
+use super::records::Counter;
+use super::{Hubs, endpoint};
+use crate::features::hooks::signed::DEADLINE;
+use crate::outbound::{Method, OutboundError, Request, Response};
+
+/// Requests to handlers at a time. A hub is a broker.
+const REQUESTS: Limits = Limits { node: 1024, account: 512, broker: 64, ..Limits::NONE };
+/// Places for the events that are on their way or wait. An event that finds none fails.
+const PLACES: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
+/// Each event takes one place, and another for so many bytes of its body.
+const PLACE_BYTES: usize = 16 << 10;
+/// So much of the body of an event is covered by the limit of places, bytes.
+const SMALL_BYTES: usize = 1 << 10;
+/// Time limit of one request.
+const ATTEMPT: Duration = Duration::from_secs(30);
+/// Time limit of an event, with its waits and retries.
+const IN_ALL: Duration = Duration::from_secs(100);
+/// How long a handler's consent holds.
+const CONSENT: Duration = Duration::from_secs(60);
+/// How long its refusal holds, or the failure to ask it.
+const NO_CONSENT: Duration = Duration::from_secs(1);
+/// Events of one connection that may wait. Then nothing more is read from its client.
+const QUEUED: usize = 32;
+/// Bytes of these events; the last one may exceed it.
+const QUEUED_BYTES: usize = 256 << 10;
+
+/// What a handler has answered, whatever its status.
+pub(super) type Answer = Result<Response, Failure>;
+
+/// Why an event has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("no event handler of the hub wants this event")]
+    NoHandler,
+    #[error("too many events wait for the hub's event handlers")]
+    Full,
+    #[error("the event handler has not agreed to get events: {0}")]
+    NoConsent(String),
+    #[error("the event handler {0}")]
+    Silent(String),
+}
+
+impl Failure {
+    /// What a client is told. It need not know where the handler is.
+    pub fn for_client(&self) -> String {
+        match self {
+            Self::NoHandler | Self::Full => self.to_string(),
+            Self::NoConsent(_) | Self::Silent(_) => "the event handler is not available".to_owned(),
+        }
+    }
+}
+
+pub(super) fn is_success(response: &Response) -> bool {
+    (200..300).contains(&response.status)
+}
+
+/// What this node knows of the handlers of each hub.
+pub(super) struct Handlers {
+    hubs: Mutex<BTreeMap<BrokerId, Arc<OfHub>>>,
+    places: Quota,
+    requests: Quota,
+}
+
+impl Default for Handlers {
+    fn default() -> Self {
+        Self { hubs: Mutex::default(), places: Quota::new(PLACES), requests: Quota::new(REQUESTS) }
+    }
+}
+
+type Consent = Arc<tokio::sync::Mutex<Option<(Moment, Result<(), Failure>)>>>;
+
+struct OfHub {
+    holder: Holder,
+    /// The memory of all its events.
+    charge: Charge,
+    /// By URL: until when it holds, and what it is.
+    consents: Mutex<BTreeMap<String, Consent>>,
+}
+
+impl Handlers {
+    fn of(&self, state: &State, budgets: &Arc<Budgets>, broker: BrokerId) -> Arc<OfHub> {
+        let mut all = self.hubs.lock();
+        all.get(&broker).cloned().unwrap_or_else(|| {
+            all.retain(|broker, _| state.hub(*broker).is_some());
+            let (holder, charge) = (state.holder(broker), budgets.of(Payer::Broker(broker)));
+            all.entry(broker).or_insert(Arc::new(OfHub { holder, charge, consents: Mutex::default() })).clone()
+        })
+    }
+
+    /// Takes the places and the memory for an event whose body has so many `bytes`, if the hub has both.
+    fn admit(&self, hub: &OfHub, bytes: usize) -> Option<(Permit, Hold)> {
+        let places = self.places.try_take(hub.holder, (1 + bytes / PLACE_BYTES) as u64).ok()?;
+        let mut memory = hub.charge.hold();
+        memory.resize(bytes.saturating_sub(SMALL_BYTES)).ok()?;
+        Some((places, memory))
+    }
+}
+
+/// An event and the quota and memory reserved for it. If there was no room, the event has lost its body, and fails
+/// instead of being sent.
+pub(super) struct Placed(Event, Option<(Permit, Hold)>);
+
+/// The handler that gets an event.
+fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
+    hub.handlers.iter().find(|handler| event.is_among(&handler.user_events, &handler.system_events))
+}
+
+impl Hubs {
+    /// Counts an event for its hub. It may outlive its connection, so the limits of connections do not bound it.
+    pub(super) fn place(&self, broker: BrokerId, event: Event) -> Placed {
+        let hub = self.handlers.of(&self.state(), &self.parts.budgets, broker);
+        match self.handlers.admit(&hub, event.body.len()) {
+            None => Placed(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
+            taken => Placed(event, taken),
+        }
+    }
+
+    /// Sends an event, and waits for the answer. Counts it in `profile`, and stores the state of a good answer there.
+    pub(super) async fn tell(
+        &self,
+        broker: BrokerId,
+        source: &Source,
+        profile: &Mutex<Profile>,
+        Placed(event, places): Placed,
+    ) -> Answer {
+        let state = self.state();
+        let hub = state.hub(broker).ok_or(Failure::NoHandler)?.clone();
+        let template = &handler(&hub, &event).ok_or(Failure::NoHandler)?.url;
+        let endpoint = endpoint(&state, self.parts.node, broker, &self.parts.domain);
+        let origin = url::split(&endpoint).map_or("", |(_, authority, _)| url::host_of(authority));
+        let (limits, is_connect) =
+            (self.handlers.of(&state, &self.parts.budgets, broker), !event.is_user && event.name == "connect");
+        drop(state);
+        let headers = {
+            let keys: Vec<_> = self.keys(&hub).map(|(_, key)| key).collect();
+            let mut profile = profile.lock();
+            profile.events += u64::from(!is_connect);
+            event.all_headers(source, &profile, &keys, origin, self.parts.clock.wall().seconds())
+        };
+        let url = events::handler_url(template, &hub.name, &event.name);
+        let deliver = async {
+            let _places = places.ok_or(Failure::Full)?;
+            self.post(&limits, (&hub, template, origin), request(url, Method::POST, headers, event.body, ATTEMPT)).await
+        };
+        let late = |_| Err(Failure::Silent(format!("has not answered within {} s", IN_ALL.as_secs())));
+        let answer = timeout(IN_ALL, deliver).await.unwrap_or_else(late);
+        self.records.count(Counter::Events, outcome(&answer));
+        match &answer {
+            Ok(response) if is_success(response) && (is_connect || event.is_user) => {
+                response.header(STATE_HEADER).into_iter().for_each(|new| profile.lock().state = Some(new.to_owned()));
+            }
+            Ok(_) => {}
+            Err(why) => tracing::warn!(%broker, %why, "an event of a hub was not delivered"),
+        }
+        answer
+    }
+
+    /// Sends the `disconnected` event of a connection that has no task, and does not wait.
+    pub(super) fn farewell(self: &Arc<Self>, broker: BrokerId, source: Source, profile: Profile, reason: &str) {
+        let (hubs, event) = (self.clone(), self.place(broker, Event::disconnected(reason, None)));
+        self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event).await) });
+    }
+
+    /// Sends `request`, and again after each temporary failure.
+    async fn post(&self, limits: &OfHub, to: (&Hub, &str, &str), request: Request) -> Answer {
+        let mut pauses = RETRIES.into_iter();
+        loop {
+            self.consent(limits, to).await?;
+            let answer = self.exchange(limits, request.clone()).await;
+            let is_temporary = match &answer {
+                Ok(response) => events::is_temporary(response.status),
+                Err(error) => matches!(error, OutboundError::Failed { .. } | OutboundError::Name { .. }),
+            };
+            match pauses.next().filter(|_| is_temporary) {
+                Some(pause) => sleep(pause).await,
+                None => return answer.map_err(|error| Failure::Silent(format!("failed: {error}"))),
+            }
+        }
+    }
+
+    async fn exchange(&self, limits: &OfHub, request: Request) -> Result<Response, OutboundError> {
+        let _turn = self.handlers.requests.take(limits.holder, 1).await;
+        self.parts.web.send(Request { holder: Some(limits.holder), ..request }).await
+    }
+
+    /// Checks that the handler with the URL `template` wants events from `origin`. So nobody can aim a hub at a
+    /// stranger's server. Events that come meanwhile share one request.
+    async fn consent(&self, limits: &OfHub, (hub, template, origin): (&Hub, &str, &str)) -> Result<(), Failure> {
+        let known = {
+            let mut all = limits.consents.lock();
+            all.retain(|url, _| hub.handlers.iter().any(|handler| handler.url == *url));
+            all.entry(template.to_owned()).or_default().clone()
+        };
+        let mut known = known.lock().await;
+        if let Some((_, verdict)) = known.as_ref().filter(|(until, _)| self.parts.clock.now() < *until) {
+            return verdict.clone();
+        }
+        let url = events::handler_url(template, &hub.name, "validate");
+        let ask = |method| request(url.clone(), method, events::validation_headers(origin), Bytes::new(), DEADLINE);
+        let mut answer = self.exchange(limits, ask(Method::OPTIONS)).await;
+        if answer.as_ref().is_ok_and(|response| response.status == 404) {
+            answer = self.exchange(limits, ask(Method::GET)).await;
+        }
+        let had_agreed = matches!(*known, Some((_, Ok(()))));
+        let (lasts, verdict) = match answer {
+            Ok(response) if is_success(&response) && events::allows(&response.headers, origin) => (CONSENT, Ok(())),
+            // A handler that is away for a moment has not changed its mind, and its events are retried.
+            Ok(response) if had_agreed && events::is_temporary(response.status) => (NO_CONSENT, Ok(())),
+            Err(_) if had_agreed => (NO_CONSENT, Ok(())),
+            Ok(response) if is_success(&response) => {
+                (NO_CONSENT, Err(format!("its WebHook-Allowed-Origin has neither * nor {origin}")))
+            }
+            Ok(response) => (NO_CONSENT, Err(format!("it answered the validation with status {}", response.status))),
+            Err(error) => (NO_CONSENT, Err(error.to_string())),
+        };
+        let verdict = verdict.map_err(Failure::NoConsent);
+        *known = Some((self.parts.clock.now() + lasts, verdict.clone()));
+        verdict
+    }
+}
+
+fn request(url: String, method: Method, headers: Pairs, body: Bytes, timeout: Duration) -> Request {
+    Request { url, method, headers, body, timeout, most: MAX_MESSAGE_BYTES, holder: None }
+}
+
+fn outcome(answer: &Answer) -> &'static str {
+    match answer {
+        Ok(response) if is_success(response) => "answered",
+        Ok(_) => "status",
+        Err(Failure::Full) => "full",
+        Err(Failure::NoConsent(_)) => "not_validated",
+        Err(Failure::Silent(_) | Failure::NoHandler) => "failed",
+    }
+}
+
+/// The events of one connection. They are sent one after another.
+pub(super) struct Events {
+    of: Arc<(Arc<Hubs>, Arc<Member>, Source)>,
+    queue: VecDeque<Placed>,
+    /// The event that is on its way, with whether it is a user event.
+    sending: Option<(bool, BoxFuture<'static, Answer>)>,
+}
+
+impl Events {
+    pub fn new(seat: &Seat, source: Source) -> Self {
+        Self { of: Arc::new((seat.hubs.clone(), seat.member.clone(), source)), queue: VecDeque::new(), sending: None }
+    }
+
+    pub fn push(&mut self, event: Event) {
+        self.queue.push_back(self.of.0.place(self.of.1.broker, event));
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.queue.len() < QUEUED && self.queue.iter().map(|placed| placed.0.body.len()).sum::<usize>() < QUEUED_BYTES
+    }
+
+    /// The answer to the next user event. `None`: all events are sent.
+    pub fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<Answer>> {
+        loop {
+            if let Some((is_user, sending)) = &mut self.sending {
+                let (answer, is_user) = (ready!(sending.as_mut().poll(cx)), *is_user);
+                self.sending = None;
+                if is_user {
+                    return Poll::Ready(Some(answer));
+                }
+            }
+            let Some(event) = self.queue.pop_front() else { return Poll::Ready(None) };
+            let (of, is_user) = (self.of.clone(), event.0.is_user);
+            let send = async move { of.0.tell(of.1.broker, &of.2, &of.1.profile, event).await };
+            self.sending = Some((is_user, Box::pin(send)));
+        }
+    }
+
+    /// Sends all events. Nobody gets their answers any more.
+    pub async fn finish(&mut self) {
+        while std::future::poll_fn(|cx| self.poll_answer(cx)).await.is_some() {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_count_in_the_share_of_their_broker() {
+        let (handlers, budgets) = (Handlers::default(), Budgets::new(0, 20 << 20));
+        let [first, second] = [1, 2].map(|broker| handlers.of(&State::default(), &budgets, BrokerId(broker)));
+        let waiting: Vec<_> = std::iter::from_fn(|| handlers.admit(&first, 1 << 20)).collect();
+        assert_eq!(waiting.len(), 10);
+        assert!(handlers.admit(&first, 100).is_some(), "the end of a connection is still told");
+        assert!(handlers.admit(&second, 1 << 20).is_some());
+        drop(waiting);
+        assert_eq!(budgets.stats().clients, 0);
+    }
+}

@@ -1,0 +1,136 @@
+//! Serves the clients and the REST API of Azure Web PubSub. docs/internals/hubs.md says how, and why.
+//!
+//! Each client has a task here, and that task is an MQTT 5 client of a worker. So limits, hooks, claims and routing hold
+//! for it as for any client. The task adds what MQTT does not have: users, roles, events, and orders of the REST API.
+//!
+//! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
+//! - `members` knows this node's connections. `orders` acts on them, for this node and for others, and `select` applies
+//!   its filters.
+//! - `link` joins a `socket` with a `pipe` to a worker. `mqtt` and `json` translate between the two.
+//! - `handlers` sends events to tenants' servers.
+
+mod admit;
+pub(crate) mod feature;
+mod handlers;
+mod json;
+mod link;
+mod marks;
+mod members;
+mod mqtt;
+mod orders;
+mod pipe;
+mod records;
+mod rest;
+mod select;
+mod serve;
+mod socket;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_broker::Mailbox;
+use rookery_broker::budgets::Budgets;
+use rookery_broker::core::{HookMessage, Settings};
+use rookery_cluster::clock::SharedClock;
+use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::metadata::{Broker, State};
+use rookery_cluster::rng::SharedRng;
+use rookery_cluster::threads::LazyHandle;
+use tokio::sync::watch;
+
+pub use self::admit::endpoint;
+pub use self::orders::{ask_for_refusals, empty_report, refusals_in};
+pub use self::records::{Counter, Refusal};
+use super::hooks::Web;
+use crate::auth::Sealer;
+use crate::messages::Messages;
+
+/// How long a node that stops waits for its last `disconnected` events.
+const FAREWELL: Duration = Duration::from_secs(2);
+
+/// Asks an on-publish hook about a message. The verdict comes to the mailbox.
+pub type AskHook = Box<dyn Fn(Arc<Mailbox>, HookMessage) + Send + Sync>;
+
+/// The other nodes.
+pub trait Peers: Send + Sync + 'static {
+    /// Gives `node` an encoded order, and returns its report. `None`: it has not answered in time.
+    fn ask(&self, node: NodeId, order: Bytes, within: Duration) -> BoxFuture<'_, Option<Bytes>>;
+}
+
+/// What hubs need from the rest of the node.
+pub struct Parts {
+    /// This node.
+    pub node: NodeId,
+    /// The metadata, which has the hubs.
+    pub state: watch::Receiver<Arc<State>>,
+    /// The limits of a broker.
+    pub settings: fn(&State, &Broker) -> Settings,
+    /// The way to the workers.
+    pub messages: Messages,
+    /// The memory of each broker.
+    pub budgets: Arc<Budgets>,
+    /// The other nodes.
+    pub peers: Box<dyn Peers>,
+    /// The on-publish hooks.
+    pub ask_hook: AskHook,
+    /// Sends requests to event handlers.
+    pub web: Arc<dyn Web>,
+    /// Decrypts access keys.
+    pub sealer: Sealer,
+    /// The clock.
+    pub clock: SharedClock,
+    /// The source of IDs.
+    pub rng: SharedRng,
+    /// `node.domain`.
+    pub domain: String,
+    /// The threads of all tasks. The tasks end with them.
+    pub threads: LazyHandle,
+}
+
+/// The hubs on one node.
+pub struct Hubs {
+    parts: Parts,
+    members: members::Members,
+    handlers: handlers::Handlers,
+    records: records::Records,
+    selector: select::Selector,
+    orders: orders::Quotas,
+    /// Becomes `true` when the node stops. Each connection's task has a receiver.
+    stops: watch::Sender<bool>,
+}
+
+impl Hubs {
+    /// Has no connections yet.
+    pub fn new(parts: Parts) -> Arc<Self> {
+        let (members, handlers, records, orders, stops) = Default::default();
+        let selector = select::Selector::new(parts.clock.clone());
+        Arc::new(Self { parts, members, handlers, records, selector, orders, stops })
+    }
+
+    /// Ends what is left of the connections after the workers have stopped, and tells the event handlers.
+    pub async fn stop(&self) {
+        self.stops.send_replace(true);
+        // A handler that does not answer must not hold up the node.
+        let _ = tokio::time::timeout(FAREWELL, self.stops.closed()).await;
+    }
+
+    /// The connections and the waiting sessions of all hubs on this node.
+    pub fn connections(&self) -> usize {
+        self.members.count()
+    }
+
+    /// A counter's values by label.
+    pub fn counted(&self, counter: Counter) -> Vec<(&'static str, u64)> {
+        self.records.counted(counter)
+    }
+
+    fn state(&self) -> Arc<State> {
+        self.parts.state.borrow().clone()
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.parts.threads.spawn(rookery_cluster::panics::catch_in(task));
+    }
+}

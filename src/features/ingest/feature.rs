@@ -1,0 +1,162 @@
+//! Ingests on a node: runs their logs, and shows how they go.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rookery_broker::core::{IngestBatch, Logged};
+use rookery_broker::{Mail, Mailbox};
+use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::disk::SystemDisk;
+use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
+use rookery_cluster::threads::Threads;
+use rookery_ingest::frame::Frames;
+use rookery_ingest::log::{Log, Logs, Parts};
+use rookery_ingest::status::FIGURES;
+use rookery_proto::ingest::Progress;
+use tokio::task::JoinSet;
+
+use super::peers;
+use super::surroundings::Surroundings;
+use crate::api::IngestPort;
+use crate::features::context::Context;
+use crate::telemetry::Page;
+
+/// How long a stopping node goes on delivering.
+const LAST_DELIVERY: Duration = Duration::from_secs(5);
+
+/// The ingests on this node.
+pub struct IngestFeature {
+    context: Arc<Context>,
+    /// Set before clients can connect.
+    running: OnceLock<(Incarnation, Arc<Logs>)>,
+}
+
+impl IngestFeature {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, running: OnceLock::new() }
+    }
+
+    /// Starts the logs. Their threads end with `tasks`.
+    ///
+    /// # Errors
+    /// Why they cannot start.
+    pub async fn start(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation) -> Result<(), String> {
+        let Context { config, clock, rng, metadata, .. } = &*self.context;
+        let (threads, mut views) = (Threads::on_demand("ingests", 1), metadata.watch());
+        let parts = Parts {
+            node: Arc::new(Surroundings::new(&self.context)),
+            incarnation,
+            region: config.ingest.region.clone(),
+            folder: config.node.data_dir.join("ingest"),
+            backlog_bytes: config.ingest.backlog_bytes,
+            transfer_bytes: config.limits.transfers as u64,
+            disk: Arc::new(SystemDisk),
+            clock: clock.clone(),
+            rng: rng.clone(),
+            runtime: threads.lazy_handle(),
+        };
+        let logs = tokio::task::spawn_blocking(|| Logs::start(parts)).await;
+        let logs = Arc::new(logs.map_err(|error| format!("cannot open the logs of ingests: {error}"))?);
+        let _ = self.running.set((incarnation, logs.clone()));
+        tasks.spawn(async move {
+            let _threads = threads;
+            while views.changed().await.is_ok() {
+                logs.refresh();
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) fn logs(&self) -> Option<&Logs> {
+        self.running.get().map(|(_, logs)| &**logs)
+    }
+
+    /// See [`rookery_broker::Services::ingest`].
+    pub fn append(&self, answer: Arc<Mailbox>, ingest: IngestId, token: u64, batch: &IngestBatch) {
+        let Some(log) = self.logs().and_then(|logs| logs.of(ingest)) else {
+            return answer.post(Mail::Ingested { ingest, token, logged: Logged::Closed });
+        };
+        let (mut frames, written) = (Frames::default(), log.clone());
+        batch.messages().for_each(|(topic, message)| frames.push_mqtt(topic, message));
+        let done = move |is_synced| {
+            let logged = match is_synced {
+                true if written.is_full() => Logged::Full,
+                true => Logged::Synced,
+                false => Logged::Closed,
+            };
+            answer.post(Mail::Ingested { ingest, token, logged });
+            if logged == Logged::Full {
+                written.when_room(Box::new(move || answer.post(Mail::IngestRoom(ingest))));
+            }
+        };
+        log.append(frames, Box::new(done));
+    }
+
+    /// Seals all segments, and delivers them if that is quick.
+    pub async fn stop(&self) {
+        if let Some(logs) = self.logs() {
+            let _ = tokio::time::timeout(LAST_DELIVERY, logs.stop()).await;
+        }
+    }
+
+    pub(super) fn own_progress(&self, id: IngestId) -> Option<Progress> {
+        let own = self.logs()?.progress().into_iter().find(|(of, _)| *of == id);
+        Some(own.map(|(_, progress)| progress).unwrap_or_default())
+    }
+
+    /// The metrics of the ingests that have a log on this node.
+    pub fn metrics(&self, page: &mut Page) {
+        let state = self.context.metadata.view();
+        let labelled = |(id, progress)| {
+            let names = || {
+                let (ingest, broker) = state.ingest(id).and_then(|it| Some((it, state.broker(it.broker)?)))?;
+                Some([&state.namespace(broker.namespace)?.name, &broker.name, &ingest.name].map(ToString::to_string))
+            };
+            // A deleted ingest still delivers what it has accepted.
+            let [namespace, broker, ingest] = names().unwrap_or_else(|| [String::new(), String::new(), id.to_string()]);
+            ([("namespace", namespace), ("broker", broker), ("ingest", ingest)], progress)
+        };
+        let all: Vec<(_, Progress)> = self.logs().into_iter().flat_map(Logs::progress).map(labelled).collect();
+        for figure in FIGURES.iter().filter(|figure| figure.metric.ends_with("_total")) {
+            page.counters(figure.metric, figure.help, all.iter().map(|(labels, it)| (labels.clone(), (figure.of)(it))));
+        }
+        let mut gauges = |name, help, value: &dyn Fn(&Progress) -> f64| {
+            page.gauges(name, help, all.iter().map(|(labels, progress)| (labels, value(progress))));
+        };
+        for figure in FIGURES.iter().filter(|figure| !figure.metric.ends_with("_total")) {
+            gauges(figure.metric, figure.help, &|it| (figure.of)(it) as f64);
+        }
+        gauges("rookery_ingest_lag_seconds", "Age of the oldest frame without a commit marker.", &|it| {
+            it.lag_ms as f64 / 1000.0
+        });
+        gauges("rookery_ingest_full", "Whether the log refuses requests and pauses connections.", &|it| {
+            f64::from(u8::from(it.full))
+        });
+    }
+}
+
+impl IngestPort for IngestFeature {
+    fn folder(&self) -> Option<PathBuf> {
+        std::path::absolute(self.context.config.ingest.folder.as_ref()?).ok()
+    }
+
+    fn serves(&self) -> bool {
+        let Context { clock, lease, .. } = &*self.context;
+        self.running.get().is_some_and(|(incarnation, _)| clock.now() < lease.serving_until_as(Some(*incarnation)))
+    }
+
+    fn log(&self, id: IngestId) -> Option<Arc<Log>> {
+        self.logs()?.of(id)
+    }
+
+    fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>> {
+        Box::pin(async move {
+            if node == self.context.node {
+                self.own_progress(id)
+            } else {
+                peers::progress(&self.context.peers, node, id).await
+            }
+        })
+    }
+}

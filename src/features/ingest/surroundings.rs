@@ -1,0 +1,128 @@
+//! The rest of the node, as the logs of ingests see it.
+
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rookery_cluster::disk::free_bytes;
+use rookery_cluster::ids::{IngestId, NodeId};
+use rookery_cluster::metadata::{BucketAccess, Destination, Ingest, Metadata};
+use rookery_cluster::net::SharedPeers;
+use rookery_cluster::quota::Holder;
+use rookery_ingest::log::Node;
+use rookery_ingest::store::{Credentials, Folder, S3, Store, Web, WebAnswer, WebRequest};
+use rookery_proto::ingest::{CopyRequest, SegmentName};
+
+use super::peers;
+use crate::auth::{Sealer, bucket_purpose};
+use crate::config::OutboundConfig;
+use crate::features::context::Context;
+use crate::outbound::{Outbound, Request, Response, SystemNames};
+
+/// Time limit for a request to a store. One has at most 8 MiB.
+const REQUEST: Duration = Duration::from_secs(60);
+/// Most bytes of a store's answer.
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+
+/// Made when an ingest first needs it.
+type LazyWeb = OnceLock<Result<Arc<dyn Web>, String>>;
+
+pub(super) struct Surroundings {
+    own: NodeId,
+    metadata: Metadata,
+    sealer: Sealer,
+    peers: SharedPeers,
+    data: PathBuf,
+    outbound: OutboundConfig,
+    /// For buckets that tenants chose: it follows `outbound.allow`.
+    of_tenants: LazyWeb,
+    /// For buckets with the node's own credentials. Only operators choose them, and a role's credentials come from
+    /// addresses that are not public.
+    of_operators: LazyWeb,
+}
+
+impl Surroundings {
+    pub fn new(context: &Context) -> Self {
+        Self {
+            own: context.node,
+            metadata: context.metadata.clone(),
+            sealer: context.sealer.clone(),
+            peers: context.peers.clone(),
+            data: context.config.node.data_dir.clone(),
+            outbound: context.config.outbound.clone(),
+            of_tenants: OnceLock::new(),
+            of_operators: OnceLock::new(),
+        }
+    }
+}
+
+fn web(lazy: &LazyWeb, config: &OutboundConfig) -> Result<Arc<dyn Web>, String> {
+    lazy.get_or_init(|| Ok(Arc::new(Outbound::start(config, Arc::new(SystemNames::default()))?))).clone()
+}
+
+impl Node for Surroundings {
+    fn ingest(&self, id: IngestId) -> Option<Arc<Ingest>> {
+        self.metadata.view().ingest(id).cloned()
+    }
+
+    fn namespace(&self, ingest: &Ingest) -> Holder {
+        self.metadata.view().namespace_holder(ingest.broker)
+    }
+
+    fn store(&self, ingest: &Ingest) -> Result<Arc<dyn Store>, String> {
+        let bucket = match &ingest.settings.destination {
+            Destination::Folder(path) => return Ok(Arc::new(Folder(path.into()))),
+            Destination::Bucket(bucket) => bucket,
+        };
+        let store = match &bucket.access {
+            BucketAccess::Key { id, sealed } => {
+                let secret = self.sealer.unseal(&bucket_purpose(ingest.id), sealed).map_err(|why| why.to_string())?;
+                let credentials = Credentials::Key { id, secret: &String::from_utf8_lossy(&secret) };
+                S3::open(bucket, &credentials, web(&self.of_tenants, &self.outbound)?)
+            }
+            BucketAccess::Node { profile } => {
+                let allow = ["0.0.0.0/0", "::/0"].iter().filter_map(|all| all.parse().ok()).collect();
+                let web = web(&self.of_operators, &OutboundConfig { allow, ..self.outbound.clone() })?;
+                S3::open(bucket, &Credentials::Node { profile: profile.as_deref() }, web)
+            }
+        };
+        Ok(Arc::new(store?))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        // If the system does not say, a write finds out.
+        free_bytes(&self.data).unwrap_or(u64::MAX)
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        let mut others: Vec<NodeId> = self.metadata.view().live_set().keys().copied().collect();
+        others.retain(|node| *node != self.own);
+        // Each node prefers the next one, so that all have about the same work.
+        others.sort_by_key(|node| (*node < self.own, *node));
+        others
+    }
+
+    fn was_removed(&self, node: NodeId) -> bool {
+        self.metadata.view().was_removed(node)
+    }
+
+    fn copy(&self, to: NodeId, request: CopyRequest) -> BoxFuture<'static, Result<(), String>> {
+        Box::pin(peers::copy(self.peers.clone(), to, request))
+    }
+
+    fn release(&self, to: NodeId, through: SegmentName) -> BoxFuture<'static, ()> {
+        Box::pin(peers::release(self.peers.clone(), to, through))
+    }
+}
+
+impl Web for Outbound {
+    fn send(&self, WebRequest { method, url, headers, body }: WebRequest) -> BoxFuture<'_, Result<WebAnswer, String>> {
+        Box::pin(async move {
+            let request =
+                Request { url, method, headers, body, timeout: REQUEST, most: MAX_ANSWER_BYTES, holder: None };
+            let Response { status, headers, body } = self.send(request).await.map_err(|error| error.to_string())?;
+            Ok(WebAnswer { status, headers, body })
+        })
+    }
+}

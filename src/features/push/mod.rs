@@ -1,0 +1,90 @@
+//! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/guides/push.md describes
+//! the requests.
+//!
+//! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
+//! node runs the subscription, because only one can claim the client ID.
+//!
+//! Three modules are pure. [`place`] chooses the node, [`backlog`] decides what is sent when, and [`letters`] writes
+//! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
+//! batch.
+
+mod backlog;
+mod delivery;
+pub(crate) mod feature;
+mod letters;
+mod place;
+mod send;
+mod stats;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_broker::core::Settings;
+use rookery_cluster::clock::SharedClock;
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::metadata::{Broker, State};
+use rookery_cluster::quota::Quota;
+use rookery_cluster::threads::LazyHandle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub use self::stats::PushStats;
+use crate::auth::Sealer;
+use crate::messages::Messages;
+use crate::outbound::Notifier;
+
+/// How long a node that has started waits before it runs the subscriptions that existed. After a restart of the whole
+/// cluster, another node may have a saved queue. That queue is dropped if the subscription connects first (P5).
+const START_WAIT: Duration = Duration::from_secs(10);
+
+/// What push subscriptions need from the rest of the node.
+pub struct Parts {
+    /// This node.
+    pub node: NodeId,
+    /// The metadata, which has the subscriptions and the live nodes.
+    pub state: watch::Receiver<Arc<State>>,
+    /// The limits of a broker's clients.
+    pub settings: fn(&State, &Broker) -> Settings,
+    /// Connects to the workers, and publishes dead letters.
+    pub messages: Messages,
+    /// Decrypts the keys that sign requests.
+    pub sealer: Sealer,
+    /// The clock.
+    pub clock: SharedClock,
+    /// `node.domain`, with which the brokers' host names end.
+    pub domain: String,
+    /// Sends the requests.
+    pub notifier: Notifier,
+    /// Bounds the bodies of the requests.
+    pub bodies: Quota,
+    /// Shows how the subscriptions go.
+    pub stats: Arc<PushStats>,
+}
+
+/// Keeps a task on `threads` for each push subscription, until this is dropped. Without any, it wakes up only when the
+/// metadata changes.
+pub async fn run(parts: Parts, threads: LazyHandle) {
+    let (mut views, parts) = (parts.state.clone(), Arc::new(parts));
+    let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
+    let mut wait = if views.borrow().nodes().count() > 1 { START_WAIT } else { Duration::ZERO };
+    loop {
+        let state = views.borrow_and_update().clone();
+        for push in state.pushes().filter(|push| known.insert((push.broker, push.id))) {
+            tasks.spawn_on(subscription::run(parts.clone(), push.clone(), wait), &threads);
+        }
+        known.retain(|(broker, id)| state.push(*broker, *id).is_some());
+        wait = Duration::ZERO;
+        tokio::select! {
+            changed = views.changed() => if changed.is_err() {
+                return;
+            },
+            Some(ended) = tasks.join_next() => if let Err(error) = ended {
+                tracing::error!(%error, "a push subscription broke off; restart this node, and please report this");
+            },
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
+//! node keeps nothing between two calls, and any other node can continue the backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_broker::core::CopyCursor;
+use rookery_broker::{Mail, Mailbox};
+use rookery_cluster::backup::{Item, PART_BYTES, Retained};
+use rookery_cluster::consensus::SharedConsensus;
+use rookery_cluster::control::{Handover, SessionCopies};
+use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
+use rookery_cluster::leases::driver::Lease;
+use rookery_cluster::metadata::{self, Entry, IngestEntry, Level, Metadata, State};
+use rookery_cluster::retained::Pages;
+use rookery_cluster::retained::store::Store;
+use rookery_cluster::rng::{Rng, SharedRng};
+use rookery_cluster::sessions::{self, Command, Part};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use crate::api::{BackupAsked, BackupPart};
+use crate::auth::{CA_KEY_PURPOSE, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority};
+
+/// The most retained messages in one part.
+const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
+/// A part of the topic tree without an upper end.
+const ALL: u64 = u64::MAX;
+/// How long a worker may take to answer.
+const WORKER_ANSWERS: Duration = Duration::from_secs(5);
+
+/// Where a part of the backup begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Metadata(metadata::Cursor),
+    /// Retained messages of this broker after this topic, then of the brokers after it.
+    Retained(BrokerId, Option<String>),
+    /// Entries of this session shard, then of the shards after it.
+    Shard(GroupId, sessions::Cursor),
+    /// Sessions that this node keeps, from the end of its last answer on; then the sessions of the following nodes.
+    Queues(NodeId, Vec<u8>),
+}
+
+/// Items of a backup, and where the next part begins. `None`: this was the last part.
+type Found = (Vec<Item>, Option<Stage>);
+
+/// What backups are made from.
+pub struct Backups {
+    pub metadata: Metadata,
+    pub lease: Lease,
+    pub handover: Handover,
+    pub workers: Vec<Arc<Mailbox>>,
+    pub retained: Store,
+    pub consensus: SharedConsensus,
+    pub sealer: Sealer,
+    pub rng: SharedRng,
+}
+
+impl Backups {
+    /// The part that `asked` names.
+    ///
+    /// # Errors
+    /// The part cannot be made now; the text says why, for people.
+    pub async fn part(&self, asked: &BackupAsked) -> Result<BackupPart, String> {
+        let stage = match asked.after.is_empty() {
+            true => Stage::Metadata(metadata::Cursor::START),
+            false => serde_json::from_slice(&asked.after)
+                .map_err(|_| "the position `after` is not from an earlier part of a backup")?,
+        };
+        let state = self.metadata.view();
+        let cluster = state.cluster().ok_or("the cluster is still being founded: try again in a few seconds")?.id;
+        if state.level() < Level::FOURTH {
+            return Err(
+                "a node runs an earlier release, or did so a few seconds ago: upgrade every node, then try again"
+                    .to_owned(),
+            );
+        }
+        let (items, next) = match stage {
+            Stage::Metadata(from) => {
+                let (entries, next) = state.entries(from);
+                let to = Sealer::new(asked.seal, &[]);
+                // As long as nodes can return to release 0.1.0, that release must be able to restore the backup.
+                let first = asked.after.is_empty() && state.level() > Level::NINTH;
+                let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
+                let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
+                let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;
+                (items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata)))
+            }
+            Stage::Retained(..) if !self.retained.complete() => {
+                return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
+            }
+            Stage::Retained(broker, after) => {
+                let (items, next) = retained(&self.retained, broker, after);
+                let next = next.map(|(broker, after)| Stage::Retained(broker, after));
+                (items, next.or(Some(Stage::Shard(GroupId(1), sessions::Cursor::START))))
+            }
+            Stage::Shard(group, from) => self.shard(&state, group, from).await?,
+            Stage::Queues(node, after) => self.queues(&state, node, after).await?,
+        };
+        let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
+        let live = state.live_set();
+        let absent = state.nodes().filter(|node| !live.contains_key(&node.id)).map(|node| node.name.clone()).collect();
+        let items = items.iter().map(Item::encode).collect();
+        Ok(BackupPart { cluster, shards: state.shards(), items, next, absent })
+    }
+
+    async fn shard(&self, state: &State, group: GroupId, from: sessions::Cursor) -> Result<Found, String> {
+        let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
+        let answer = asked.map_err(|why| format!("session shard {group} does not answer: {why}"))?;
+        let Part { entries, next } = Part::decode(&answer.outcome).map_err(|why| why.to_string())?;
+        let next = match next {
+            Some(from) => Stage::Shard(group, from),
+            None if group.0 < state.shards() => Stage::Shard(GroupId(group.0 + 1), sessions::Cursor::START),
+            None => Stage::Queues(NodeId(0), Vec::new()),
+        };
+        Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
+    }
+
+    async fn queues(&self, state: &State, asked: NodeId, after: Vec<u8>) -> Result<Found, String> {
+        let Some(node) = state.live_set().keys().copied().find(|node| *node >= asked) else {
+            return Ok((Vec::new(), None));
+        };
+        // A position from one node's answer means nothing to another node.
+        let after = if node == asked { Bytes::from(after) } else { Bytes::new() };
+        let SessionCopies { sessions, next } = if self.lease.incarnation().is_some_and(|own| own.node == node) {
+            copied(&self.workers, &after).await.ok_or("the workers of this node do not answer: is it stopping?")?
+        } else {
+            let copies = self.handover.copy(node, after).await;
+            copies.map_err(|why| format!("node {node} did not send its sessions: {why}"))?
+        };
+        let next = match next.is_empty() {
+            true => Stage::Queues(NodeId(node.0 + 1), Vec::new()),
+            false => Stage::Queues(node, next.to_vec()),
+        };
+        Ok((sessions.into_iter().map(Item::Queue).collect(), Some(next)))
+    }
+}
+
+/// The cluster's certificate authority for the backup. Its key is decrypted with `from` and encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt the key.
+pub(super) fn authority_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, state: &State) -> Result<Item, String> {
+    let cluster = state.cluster().ok_or("the cluster has no certificate authority yet")?;
+    let key = from.unseal(CA_KEY_PURPOSE, &cluster.sealed_ca_key);
+    let key = key.map_err(|error| format!("cannot decrypt the key of the certificate authority: {error}"))?;
+    let sealed_key = to.seal(CA_KEY_PURPOSE, &key, rng).into();
+    Ok(Item::Authority { certificate_pem: cluster.ca_pem.clone(), sealed_key })
+}
+
+/// A metadata record for the backup. The private keys of a broker are decrypted with `from` and encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt a key.
+pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: Entry) -> Result<Item, String> {
+    if let Entry::Broker(broker) = &mut entry {
+        let sealed = reseal(broker, from, to, rng);
+        sealed.map_err(|error| format!("cannot decrypt the signing keys of broker {}: {error}", broker.name))?;
+    }
+    if let Entry::Trust(trust) = &mut entry
+        && let Some(authority) = trust.clients.as_mut().and_then(|clients| clients.authority.as_mut())
+    {
+        let sealed = reseal_client_authority(trust.broker, &authority.sealed_key, from, to, rng);
+        authority.sealed_key =
+            sealed.map_err(|error| format!("cannot decrypt the authority of broker {}: {error}", trust.broker))?;
+    }
+    if let Entry::Ingest(IngestEntry::Record(ingest)) = &mut entry {
+        let sealed = reseal_bucket(ingest, from, to, rng);
+        let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
+        sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
+    }
+    if let Entry::Hub(hub) = &mut entry {
+        for key in &mut hub.keys {
+            let sealed = reseal_access_key(hub.broker, key, from, to, rng);
+            *key = sealed.map_err(|error| format!("cannot decrypt the access keys of hub {}: {error}", hub.name))?;
+        }
+    }
+    Ok(Item::Metadata(entry))
+}
+
+/// Retained messages of `broker` after the topic `after`, or of the next broker that has any. Also returns where the
+/// next ones begin, if there are more.
+pub(super) fn retained(
+    store: &Store,
+    broker: BrokerId,
+    after: Option<String>,
+) -> (Vec<Item>, Option<(BrokerId, Option<String>)>) {
+    let Some(found) = store.brokers().into_iter().filter(|id| *id >= broker).min() else {
+        return (Vec::new(), None);
+    };
+    let after = after.filter(|_| found == broker);
+    let (records, last) = store.records(found, ALL, after.as_deref(), PAGE);
+    let items = records.into_iter().filter_map(|(topic, record)| {
+        let (topic, time, node) = (topic.into(), record.stamp.time.0, record.stamp.node);
+        let message = record.message?;
+        Some(Item::Retained(Retained { broker: found, topic, time, node, expires: record.expires, message }))
+    });
+    let next = match last {
+        Some(topic) => Some((found, Some(topic))),
+        None => found.0.checked_add(1).map(|next| (BrokerId(next), None)),
+    };
+    (items.collect(), next)
+}
+
+/// Copies of the sessions that this node's workers keep: the first ones, or those from the position that the last
+/// answer named. `None` if the workers do not answer.
+pub async fn copied(workers: &[Arc<Mailbox>], after: &[u8]) -> Option<SessionCopies> {
+    let (worker, from) = match after.is_empty() {
+        true => (0, CopyCursor::START),
+        false => serde_json::from_slice::<(u16, CopyCursor)>(after).ok()?,
+    };
+    let Some(mailbox) = workers.get(usize::from(worker)) else { return Some(SessionCopies::default()) };
+    let (reply, replied) = oneshot::channel();
+    mailbox.post(Mail::Copy { from, answer: Box::new(move |sessions, next| drop(reply.send((sessions, next)))) });
+    let (sessions, next) = tokio::time::timeout(WORKER_ANSWERS, replied).await.ok()?.ok()?;
+    let next = next.map_or((worker.checked_add(1)?, CopyCursor::START), |next| (worker, next));
+    Some(SessionCopies { sessions, next: serde_json::to_vec(&next).ok()?.into() })
+}

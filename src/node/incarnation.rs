@@ -1,0 +1,195 @@
+//! Serves clients under one incarnation: starts the workers, the features and the ports for clients.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
+use rookery_cluster::forward::{Forward, ForwardConfig};
+use rookery_cluster::handle::SharedWorkerPort;
+use rookery_cluster::ids::{Incarnation, WorkerId};
+use rookery_cluster::leases::driver::LeaseStatus;
+use rookery_cluster::metadata::{Lease, State};
+use rookery_cluster::net::{SharedNet, SharedPeers, TokioNet};
+use rookery_cluster::retained::store::Store;
+use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
+use tokio::task::{JoinHandle, JoinSet};
+
+use super::{End, Node, follow, homes};
+use crate::client_tls::ClientCertificates;
+use crate::config::Config;
+use crate::lifecycle::NodeError;
+use crate::listeners::reload::ReloadStats;
+use crate::listeners::{Bounds, Listeners};
+use crate::metrics::ServingStats;
+use crate::peers::{card, datagrams};
+
+/// Pause before a failed read of the metadata is repeated. Some reads fail at once.
+const READ_PAUSE: Duration = Duration::from_millis(100);
+
+/// The parts that serve clients during one incarnation.
+pub(super) struct Running {
+    pub workers: Vec<Worker>,
+    pub forward: Forward,
+    pub accountant: Arc<Accountant>,
+    pub listeners: Listeners,
+    pub reloads: Option<Arc<ReloadStats>>,
+    pub members: Members,
+    pub swim: JoinHandle<()>,
+    pub _tasks: JoinSet<()>,
+}
+
+impl Node {
+    /// Serves clients once the node has an incarnation and a lease, until that incarnation ends.
+    pub(super) async fn serve(&mut self) -> Result<End, NodeError> {
+        let mut status = self.lease.status();
+        let begun = |status: &LeaseStatus| status.incarnation.is_some() && status.held || status.superseded.is_some();
+        let found = status.wait_for(begun).await.map(|status| *status).unwrap_or_default();
+        check_alone(&self.config, &found)?;
+        let incarnation = found.incarnation;
+        let Some(incarnation) = incarnation else { return Ok(End::IncarnationOver) };
+        // R11 relies on this read: it includes every node whose lease was granted before this node's.
+        let view = loop {
+            match self.metadata.read().await {
+                Ok(view) => break view,
+                Err(error) => tracing::warn!(%error, "waiting for the metadata"),
+            }
+            tokio::time::sleep(READ_PAUSE).await;
+        };
+        let begun = self.begin(incarnation, view).await?;
+        *self.admin.members.write() = Some(begun.members.clone());
+        *self.health.serving.write() = Some(ServingStats {
+            workers: begun.workers.iter().map(Worker::stats).collect(),
+            forward: begun.forward.clone(),
+            listeners: begun.listeners.counters(),
+            reloads: begun.reloads.clone(),
+            accountant: begun.accountant.clone(),
+            retained: self.stores.retained.clone(),
+        });
+        self.serving = Some(begun);
+        *self.admin.serving.write() = true;
+        tracing::info!(%incarnation, "serving");
+        // An error means that the lease's driver has ended, and then nothing renews the lease.
+        let over = status
+            .wait_for(|status| status.incarnation != Some(incarnation))
+            .await
+            .map(|status| *status)
+            .unwrap_or_default();
+        check_alone(&self.config, &over)?;
+        Ok(End::IncarnationOver)
+    }
+
+    async fn begin(&self, incarnation: Incarnation, view: Arc<State>) -> Result<Running, NodeError> {
+        let mailboxes = self.services.mailboxes().to_vec();
+        let ports: Vec<SharedWorkerPort> = mailboxes.iter().map(|m| m.clone() as SharedWorkerPort).collect();
+        for (id, port) in ports.iter().enumerate() {
+            self.sessions.attach(WorkerId(id as u16), port.clone());
+        }
+        let peers: SharedPeers = self.peers.clone();
+        let forward = Forward::start_behind(
+            ForwardConfig {
+                own: incarnation,
+                workers: ports,
+                peers,
+                clock: self.clock.clone(),
+                data: self.data_threads.handle(),
+                control: tokio::runtime::Handle::current(),
+                retained: Some(self.retained(&view)),
+            },
+            &self.forwarding,
+        );
+        self.services.begin(incarnation, forward.clone());
+        let seed = self.rng.u64();
+        let accountant = Arc::new(Accountant::new(self.config.limits.buffers));
+        mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
+        let workers = (0..mailboxes.len() as u16).map(|id| {
+            Worker::start(WorkerConfig {
+                id: WorkerId(id),
+                incarnation,
+                services: self.services.clone(),
+                mailboxes: mailboxes.clone(),
+                clock: self.clock.clone(),
+                seed,
+                accountant: accountant.clone(),
+                progress: self.lease.worker_progress(WorkerId(id)),
+            })
+        });
+        let workers = workers.collect::<io::Result<Vec<_>>>().map_err(NodeError::Threads)?;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(follow::whereabouts(
+            view.clone(),
+            self.metadata.watch(),
+            self.files.clone(),
+            self.config.node.data_dir.clone(),
+            self.peers.clone(),
+        ));
+        tasks.spawn(follow::workers(
+            self.files.node,
+            view,
+            self.metadata.watch(),
+            forward.clone(),
+            self.services.clone(),
+            self.stores.retained.clone(),
+        ));
+        let (members, swim) = self.membership(incarnation, &mut tasks).await?;
+        homes::take_up(&self.services, &self.config.node.data_dir).await;
+        tasks.spawn(homes::look_after(self.services.clone()));
+        let messages = || self.services.messages(&self.rng);
+        let visits =
+            self.services.features.start(&mut tasks, incarnation, messages).await.map_err(NodeError::Feature)?;
+        let certificates =
+            ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
+        let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
+        let (bounds, threads) = (Bounds::of(&self.config.limits), self.handshake_threads.handle());
+        let (ports, budgets) = (&self.config.listeners, &self.services.budgets);
+        let listeners = Listeners::start_with(ports, bounds, Some(tls), mailboxes, Some(visits), budgets, &threads)
+            .map_err(NodeError::Listen)?;
+        tasks.spawn(certificates.keep());
+        Ok(Running { workers, forward, accountant, listeners, reloads, members, swim, _tasks: tasks })
+    }
+
+    /// The store of retained messages, without those of deleted brokers.
+    fn retained(&self, view: &State) -> Store {
+        let store = &self.stores.retained;
+        let gone = store.brokers().into_iter().filter(|broker| view.broker(*broker).is_none());
+        gone.for_each(|broker| store.remove(broker));
+        store.clone()
+    }
+
+    async fn membership(
+        &self,
+        incarnation: Incarnation,
+        tasks: &mut JoinSet<()>,
+    ) -> Result<(Members, JoinHandle<()>), NodeError> {
+        let (mut seeds, mut names) = (Vec::new(), Vec::new());
+        for node in self.metadata.view().nodes().filter(|n| n.id != self.files.node && n.lease != Lease::Never) {
+            match node.card.addresses.swim.parse() {
+                Ok(address) => seeds.push(address),
+                Err(_) => names.push(node.card.addresses.swim.clone()),
+            }
+        }
+        let swim = SwimConfig {
+            incarnation,
+            bind: self.config.cluster.listen,
+            advertised: Some(datagrams::own(&self.config.cluster).await),
+            card: card::gossip(&self.config, incarnation),
+            seeds,
+            key: DatagramKey::new(&self.files.secrets.cluster_key),
+            distances: self.peers.distances(),
+        };
+        let net: SharedNet = Arc::new(TokioNet);
+        let (members, running) = swim::start(swim, net, self.clock.clone(), self.rng.clone()).await?;
+        tasks.spawn(datagrams::announce(members.clone(), names));
+        tasks.spawn(self.admin.links.clone().watch_datagrams(members.clone()));
+        Ok((members, running))
+    }
+}
+
+/// Ends this process if another one is registered as the same node. Otherwise both would take the lease from each other
+/// in turn.
+fn check_alone(config: &Config, status: &LeaseStatus) -> Result<(), NodeError> {
+    match status.superseded {
+        Some(other) => Err(NodeError::Superseded { other, data: config.node.data_dir.clone() }),
+        None => Ok(()),
+    }
+}

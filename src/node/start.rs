@@ -1,0 +1,331 @@
+//! Starts the parts of a node that run before it serves clients.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use rookery_broker::Mailbox;
+use rookery_broker::budgets::Budgets;
+use rookery_cluster::claims::{Claims, LocalShards};
+use rookery_cluster::clock::{SharedClock, SystemClock};
+use rookery_cluster::consensus::SharedConsensus;
+use rookery_cluster::control::{GrpcControl, Handover, NodeMetadata, SharedControl, SharedMeta};
+use rookery_cluster::forward::ForwardService;
+use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::join::{NodeFiles, keep_renewed};
+use rookery_cluster::leases::driver::Lease;
+use rookery_cluster::metadata::{self, Metadata};
+use rookery_cluster::net::{SharedPeers, TlsPeerChannels, TokioNet};
+use rookery_cluster::pki::NodeTls;
+use rookery_cluster::placement::driver::Placement;
+use rookery_cluster::retained::store::Store;
+use rookery_cluster::rng::{SharedRng, SystemRng};
+use rookery_cluster::threads::Threads;
+use rookery_raft::{GroupConfig, Groups, Settings};
+use tokio::task::JoinSet;
+
+use super::admin::{Admin, ApiPorts};
+use super::monitoring::NodeHealth;
+use super::peer_port::PeerPort;
+use super::services::{NodeServices, Parts};
+use super::{Node, follow};
+use crate::admission::Admission;
+use crate::api::{BrokerEndpoint, Service, Tools};
+use crate::config::Config;
+use crate::features::{Context, Features};
+use crate::housekeeping::{expired_passwords, retired_keys};
+use crate::lifecycle::authority::{Authority, renewal};
+use crate::lifecycle::backup::Backups;
+use crate::lifecycle::stale_copy::Folder;
+use crate::lifecycle::{NodeError, bootstrap, recover, sealing_key};
+use crate::metrics::sys_topics::NodeFigures;
+use crate::outbound::{Outbound, SystemNames};
+use crate::peers::links::Links;
+use crate::peers::{card, latency_warning};
+use crate::replicas::disk_space;
+use crate::replicas::shards::Shards;
+use crate::replicas::stores::Stores;
+
+/// Threads for TLS handshakes and checks of tokens.
+const HANDSHAKE_THREADS: usize = 2;
+/// Pause after a start that failed because the disk was full.
+const FULL_PAUSE: Duration = Duration::from_secs(2);
+
+/// Starts the node as soon as its disk has enough free space.
+pub(super) async fn when_disk_has_space(config: &Config) -> Result<Node, NodeError> {
+    loop {
+        disk_space::wait(&config.node.data_dir).await;
+        match Node::start(config).await {
+            // The free space was used up between the check and the start.
+            Err(NodeError::Log(error)) if error.is_full_disk() => {
+                tracing::error!(%error, "the disk is full; no data is lost, and this node tries again");
+                tokio::time::sleep(FULL_PAUSE).await;
+            }
+            started => return started,
+        }
+    }
+}
+
+impl Node {
+    async fn start(config: &Config) -> Result<Self, NodeError> {
+        let data = &config.node.data_dir;
+        let files = NodeFiles::load(data).map_err(NodeError::Files)?;
+        let files = Arc::new(files.ok_or_else(|| recover::no_member(data))?);
+        let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
+        let tls = files.tls(clock.clone())?;
+        let data_threads = Threads::start("data", 1).map_err(NodeError::Threads)?;
+        let handshake_threads = Threads::start("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
+        let peers = TlsPeerChannels::new(Arc::new(TokioNet), tls.clone(), clock.clone(), data_threads.handle());
+        for (node, address) in files.peers.iter().filter(|(node, _)| **node != files.node) {
+            peers.set_address(*node, address.clone());
+        }
+        let stores = Arc::new(Stores::open(data, config.limits.retained, clock.clone(), rng.clone())?);
+        let shared_peers: SharedPeers = peers.clone();
+        let groups = Groups::start(Settings {
+            node: files.node,
+            peers: shared_peers.clone(),
+            snapshots: stores.snapshots.clone(),
+            clock: clock.clone(),
+            rng: rng.clone(),
+        });
+        let (machine, views) = metadata::machine();
+        groups.withhold_votes();
+        groups.set_route(GroupId::METADATA, files.peers.keys().copied().collect());
+        groups.add_group(GroupConfig::metadata(stores.metadata.clone(), Box::new(machine))).await?;
+        let consensus: SharedConsensus = Arc::new(groups.clone());
+        let metadata = Metadata::new(consensus.clone(), views, clock.clone(), rng.clone());
+        let control: SharedControl = Arc::new(GrpcControl::new(shared_peers));
+        let folder = Folder::open(data, &files, tls.ca_hash(), &clock, &groups, &metadata, &stores.retained);
+        let folder = Arc::new(folder.map_err(NodeError::Files)?);
+        let begin = folder.clone();
+        let begin = Arc::new(move |last, next| begin.begin(last, next));
+        let own_metadata = Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config), begin));
+        let meta: SharedMeta = own_metadata.clone();
+        let local_shards = LocalShards::default();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(folder.clone().check());
+        tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores);
+        tasks.spawn(shards.clone().run());
+        tasks.spawn(shards.clone().watch_disk());
+        let links = links(files.node, &clock, &metadata, &peers, shards);
+        bootstrap::complete(data, &files, &groups, &metadata).await?;
+        let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
+        let retained = stores.retained.clone();
+        lease.watch_disk(Box::new(move || retained.disk_wait()));
+        let sessions = Claims::start(
+            files.node,
+            clock.clone(),
+            consensus.clone(),
+            meta.clone(),
+            control.clone(),
+            lease.clone(),
+            local_shards,
+        );
+        let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
+        let sealer = sealing_key::find_sealer(config, &files).await?;
+        let (outbound, budgets, handover) =
+            (outbound(config)?, budgets(config, &metadata), Handover::new(peers.clone()));
+        let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
+        let admission = Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), handshakes);
+        let features = Features::new(Context {
+            node: files.node,
+            config: config.clone(),
+            clock: clock.clone(),
+            rng: rng.clone(),
+            metadata: metadata.clone(),
+            lease: lease.clone(),
+            sealer: sealer.clone(),
+            outbound: outbound.clone(),
+            budgets: budgets.clone(),
+            peers: peers.clone(),
+            handover: handover.clone(),
+        });
+        let services = NodeServices::new(Parts {
+            budgets,
+            lease: lease.clone(),
+            metadata: metadata.clone(),
+            sessions: sessions.clone(),
+            handover: handover.clone(),
+            meta: meta.clone(),
+            calls: control.clone(),
+            clock: clock.clone(),
+            admission: Arc::new(admission),
+            features,
+            mailboxes: mailboxes.clone(),
+            store: stores.retained.clone(),
+            figures: figures(config, files.node, &clock, &metadata, &stores.retained),
+        });
+        let authority = Arc::new(Authority {
+            metadata: metadata.clone(),
+            files: files.clone(),
+            own_address: card::advertised(config),
+            sealer: sealer.clone(),
+            clock: clock.clone(),
+            rng: rng.clone(),
+            lease: lease.clone(),
+        });
+        let forwarding = ForwardService::default();
+        let port = PeerPort {
+            config: config.cluster.clone(),
+            tls: tls.clone(),
+            groups: groups.clone(),
+            metadata: metadata.clone(),
+            lease: lease.clone(),
+            sessions: sessions.clone(),
+            meta: own_metadata,
+            links: links.clone(),
+            name: files.name.clone(),
+            services: services.clone(),
+            authority: authority.clone(),
+            forwarding: forwarding.clone(),
+            data: data_threads.handle(),
+            channels: peers.clone(),
+            last_known: files.peers.values().cloned().collect(),
+        };
+        let port = port.open().await.map_err(|error| NodeError::Port {
+            what: "cluster.listen",
+            at: config.cluster.listen,
+            error,
+        })?;
+        let admin = Arc::new(Admin {
+            node: files.node,
+            groups: groups.clone(),
+            metadata: metadata.clone(),
+            lease: lease.clone(),
+            meta: meta.clone(),
+            control: control.clone(),
+            services: services.clone(),
+            folder,
+            links,
+            members: RwLock::default(),
+            distances: peers.distances(),
+            serving: RwLock::default(),
+            backups: Backups {
+                metadata: metadata.clone(),
+                lease: lease.clone(),
+                handover,
+                workers: mailboxes,
+                retained: stores.retained.clone(),
+                consensus: consensus.clone(),
+                sealer: sealer.clone(),
+                rng: rng.clone(),
+            },
+        });
+        let health = Arc::new(NodeHealth {
+            admin: admin.clone(),
+            lease: lease.clone(),
+            sessions: sessions.clone(),
+            peers: peers.clone(),
+            serving: RwLock::default(),
+        });
+        let tools = Tools {
+            metadata: metadata.clone(),
+            sealer,
+            clock: clock.clone(),
+            rng: rng.clone(),
+            everywhere: admin.clone(),
+            cluster: admin.clone(),
+            endpoint: endpoint(config),
+            messages: services.messages(&rng),
+            outbound,
+        };
+        let ca = tls.ca_hash();
+        let service = Service::new(tools);
+        let api = ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?;
+        keep_certificate(&mut tasks, config, tls, &authority);
+        tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
+        keep_keys(&mut tasks, &authority, &consensus);
+        tasks.spawn(services.admission.logins.key_sets.clone().keep_fresh(consensus.clone()));
+        tasks.spawn(expired_passwords::sweep(metadata.clone(), consensus.clone(), clock.clone()));
+        let placement = Placement::start(files.node, clock.clone(), consensus, metadata.clone());
+        Ok(Self {
+            config: config.clone(),
+            files,
+            ca,
+            clock,
+            rng,
+            stores,
+            groups,
+            metadata,
+            peers,
+            lease,
+            sessions,
+            services,
+            authority,
+            forwarding,
+            admin,
+            health,
+            api: Some(api),
+            port: Some(port),
+            data_threads,
+            handshake_threads,
+            placement: Some(placement),
+            tasks,
+            serving: None,
+        })
+    }
+}
+
+/// The figures that workers publish below `$SYS`; `None` if that is off.
+fn figures(
+    config: &Config,
+    node: NodeId,
+    clock: &SharedClock,
+    metadata: &Metadata,
+    store: &Store,
+) -> Option<NodeFigures> {
+    let (clock, metadata, store) = (clock.clone(), metadata.clone(), store.clone());
+    let (workers, since, watched) = (config.node.workers, clock.now(), Arc::default());
+    let interval = config.limits.sys_interval?;
+    Some(NodeFigures { interval, workers, node, clock, since, metadata, store, watched })
+}
+
+/// Removes retired signing keys in time, and tells the cluster which keys for stored secrets this node has.
+fn keep_keys(tasks: &mut JoinSet<()>, authority: &Authority, consensus: &SharedConsensus) {
+    let Authority { metadata, files, sealer, clock, .. } = authority;
+    tasks.spawn(retired_keys::remove(consensus.clone(), metadata.clone(), clock.clone()));
+    tasks.spawn(sealing_key::announce(files.node, sealer.key_ids(), metadata.clone()));
+}
+
+/// Renews the node's certificate in time.
+fn keep_certificate(tasks: &mut JoinSet<()>, config: &Config, tls: Arc<NodeTls>, authority: &Arc<Authority>) {
+    let (files, hosts) = (&authority.files, bootstrap::hosts(config));
+    let ask = renewal(authority.clone(), files.node, hosts.clone());
+    let data = config.node.data_dir.clone();
+    tasks.spawn(keep_renewed(tls, data, files.key_pem.clone(), hosts, ask, authority.clock.clone()));
+}
+
+/// Creates the tracker of broken links to other nodes.
+fn links(
+    own: NodeId,
+    clock: &SharedClock,
+    metadata: &Metadata,
+    peers: &Arc<TlsPeerChannels>,
+    shards: Arc<Shards>,
+) -> Arc<Links> {
+    let (clock, metadata, peers) = (clock.clone(), metadata.clone(), peers.clone());
+    Arc::new(Links { own, clock, metadata, peers, shards, found: Default::default() })
+}
+
+/// What sends requests to URLs of tenants.
+fn outbound(config: &Config) -> Result<Arc<Outbound>, NodeError> {
+    let outbound = Outbound::start(&config.outbound, Arc::new(SystemNames::default())).map_err(NodeError::Feature)?;
+    Ok(Arc::new(outbound.within(config.limits.transfers)))
+}
+
+/// Where clients connect.
+fn endpoint(config: &Config) -> BrokerEndpoint {
+    BrokerEndpoint {
+        domain: config.node.domain.clone(),
+        mqtts_port: config.listeners.mqtts.first().map_or(8883, SocketAddr::port),
+    }
+}
+
+/// The budgets for the memory of connections and subscriptions.
+fn budgets(config: &Config, metadata: &Metadata) -> Arc<Budgets> {
+    let metadata = metadata.clone();
+    let holders = Box::new(move |broker| metadata.view().holder(broker));
+    Budgets::shared_by(holders, config.limits.unauthenticated, config.limits.clients)
+}
