@@ -200,16 +200,22 @@ impl Talker {
     }
 }
 
-/// Connects to node `id`. Tries again if the node refuses, because a node on a busy machine may lose its lease for a
-/// moment.
+/// Connects to node `id` as soon as it is available: it may be starting, or wait for an election. Any refusal but
+/// "unavailable" fails the test at once.
 pub async fn connect(cluster: &Cluster, id: u64, (client, token): &(String, String)) -> Client {
     let mut connected = None;
     let admitted = async || {
-        connected = cluster.connect(id, client, token).await.ok();
+        match cluster.connect(id, client, token).await {
+            Ok((it, _)) => connected = Some(it),
+            Err(ClientError::Refused { reason, text }) if reason != ReasonCode::SERVER_UNAVAILABLE => {
+                panic!("node {id} refuses {client}: {reason} {text:?}")
+            }
+            Err(_) => {}
+        }
         connected.is_some()
     };
     until(&format!("node {id} admits {client}"), admitted).await.unwrap_or_else(|error| panic!("{error}"));
-    connected.expect("it is connected").0
+    connected.expect("it is connected")
 }
 
 /// The next message of `client`: topic and payload.

@@ -32,6 +32,8 @@ pub struct Net {
     next: StreamId,
     /// Datagrams that a scenario wants to be lost: how many more, by kind and receiver.
     pub lose: BTreeMap<(&'static str, NodeId), u32>,
+    /// Datagrams that a scenario wants to be late: by how much, by kind and sender.
+    pub slow: BTreeMap<(&'static str, NodeId), Duration>,
     /// How many messages were sent between nodes, by the kind of datagram or stream.
     pub sent: BTreeMap<&'static str, u64>,
 }
@@ -86,6 +88,7 @@ impl Net {
         self.loss = 0;
         self.late = 0;
         self.lose.clear();
+        self.slow.clear();
     }
 
     pub fn heal_one(&mut self, a: NodeId, b: NodeId) {
@@ -121,6 +124,7 @@ impl World {
     /// Sends a datagram: `job` runs at `to` if it arrives and somebody is up there.
     pub fn datagram(&mut self, from: NodeId, to: NodeId, kind: &'static str, job: impl FnOnce(&mut World) + 'static) {
         let delay = if from == to { self.rng.micros(5, 50) } else { self.delay() };
+        let delay = self.net.slow.get(&(kind, from)).copied().unwrap_or(delay);
         if from != to {
             *self.net.sent.entry(kind).or_default() += 1;
         }

@@ -1,5 +1,5 @@
 //! Tests of the simulator itself. Each puts a bug into the simulated drivers, which must be found within a number of
-//! seeds. If the simulator missed these bugs, it could miss any.
+//! seeds. If the simulator missed these bugs, it could miss any. `scenarios/late_claims.rs` has two more.
 
 use crate::converge;
 use crate::faults::Mood;
@@ -71,18 +71,6 @@ fn finds_workers_that_hear_of_no_revocation() {
 }
 
 #[test]
-#[ignore = "so few schedules show it that the hunt takes half an hour"]
-fn finds_proposals_without_numbers() {
-    hunt(Sabotage::NoNumbers, Mood::Claims, 100, "P3: ");
-}
-
-#[test]
-#[ignore = "so few schedules show it that the hunt takes half an hour"]
-fn finds_a_claim_that_takes_from_anybody() {
-    hunt(Sabotage::TakeFromAnybody, Mood::Claims, 2000, "P3: ");
-}
-
-#[test]
 fn finds_a_claim_that_is_gone_on_with_though_given_back() {
     hunt(Sabotage::GoOnAnyhow, Mood::Claims, 30, "P3: ");
 }
@@ -136,7 +124,7 @@ fn finds_a_suback_that_does_not_wait_for_the_shard() {
 
 #[test]
 fn finds_messages_that_are_not_known_again() {
-    hunt_kept(Sabotage::NoMarks, Mood::Claims, 300, "P6: ");
+    hunt_kept(Sabotage::NoDedupKeys, Mood::Claims, 300, "P6: ");
 }
 
 #[test]

@@ -74,7 +74,7 @@ pub enum Sabotage {
     /// SUBACK does not wait for the shard to have the subscription.
     PersistNothing,
     /// Messages have no deduplication keys.
-    NoMarks,
+    NoDedupKeys,
     /// The shard is not told that a will was published.
     NoConfirmation,
     /// A DISCONNECT counts as a lost connection, so the will is published.

@@ -43,8 +43,9 @@ const TEXT: &str = "some text that is long enough to fill a segment before too l
 /// Not a test itself: the tests start this process and kill it. It prints which entries are on disk. Before it removes
 /// entries, it prints where. It ends when the disk fails, as a node does.
 #[test]
+#[ignore = "the process that the other tests kill"]
 fn child() {
-    let Some(dir) = std::env::var_os(CHILD).map(PathBuf::from) else { return };
+    let dir = PathBuf::from(std::env::var_os(CHILD).unwrap());
     #[expect(clippy::disallowed_methods, reason = "this test is a process of its own")]
     fn done<T, E: std::fmt::Display>(result: Result<T, E>) -> T {
         result.unwrap_or_else(|error| {
@@ -92,7 +93,7 @@ impl Promised {
         let mut child = Command::new("sh")
             .args(["-c", r#"trap "" XFSZ; ulimit -f "$0" && exec "$@""#, &limit])
             .arg(std::env::current_exe().unwrap())
-            .args(["log::kill_tests::child", "--exact", "--nocapture"])
+            .args(["log::kill_tests::child", "--exact", "--ignored", "--nocapture"])
             .env(CHILD, dir)
             .stdout(Stdio::piped())
             .stderr(Stdio::null())

@@ -25,11 +25,8 @@ async fn a_port_in_use_is_named_and_nothing_is_started() {
 }
 
 #[tokio::test]
+#[ignore = "needs IPv6: scripts/test runs it if the machine has that"]
 async fn ipv6_serves_both_families() {
-    // A machine without IPv6 cannot run this test.
-    if StdListener::bind("[::1]:0").is_err() {
-        return;
-    }
     let config = ListenersConfig { mqtt: vec!["[::]:0".parse().unwrap()], ..ListenersConfig::default() };
     let mailbox: Arc<Mailbox> = Arc::default();
     let listeners = Listeners::start(&config, Bounds::new(9), None, vec![mailbox.clone()], &Handle::current()).unwrap();

@@ -3,7 +3,6 @@
 use tokio::process::Command;
 
 use crate::admin::rest::{api_token, base};
-use crate::clients::all;
 use crate::harness::{folder, start, tool};
 
 /// Requests for each operation and kind of test.
@@ -33,11 +32,8 @@ enabled = false
 "#;
 
 #[tokio::test]
+#[ignore = "only scripts/test --all runs it: it takes minutes"]
 async fn every_answer_is_as_the_document_says() {
-    if !all() {
-        println!("only with ROOKERY_ALL_CLIENTS, as scripts/test --all has it: it takes minutes");
-        return;
-    }
     let cluster = start(1).await;
     let folder = folder();
     std::fs::create_dir_all(&folder).expect("a new folder");

@@ -3,15 +3,12 @@
 use rookery_broker::mqtt::codec::QoS;
 use tokio::process::Command;
 
-use crate::clients::{all, built};
+use crate::clients::built;
 use crate::harness::{Talker, connect, credentials, output, script, three, tool};
 
 #[tokio::test]
+#[ignore = "only scripts/test --all runs it: it builds a C library"]
 async fn the_example_for_rust_runs() {
-    if !all() {
-        println!("only with ROOKERY_ALL_CLIENTS, as scripts/test --all has it: it builds a C library");
-        return;
-    }
     let cluster = three().await;
     let info = cluster.info();
     let (_, token) = &credentials(&cluster)[0];

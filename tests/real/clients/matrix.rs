@@ -42,10 +42,9 @@ async fn every_client_library() {
     for (tally, complaints) in played {
         sum.ok += tally.ok;
         sum.not_applicable += tally.not_applicable;
-        sum.again += tally.again;
         wrong.extend(complaints);
     }
-    println!("{} ok, {} n/a, {} played again", sum.ok, sum.not_applicable, sum.again);
+    println!("{} ok, {} n/a", sum.ok, sum.not_applicable);
     assert!(wrong.is_empty(), "{} transcripts:\n{}", wrong.len(), wrong.join("\n"));
 }
 
@@ -66,11 +65,9 @@ fn the_page_is_what_the_table_says() {
 struct Tally {
     ok: usize,
     not_applicable: usize,
-    again: usize,
 }
 
-/// Runs everything with `library`. Repeats failures once, because the machine may have been busy. Compares the results
-/// with the table.
+/// Runs everything with `library`, and compares the results with the table.
 async fn played(library: &Library, clusters: &[Cluster]) -> (Tally, Vec<String>) {
     let plays: Vec<Play> = clusters
         .iter()
@@ -78,19 +75,11 @@ async fn played(library: &Library, clusters: &[Cluster]) -> (Tally, Vec<String>)
         .flatten()
         .map(|(scheme, version, nodes)| Play { scheme, version, nodes })
         .collect();
-    let mut outcomes = drive(library, clusters, &plays).await;
-    let upset = |outcomes: &Outcomes, play: &Play| outcomes.iter().any(|((p, _), (s, _))| p == play && s == "FAIL");
-    let again: Vec<Play> = plays.iter().copied().filter(|play| upset(&outcomes, play)).collect();
-    if !again.is_empty() {
-        for ((play, name), (_, why)) in outcomes.iter().filter(|(_, (status, _))| status == "FAIL") {
-            println!("{} is played again: {}: {why}", library.name, place(play, name));
-        }
-        outcomes.extend(drive(library, clusters, &again).await);
-    }
+    let outcomes = drive(library, clusters, &plays).await;
     let count = |wanted: &str| outcomes.values().filter(|(status, _)| status == wanted).count();
-    let tally = Tally { ok: count("ok"), not_applicable: count("n/a"), again: again.len() };
+    let tally = Tally { ok: count("ok"), not_applicable: count("n/a") };
     let wrong = plays.iter().flat_map(|play| complaints(library, play, &outcomes)).collect();
-    println!("{}: {} ok, {} n/a, {} played again", library.name, tally.ok, tally.not_applicable, tally.again);
+    println!("{}: {} ok, {} n/a", library.name, tally.ok, tally.not_applicable);
     (tally, wrong)
 }
 
@@ -149,9 +138,6 @@ async fn drive(library: &Library, clusters: &[Cluster], plays: &[Play]) -> Outco
 
 /// The driver's input for `plays`, with new credentials.
 async fn asked(cluster: &Cluster, plays: &[&Play]) -> String {
-    if plays.is_empty() {
-        return String::new();
-    }
     let number = u32::try_from(plays.len() * 2).expect("a few");
     let mut issued = cluster.issue(number).await.expect("credentials").into_iter();
     let mut who = || issued.next().map(|(id, token)| format!("{id} {token}")).expect("as many as asked for");

@@ -242,7 +242,7 @@ impl World {
     }
 
     fn known_by(&mut self, origin: u64) -> u64 {
-        if self.cfg.sabotage == Sabotage::NoMarks { self.rng.next() >> 16 } else { origin }
+        if self.cfg.sabotage == Sabotage::NoDedupKeys { self.rng.next() >> 16 } else { origin }
     }
 
     /// One step of the core, and all that follows from it.

@@ -1,6 +1,7 @@
 //! Fixed schedules, each named by the rule that it is about. Nothing goes wrong in them but what they do; the
 //! promises are checked all the while.
 
+mod late_claims;
 mod r01_leases;
 mod r02_renewal;
 mod r03_incarnations;
