@@ -5,3 +5,4 @@ pub mod bad_start;
 mod dev_folder;
 mod listeners;
 mod log;
+mod threads;
