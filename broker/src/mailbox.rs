@@ -12,6 +12,7 @@ use rookery_cluster::handle::{
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
+use tokio::io::DuplexStream;
 use tokio::sync::{Notify, oneshot};
 
 use super::core::{
@@ -70,6 +71,9 @@ pub enum Mail {
         transport: Transport,
         spent: Duration,
     },
+    /// A new connection from inside the node, for a client that is `admitted` already. `from` and `transport` are those of
+    /// the real client.
+    AdoptLocal { stream: DuplexStream, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
     /// A token was checked.
     Authenticated { conn: ConnKey, result: Result<Admitted, ReasonCode> },
     /// Publishes from another worker of this node.
@@ -109,7 +113,7 @@ pub enum Mail {
     /// The answer to [`super::Services::ingest`].
     Ingested { ingest: IngestId, token: u64, logged: Logged },
     /// The log of this ingest is not full any more.
-    IngestRoom(IngestId),
+    IngestReady(IngestId),
     /// A program publishes a message without a connection. `answer` gets a reason code once a PUBACK would be sent. (QoS
     /// 0: once the message is on its way.) If the node stops, `answer` is dropped.
     Publish { publish: ProgramPublish, answer: Published },

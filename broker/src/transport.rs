@@ -150,8 +150,8 @@ pub enum Incoming<S = Movable> {
     Ws(Box<WebSocketStream<Measured<S>>>),
     /// WebSocket messages over TLS.
     Wss(Box<WebSocketStream<Measured<TlsStream<S>>>>),
-    /// Bytes from this process, which serves an HTTP request.
-    Inside(DuplexStream),
+    /// Bytes from a client inside the node.
+    Local(DuplexStream),
 }
 
 /// The result of a read.
@@ -243,7 +243,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             Self::Tls(tls) => tls.get_mut().0,
             Self::Ws(ws) => ws.get_mut().get_mut(),
             Self::Wss(ws) => ws.get_mut().get_mut().get_mut().0,
-            Self::Inside(_) => return None,
+            Self::Local(_) => return None,
         })
     }
 
@@ -252,7 +252,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         let shown = match self {
             Self::Tls(tls) => tls.get_ref().1.peer_certificates(),
             Self::Wss(ws) => ws.get_ref().get_ref().get_ref().1.peer_certificates(),
-            Self::Tcp(_) | Self::Ws(_) | Self::Inside(_) => None,
+            Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => None,
         }?;
         Some(shown.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect())
     }
@@ -264,7 +264,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             Self::Tls(tls) => poll_bytes(Pin::new(&mut **tls), cx, buf),
             Self::Ws(ws) => poll_message(Pin::new(&mut **ws), cx),
             Self::Wss(ws) => poll_message(Pin::new(&mut **ws), cx),
-            Self::Inside(stream) => poll_bytes(Pin::new(stream), cx, buf),
+            Self::Local(stream) => poll_bytes(Pin::new(stream), cx, buf),
         }
     }
 
@@ -278,7 +278,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             }
             Self::Ws(ws) => poll_send(ws, cx, out),
             Self::Wss(ws) => poll_send(ws, cx, out),
-            Self::Inside(stream) => poll_drain(Pin::new(stream), cx, out),
+            Self::Local(stream) => poll_drain(Pin::new(stream), cx, out),
         }
     }
 
@@ -297,7 +297,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
 
     /// Whether the transport has its own closing handshake.
     pub fn has_goodbye(&self) -> bool {
-        !matches!(self, Self::Tcp(_) | Self::Inside(_))
+        !matches!(self, Self::Tcp(_) | Self::Local(_))
     }
 
     /// Begins the transport's closing handshake.
@@ -307,7 +307,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             Self::Tls(tls) => Pin::new(&mut **tls).poll_shutdown(cx),
             Self::Ws(ws) => poll_close(ws, cx),
             Self::Wss(ws) => poll_close(ws, cx),
-            Self::Inside(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Local(stream) => Pin::new(stream).poll_shutdown(cx),
         }
     }
 }

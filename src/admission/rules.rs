@@ -2,17 +2,15 @@
 
 use std::sync::Arc;
 
-use rookery_broker::core::{Admitted, AuthRequest, Certificate, Settings, UserNameRule};
+use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{State, is_push_client_id};
 use rookery_cluster::rng::SystemRng;
-use rookery_cluster::topics::Acl;
 
 use super::settings_of;
 use crate::auth::{
-    Certified, Denied, IngestKey, Verified, key_still_valid, still_certified, still_valid, visitor_id,
-    visitor_still_valid,
+    Certified, Denied, IngestKey, Verified, key_still_valid, new_client_id, still_certified, still_in_hub, still_valid,
 };
 
 /// Admits a client with a token, which may also have a certificate.
@@ -23,28 +21,24 @@ pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certifi
         broker: verified.broker,
         client: unreserved(verified.client_id)?,
         jti: verified.jti,
-        kid: verified.kid.0,
+        subject: None,
+        principal: verified.principal,
         expires: verified.expires.into_iter().chain(ends).min(),
         acl: verified.acl,
         settings: Arc::new(settings_of(state, broker)),
         certificate: certified.map(certificate),
-        ingest: None,
     })
 }
 
 /// Admits a client without a token.
 pub(super) fn admit_certified(state: &State, broker: BrokerId, certified: Certified) -> Result<Admitted, Denied> {
     let record = state.broker(broker).ok_or(Denied::NoBroker)?;
+    let (client, settings) = (unreserved(certified.client.clone())?, Arc::new(settings_of(state, record)));
     Ok(Admitted {
-        broker,
-        client: unreserved(certified.client.clone())?,
         jti: certified.id.clone(),
-        kid: "".into(),
         expires: certified.expires,
-        acl: Arc::new(Acl::all()),
-        settings: Arc::new(settings_of(state, record)),
         certificate: Some(certificate(certified)),
-        ingest: None,
+        ..Admitted::new(broker, client, Principal::Certificate, settings)
     })
 }
 
@@ -62,7 +56,7 @@ pub(super) fn admit_key(
     if state.proof(key.ingest.broker).has_certificate() {
         return Err(Denied::NoCertificate);
     }
-    let assigned = request.client_id.is_empty().then(|| visitor_id(now, &SystemRng));
+    let assigned = request.client_id.is_empty().then(|| new_client_id(now, &SystemRng));
     let admitted = admit(state, key.client(state, assigned.as_deref().unwrap_or(&request.client_id))?, None)?;
     // The broker's limit is for the part of the ID that the client chooses. Its user name may be anything.
     let settings = Settings {
@@ -71,7 +65,7 @@ pub(super) fn admit_key(
         user_name: UserNameRule { is_client_id: false, ..admitted.settings.user_name },
         ..Settings::clone(&admitted.settings)
     };
-    Ok(Admitted { ingest: Some(key.ingest.id), settings: Arc::new(settings), ..admitted })
+    Ok(Admitted { settings: Arc::new(settings), ..admitted })
 }
 
 /// Refuses the client IDs of push subscriptions, so that no client can take over or read their sessions.
@@ -87,16 +81,18 @@ fn certificate(certified: Certified) -> Arc<Certificate> {
 /// Whether a connected client may stay.
 pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Result<(), Denied> {
     let (broker, proof) = (admitted.broker, state.proof(admitted.broker));
-    if is_push_client_id(&admitted.client) {
-        // It has no credential. It must also connect after its deletion, to end its session.
-        return state.broker(broker).map(drop).ok_or(Denied::NoBroker);
-    }
-    if admitted.ingest.is_some() && state.broker(broker).is_some() {
-        key_still_valid(state, broker, &admitted.jti)?;
-    }
-    let shown = (&*admitted.kid, &*admitted.jti);
-    if let Some(valid) = visitor_still_valid(state, broker, shown, admitted.expires, now) {
-        return valid;
+    state.broker(broker).ok_or(Denied::NoBroker)?;
+    match admitted.principal {
+        // It must also connect after its deletion, to end its session.
+        Principal::Push => return Ok(()),
+        Principal::Absent => return Err(Denied::Missing),
+        Principal::Hub(key) => return still_in_hub(state, broker, key),
+        Principal::ApiToken(id) => {
+            state.token(id).ok_or(Denied::Revoked)?;
+            return if admitted.expires.is_some_and(|expires| now >= expires) { Err(Denied::Expired) } else { Ok(()) };
+        }
+        Principal::Ingest(_) => key_still_valid(state, broker, &admitted.jti)?,
+        Principal::Token(_) | Principal::Password | Principal::Certificate | Principal::Login { .. } => {}
     }
     if proof.has_certificate() {
         let Certificate { id, checked, expires } =
@@ -107,5 +103,6 @@ pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Resu
     if !proof.has_token() {
         return Ok(());
     }
-    still_valid(state, broker, &admitted.client, &admitted.jti, &admitted.kid, admitted.expires, now)
+    let client = admitted.subject.as_ref().unwrap_or(&admitted.client);
+    still_valid(state, broker, client, &admitted.jti, &admitted.principal, admitted.expires, now)
 }

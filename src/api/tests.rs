@@ -31,7 +31,7 @@ use tonic::{Code, Request, Status};
 use super::serve::{BOUNDS, Bounds, Port, Protocol, serve_within};
 use super::*;
 use crate::auth::{Sealer, Verifier, new_api_token};
-use crate::messages::fake::Fake;
+use crate::local::testing::Fake;
 
 mod access;
 mod accounts;
@@ -201,7 +201,7 @@ impl World {
         let others = Arc::new(Others::default());
         let gate = Fake::new(Settings::default());
         let tools = Tools {
-            messages: gate.messages(),
+            messages: gate.local(),
             metadata: metadata.clone(),
             sealer: Sealer::new([7; 32], &[]),
             clock: Arc::new(SystemClock),

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::metadata::{Kid, State};
+use rookery_cluster::metadata::State;
 use rookery_cluster::topics::Acl;
 
-use super::passwords::is_proven;
+use super::logins;
+use super::passwords::with_id;
 use super::revoking::is_client_revoked;
 
 /// What a checked credential says about a client.
@@ -19,8 +21,8 @@ pub struct Verified {
     pub client_id: ClientId,
     /// The token's ID, by which it can be revoked.
     pub jti: Arc<str>,
-    /// The key that signed it. Passwords have a name here that no key has.
-    pub kid: Kid,
+    /// Its kind, and what vouches for it.
+    pub principal: Principal,
     /// When it expires; `None`: never.
     pub expires: Option<UnixMillis>,
     /// The topics that it allows.
@@ -30,17 +32,17 @@ pub struct Verified {
 impl Verified {
     /// Whether the connection may stay, given newer metadata or a later time. Costs only three look-ups.
     pub fn still_admitted(&self, state: &State, now: UnixMillis) -> Result<(), Denied> {
-        still_valid(state, self.broker, &self.client_id, &self.jti, self.kid.as_str(), self.expires, now)
+        still_valid(state, self.broker, &self.client_id, &self.jti, &self.principal, self.expires, now)
     }
 }
 
-/// Whether the token or password `jti` of `client` is still valid. `kid` is [`Verified::kid`].
+/// Whether the token or password `jti` of `client` is still valid.
 pub fn still_valid(
     state: &State,
     broker: BrokerId,
     client: &str,
     jti: &str,
-    kid: &str,
+    principal: &Principal,
     expires: Option<UnixMillis>,
     now: UnixMillis,
 ) -> Result<(), Denied> {
@@ -48,10 +50,15 @@ pub fn still_valid(
     if is_client_revoked(state, broker, client, jti) {
         return Err(Denied::Revoked);
     }
-    match is_proven(state, broker, kid, jti) {
-        true => Ok(()),
-        false => Err(Denied::UnknownKey),
-    }
+    let is_vouched_for = match principal {
+        Principal::Token(kid) => state.broker_of_key(kid).is_some_and(|owner| owner.id == broker),
+        Principal::Password | Principal::Ingest(_) => with_id(state, broker, jti).is_some(),
+        Principal::Login { rules, key } => logins::is_current(state, broker, *rules, *key),
+        Principal::Certificate | Principal::ApiToken(_) | Principal::Hub(_) | Principal::Push | Principal::Absent => {
+            false
+        }
+    };
+    if is_vouched_for { Ok(()) } else { Err(Denied::UnknownKey) }
 }
 
 /// Why a client is refused, or its connection closed. The text is for the log; the client gets only a reason code.

@@ -9,9 +9,6 @@ use rookery_cluster::rng::Rng;
 use super::admits::Denied;
 use super::sealing::{Sealer, Unsealable, key_of};
 
-/// The beginning of the key ID of a hub's connection. The ID of the access key follows, unless it is anonymous.
-pub(super) const HUB: &str = "hub key ";
-
 fn purpose(broker: BrokerId) -> Vec<u8> {
     format!("rookery/hub-key/{broker}").into_bytes()
 }
@@ -64,17 +61,15 @@ pub fn outdated_access_keys(
     outdated.map(|(broker, key)| Ok((broker, reseal_access_key(broker, key, sealer, sealer, rng)?))).collect()
 }
 
-/// The key ID of a connection that the access key with this ID has admitted; `None`: it is anonymous.
-pub fn hub_kid(key: Option<u64>) -> String {
-    key.map_or_else(|| HUB.to_owned(), |id| format!("{HUB}{id}"))
-}
-
-/// Whether a connection may stay. `key` is what follows [`HUB`] in its key ID.
-pub(super) fn still_in_hub(state: &State, broker: BrokerId, key: &str) -> Result<(), Denied> {
+/// Whether a connection may stay that the access key with this ID has admitted; `None`: it is anonymous.
+///
+/// # Errors
+/// The hub or the key is gone, or the broker wants certificates.
+pub fn still_in_hub(state: &State, broker: BrokerId, key: Option<u64>) -> Result<(), Denied> {
     let hub = state.hub(broker).ok_or(Denied::NoBroker)?;
     if state.proof(broker).has_certificate() {
         return Err(Denied::NoCertificate);
     }
-    let stays = key.parse().map_or(hub.anonymous, |id: u64| hub.keys.iter().any(|key| key.id == id));
+    let stays = key.map_or(hub.anonymous, |id| hub.keys.iter().any(|key| key.id == id));
     if stays { Ok(()) } else { Err(Denied::UnknownKey) }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, IngestId};
 use rookery_cluster::metadata::{
@@ -15,7 +16,7 @@ use rookery_cluster::topics::Acl;
 
 use super::admits::{Denied, Verified};
 use super::jwt::sha256;
-use super::passwords::{STORED_KID, Seed, is_stored_revoked, stored_id, with_id};
+use super::passwords::{Seed, is_stored_revoked, stored_id, with_id};
 use super::revoking::issue_time;
 use super::sealing::{Sealer, Unsealable};
 
@@ -131,8 +132,8 @@ impl IngestKey {
             return Err(Denied::OtherClient);
         }
         let (broker, client_id) = (self.ingest.broker, format!("{prefix}{device}").into());
-        let (jti, kid) = (self.id.as_str().into(), STORED_KID.clone());
-        Ok(Verified { broker, client_id, jti, kid, expires: None, acl: Arc::new(acl) })
+        let (jti, principal) = (self.id.as_str().into(), Principal::Ingest(self.ingest.id));
+        Ok(Verified { broker, client_id, jti, principal, expires: None, acl: Arc::new(acl) })
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use parking_lot::Mutex;
+use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{Kid, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
@@ -227,7 +228,7 @@ fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> 
     let acl = claims.topic_acl.resolve(&claims.sub).map_err(|why| Denied::BadClaims(format!("topicAcl: {why}")))?;
     let millis = |seconds: u64| UnixMillis(seconds.saturating_mul(1000));
     let (client_id, jti, expires) = (claims.sub.into(), claims.jti.into(), claims.exp.map(millis));
-    let verified = Verified { broker, client_id, jti, kid, expires, acl: Arc::new(acl) };
+    let verified = Verified { broker, client_id, jti, principal: Principal::Token(kid.0), expires, acl: Arc::new(acl) };
     Ok(Signed { verified, not_before: claims.nbf.map(millis) })
 }
 

@@ -1,6 +1,6 @@
 //! Logins from elsewhere: what the tokens of another issuer, or the answers of a login server, say about a client.
 //!
-//! Such a login has an ID in the form of a credential's, so it is revoked in the same way. Its [`Verified::kid`] says under
+//! Such a login has an ID in the form of a credential's, so it is revoked in the same way. Its principal says under
 //! which rules it was accepted: when these or the key are gone, the client's connection ends.
 
 mod answer;
@@ -10,6 +10,7 @@ mod token;
 
 use std::net::IpAddr;
 
+use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{Login, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYTES, State};
@@ -23,10 +24,6 @@ pub use keys::{algorithm_name, login_keys};
 pub use memory::LoginMemory;
 pub use token::check_token;
 pub(super) use token::id_of_token;
-
-/// How [`Verified::kid`](super::Verified::kid) of such a login begins. No signing key has such an ID. It has no spaces,
-/// because [`credential_kid`](super::credential_kid) puts one behind it.
-const KID: &str = "login:";
 
 /// The credentials of a client that logs in to `broker`.
 #[derive(Clone, Copy)]
@@ -48,6 +45,11 @@ pub struct LoginRequest<'a> {
 }
 
 impl LoginRequest<'_> {
+    /// The principal of the login, if its token was signed with `key`, or if a login server has admitted it.
+    fn principal(&self, key: Option<&LoginKey>) -> Principal {
+        Principal::Login { rules: self.login.since, key: key.map(fingerprint) }
+    }
+
     /// The hash of everything that the answer depends on.
     fn hash(&self) -> [u8; 32] {
         let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
@@ -70,25 +72,17 @@ impl LoginRequest<'_> {
     }
 }
 
-/// The [`Verified::kid`](super::Verified::kid) of a login under rules of `since`, with a token that `key` signed.
-fn kid(since: LogIndex, key: Option<&LoginKey>) -> String {
-    format!("{KID}{}:{}", since.0, key.map(mark).unwrap_or_default())
+/// Tells the keys of one issuer apart: the last eight bytes of the key.
+fn fingerprint(key: &LoginKey) -> u64 {
+    key.public.iter().rev().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
-/// Tells the keys of one issuer apart: the end of the key.
-fn mark(key: &LoginKey) -> String {
-    let end = key.public.len().saturating_sub(8);
-    super::sealing::hex(&key.public[end..])
-}
-
-/// Whether the rules and the key of a login are still there. `None` if `kid` is not that of such a login.
-pub(super) fn is_proven(state: &State, broker: BrokerId, of: &str) -> Option<bool> {
-    let (since, marked) = of.strip_prefix(KID)?.split_once(':')?;
-    let login = state.login(broker).filter(|login| since.parse() == Ok(login.since.0));
-    Some(login.is_some_and(|login| match &login.rules.from {
-        LoginFrom::Url(_) => marked.is_empty(),
-        LoginFrom::Tokens(rules) => rules.keys.iter().any(|key| mark(key) == marked),
-    }))
+/// Whether the broker still has the `rules` and the `key` of a [`Principal::Login`].
+pub(super) fn is_current(state: &State, broker: BrokerId, rules: LogIndex, key: Option<u64>) -> bool {
+    state.login(broker).filter(|login| login.since == rules).is_some_and(|login| match &login.rules.from {
+        LoginFrom::Url(_) => key.is_none(),
+        LoginFrom::Tokens(rules) => rules.keys.iter().any(|known| Some(fingerprint(known)) == key),
+    })
 }
 
 /// The client ID if it is valid.

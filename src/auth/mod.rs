@@ -7,6 +7,7 @@
 mod admits;
 mod cache;
 mod certificates;
+mod client_ids;
 mod duration;
 mod expiration;
 mod hubs;
@@ -20,16 +21,16 @@ mod provider;
 mod revoking;
 mod sealing;
 mod tokens;
-mod visitors;
 
 pub use admits::{Denied, Reason, Verified, admits, still_valid};
 pub use certificates::{
     Certified, certified, issue_certificates, new_authority, outdated_authorities, reseal_client_authority,
     still_certified,
 };
+pub use client_ids::{derived_client_id, new_client_id};
 pub use duration::BadDuration;
 pub use expiration::{Lifetime, effective_lifetime};
-pub use hubs::{access_key, hub_kid, new_access_key, outdated_access_keys, reseal_access_key};
+pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
 pub use ingest_keys::{
     IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,
     new_ingest_key, reseal_bucket,
@@ -41,7 +42,7 @@ pub use logins::{
     LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, login_keys, question, read_answer,
 };
 pub use passwords::{
-    DELETED_AT_ONCE, Seed, client_of_password, deletion, is_proven, is_stored_revoked, issued_passwords, new_passwords,
+    DELETED_AT_ONCE, Seed, client_of_password, deletion, is_stored_revoked, issued_passwords, new_passwords,
     start_of_hash, stored_id, stored_named, unusable, with_id,
 };
 pub use revoking::{Revoked, Unrevocable, is_client_revoked, revocable, revoked_client, stored};
@@ -50,7 +51,6 @@ pub use tokens::{
     NewApiToken, TokenDenied, check_api_token, is_owner, looks_like_api_token, named_api_token, new_api_token,
     owner_token,
 };
-pub use visitors::{api_token_kid, credential_kid, lasting_visitor_id, visitor_id, visitor_still_valid};
 
 #[cfg(test)]
 mod tests;

@@ -2,12 +2,13 @@
 //! allow). They have IDs like tokens, so they are revoked in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use ring::hmac;
+use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, RequestId};
-use rookery_cluster::metadata::{Grant, Kid, NewStored, State, StoredChange, StoredCredential, StoredKind, TextHash};
+use rookery_cluster::metadata::{Grant, NewStored, State, StoredChange, StoredCredential, StoredKind, TextHash};
 use rookery_cluster::rng::Rng;
 use rookery_cluster::topics::Acl;
 use ulid::Ulid;
@@ -16,7 +17,6 @@ use super::admits::{Denied, Verified};
 use super::expiration::effective_lifetime;
 use super::issue::{Credential, IssueError, Order, client_ids};
 use super::jwt::{Rights, TopicAcl, sha256};
-use super::logins;
 use super::revoking::{client_revoked_until, id_of, is_client_revoked, issue_time};
 use super::sealing::Sealer;
 
@@ -25,14 +25,10 @@ const LETTERS: &[u8; 31] = b"23456789abcdefghjkmnpqrstuvwxyz";
 /// Length of a password. Common firmware takes 30 characters or more. These 26 have 128 random bits, which nobody can
 /// guess, so a plain SHA-256 protects them as well as a slow hash.
 const LENGTH: usize = 26;
-/// The key ID of a credential that no key has signed. Those of keys are longer.
-const STORED: &str = "stored";
 /// A password that has expired or was revoked is deleted after this time: 30 days.
 const KEPT_MS: u64 = 30 * 24 * 3_600_000;
 /// Passwords that one command deletes. With their IDs, they fit into a command.
 pub const DELETED_AT_ONCE: usize = 500;
-
-pub(super) static STORED_KID: LazyLock<Kid> = LazyLock::new(|| STORED.into());
 
 /// Where the passwords of one request come from.
 pub struct Seed(hmac::Key);
@@ -169,22 +165,12 @@ pub(super) fn check(
         broker: *broker,
         client_id: found.client.clone(),
         jti: stored_id(&hash, found).into(),
-        kid: STORED_KID.clone(),
+        principal: Principal::Password,
         expires: *expires,
         acl: Arc::new(acl),
     };
     verified.still_admitted(state, now)?;
     Ok(verified)
-}
-
-/// Whether `broker` still has what proves the credential `jti`: the key that signed it, the credential itself, or the rules
-/// for a login from elsewhere.
-pub fn is_proven(state: &State, broker: BrokerId, kid: &str, jti: &str) -> bool {
-    match kid {
-        STORED => with_id(state, broker, jti).is_some(),
-        kid => logins::is_proven(state, broker, kid)
-            .unwrap_or_else(|| state.broker_of_key(kid).is_some_and(|owner| owner.id == broker)),
-    }
 }
 
 /// Whether the stored credential is revoked.

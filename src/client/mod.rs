@@ -1,4 +1,4 @@
-//! A small MQTT client for `rookery pub`, `rookery sub`, HTTP requests to a node, and the tests: 3.1.1 and 5.0 over TCP, TLS, WebSocket and
+//! A small MQTT client for `rookery pub`, `rookery sub` and the tests: 3.1.1 and 5.0 over TCP, TLS, WebSocket and
 //! WebSocket over TLS, with all QoS levels.
 //!
 //! The client has no background task: the connection makes progress only while a call is awaited. [`Client::next`]
@@ -27,7 +27,7 @@ use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
     Unsubscribe, Version,
 };
-use rookery_cluster::net::{BoxStream, Stream};
+use rookery_cluster::net::BoxStream;
 pub use text::read_text;
 
 /// A connected client.
@@ -41,8 +41,6 @@ pub struct Client {
     waiting: VecDeque<Event>,
     /// QoS 2 messages whose PUBREL has not come.
     unreleased: BTreeSet<PacketId>,
-    /// The caller acknowledges QoS 1 messages, see [`Client::acknowledge`].
-    leaves_acks: bool,
 }
 
 /// Something that arrived.
@@ -72,15 +70,6 @@ impl Client {
         Self::greet(dial::dial(options).await?, connect_packet(options)).await
     }
 
-    /// Connects over a stream that is open already, and waits at most `limit` for the CONNACK.
-    ///
-    /// # Errors
-    /// The stream ended, or the server refused the connection.
-    pub async fn over(stream: impl Stream, connect: Connect, limit: Duration) -> Result<(Self, Connack), ClientError> {
-        let greeted = tokio::time::timeout(limit, Self::greet(Box::pin(stream), connect)).await;
-        greeted.unwrap_or(Err(ClientError::Timeout { what: "connack", after: limit }))
-    }
-
     async fn greet(stream: BoxStream, connect: Connect) -> Result<(Self, Connack), ClientError> {
         let (version, requested_id) = (connect.version, connect.client_id.clone());
         let mut connection = Connection::new(stream, version, Duration::from_secs(connect.keep_alive.into()));
@@ -97,15 +86,8 @@ impl Client {
             connection.keep_alive(Duration::from_secs(seconds.into()));
         }
         let client_id = connack.properties.assigned_client_id.clone().unwrap_or(requested_id);
-        let client = Self {
-            connection,
-            version,
-            client_id,
-            last_id: 0,
-            waiting: VecDeque::new(),
-            unreleased: BTreeSet::new(),
-            leaves_acks: false,
-        };
+        let client =
+            Self { connection, version, client_id, last_id: 0, waiting: VecDeque::new(), unreleased: BTreeSet::new() };
         Ok((client, connack))
     }
 
@@ -189,24 +171,6 @@ impl Client {
             Some(event) => Ok(event),
             None => self.receive().await,
         }
-    }
-
-    /// From now on, the caller acknowledges QoS 1 messages itself. The client takes no others than those and QoS 0.
-    pub fn leave_acks(&mut self) {
-        self.leaves_acks = true;
-    }
-
-    /// Queues the acknowledgement of a QoS 1 message for the next call that waits.
-    ///
-    /// # Errors
-    /// It cannot be encoded.
-    pub fn acknowledge(&mut self, id: PacketId) -> Result<(), ClientError> {
-        self.connection.send(&Packet::Puback(Ack::new(id, ReasonCode::SUCCESS)))
-    }
-
-    /// The events that arrived while the client waited for another one.
-    pub fn take_waiting(&mut self) -> VecDeque<Event> {
-        std::mem::take(&mut self.waiting)
     }
 
     /// Sends a PINGREQ now. The next call that waits consumes the PINGRESP.
@@ -307,7 +271,6 @@ impl Client {
     fn on_publish(&mut self, message: Box<Publish>) -> Result<Option<Event>, ClientError> {
         let ack = message.packet_id.map(|id| (id, Ack::new(id, ReasonCode::SUCCESS)));
         match (message.qos, ack) {
-            (QoS::AtLeastOnce, Some(_)) if self.leaves_acks => {}
             (QoS::AtLeastOnce, Some((_, ack))) => self.connection.send(&Packet::Puback(ack))?,
             (QoS::ExactlyOnce, Some((id, ack))) => {
                 self.connection.send(&Packet::Pubrec(ack))?;

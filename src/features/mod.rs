@@ -18,7 +18,7 @@ use self::hubs::feature::HubsFeature;
 use self::ingest::feature::IngestFeature;
 use self::push::feature::PushFeature;
 use crate::listeners::Visits;
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::telemetry::Page;
 
 /// The features of one node.
@@ -49,12 +49,12 @@ impl Features {
         &self,
         tasks: &mut JoinSet<()>,
         incarnation: Incarnation,
-        messages: impl Fn() -> Messages,
+        local: impl Fn() -> Local,
     ) -> Result<Visits, String> {
-        self.push.start(tasks, messages())?;
+        self.push.start(tasks, local())?;
         self.ingest.start(tasks, incarnation).await?;
         let hooks = self.hooks.clone();
-        Ok(self.hubs.start(tasks, messages(), Box::new(move |answer, message| hooks.ask(answer, vec![message]))))
+        Ok(self.hubs.start(tasks, local(), Box::new(move |answer, message| hooks.ask(answer, vec![message]))))
     }
 
     /// Finishes what can be finished quickly, after the workers have stopped.

@@ -10,11 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::Mail;
-use rookery_broker::core::{Admitted, Entrusted, Whereabouts};
+use rookery_broker::core::{Admitted, Entrusted, Principal, Whereabouts};
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::handle::{Home, KeptSession, SessionOffer, Subscription};
 use rookery_cluster::ids::WorkerId;
-use rookery_cluster::topics::Acl;
 
 pub(super) use self::lost::look_after;
 use self::offers::offer_to;
@@ -102,16 +101,6 @@ async fn entrust(services: &NodeServices, worker: WorkerId, entrusted: Entrusted
 /// The rights of a session that is kept without a client's token. `None` if its broker was deleted.
 fn admitted(services: &NodeServices, session: &KeptSession) -> Option<Admitted> {
     let view = services.metadata.view();
-    let broker = view.broker(session.broker)?;
-    Some(Admitted {
-        broker: session.broker,
-        client: session.client.clone(),
-        jti: "".into(),
-        kid: "".into(),
-        expires: None,
-        acl: Arc::new(Acl::all()),
-        settings: Arc::new(settings_of(&view, broker)),
-        certificate: None,
-        ingest: None,
-    })
+    let settings = Arc::new(settings_of(&view, view.broker(session.broker)?));
+    Some(Admitted::new(session.broker, session.client.clone(), Principal::Absent, settings))
 }

@@ -134,9 +134,8 @@ impl Node {
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
         homes::take_up(&self.services, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
-        let messages = || self.services.messages(&self.rng);
-        let visits =
-            self.services.features.start(&mut tasks, incarnation, messages).await.map_err(NodeError::Feature)?;
+        let local = || self.services.local(&self.rng);
+        let visits = self.services.features.start(&mut tasks, incarnation, local).await.map_err(NodeError::Feature)?;
         let certificates =
             ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());

@@ -17,13 +17,13 @@ mod clients;
 mod follow;
 mod homes;
 mod incarnation;
+mod local;
 mod monitoring;
 mod moves;
 mod peer_port;
 mod services;
 mod start;
 mod stop;
-mod visitors;
 
 use std::sync::Arc;
 

@@ -29,11 +29,11 @@ use rookery_cluster::rng::SharedRng;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use super::local::LocalNode;
 use super::moves;
-use super::visitors::{Tickets, Visitors};
 use crate::admission::Admission;
 use crate::features::Features;
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::metrics::sys_topics::NodeFigures;
 
 /// SUBSCRIBEs that may count subscribers on other nodes at one time. All of them wait for a dead node, so this also
@@ -61,7 +61,6 @@ pub struct NodeServices {
     counts: Semaphore,
     figures: Option<NodeFigures>,
     pub(super) drains: moves::Drains,
-    pub(super) tickets: Tickets,
     mailboxes: Vec<Arc<Mailbox>>,
     store: Store,
     forward: OnceLock<Forward>,
@@ -111,7 +110,6 @@ impl NodeServices {
             counts: Semaphore::new(COUNTS_AT_ONCE),
             figures,
             drains: moves::Drains::default(),
-            tickets: Tickets::default(),
             mailboxes,
             store,
             forward: OnceLock::new(),
@@ -132,8 +130,8 @@ impl NodeServices {
     }
 
     /// Publishes and subscribes through a client inside this node.
-    pub fn messages(self: &Arc<Self>, rng: &SharedRng) -> Messages {
-        Messages::new(Arc::new(Visitors::new(self.clone(), rng.clone())), self.clock.clone(), rng.clone())
+    pub fn local(self: &Arc<Self>, rng: &SharedRng) -> Local {
+        Local::new(Arc::new(LocalNode::new(self.clone())), self.clock.clone(), rng.clone())
     }
 
     pub fn mailboxes(&self) -> &[Arc<Mailbox>] {
@@ -172,7 +170,7 @@ impl Services for NodeServices {
     }
 
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted> {
-        self.tickets.redeem(request.password.as_deref()).or_else(|| self.admission.recognise(request))
+        self.admission.recognise(request)
     }
 
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest) {

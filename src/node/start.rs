@@ -228,7 +228,7 @@ impl Node {
             everywhere: admin.clone(),
             cluster: admin.clone(),
             endpoint: endpoint(config),
-            messages: services.messages(&rng),
+            messages: services.local(&rng),
             outbound,
         };
         let ca = tls.ca_hash();

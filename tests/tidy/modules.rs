@@ -325,7 +325,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/auth",
         &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
-        &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS],
+        &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core"],
     ),
     driver(
         "src/client",
@@ -357,9 +357,9 @@ pub const MODULES: &[Module] = &[
         ],
     ),
     driver("src/outbound", &["futures_util", "reqwest", "tokio"], &[PKI, QUOTA, THREADS, "src/config"]),
-    // What programs do with messages over HTTP.
+    // Clients inside the node.
     driver(
-        "src/messages",
+        "src/local",
         &["parking_lot", "tokio"],
         &[
             QUOTA,
@@ -376,12 +376,11 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "broker/src",
             "broker/src/core",
-            "src/client",
         ],
     ),
-    pure("src/features/push/place", &[], &[IDS, TOPICS]),
+    pure("src/features/push/placement", &[], &[IDS, TOPICS]),
     pure("src/features/push/backlog", &[], &[BACKOFF, CLOCK, "src/features/hooks/queue"]),
-    pure("src/features/push/letters", &["base64"], &[CLOCK, CODEC, "src/features/hooks/batch"]),
+    pure("src/features/push/encode", &["base64"], &[CLOCK, CODEC, "src/features/hooks/batch"]),
     driver(
         "src/features/push",
         &["futures_util", "parking_lot", "tokio"],
@@ -399,9 +398,9 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "src/features/hooks",
             "src/features/push/backlog",
-            "src/features/push/letters",
-            "src/features/push/place",
-            "src/messages",
+            "src/features/push/encode",
+            "src/features/push/placement",
+            "src/local",
             "src/outbound",
         ],
     ),
@@ -423,7 +422,22 @@ pub const MODULES: &[Module] = &[
     ),
     // Azure Web PubSub.
     pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[]),
-    pure("src/features/hubs/marks", &["serde_json"], &[CODEC, WEBPUBSUB]),
+    pure("src/features/hubs/properties", &["serde_json"], &[CODEC, WEBPUBSUB]),
+    // Of tungstenite and `outbound`, it uses only the types of frames and of answers.
+    pure(
+        "src/features/hubs/session",
+        &["serde_json", "tokio_tungstenite"],
+        &[
+            CLOCK,
+            IDS,
+            TOPICS,
+            CODEC,
+            WEBPUBSUB,
+            "broker/src/mqtt/session",
+            "src/features/hubs/properties",
+            "src/outbound",
+        ],
+    ),
     driver(
         "src/features/hubs",
         &[
@@ -457,8 +471,9 @@ pub const MODULES: &[Module] = &[
             "broker/src/core",
             "src/auth",
             "src/features/hooks",
-            "src/features/hubs/marks",
-            "src/messages",
+            "src/features/hubs/properties",
+            "src/features/hubs/session",
+            "src/local",
             "src/outbound",
             "src/read_buffer",
         ],
@@ -503,7 +518,7 @@ pub const MODULES: &[Module] = &[
             TOPICS,
             "broker/src",
             "broker/src/core",
-            "src/messages",
+            "src/local",
         ],
     ),
     driver(
@@ -526,7 +541,7 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "broker/src",
             "broker/src/core",
-            "src/messages",
+            "src/local",
         ],
     ),
     driver(
@@ -587,7 +602,7 @@ pub const MODULES: &[Module] = &[
             "src/features/context",
             "src/features/hubs",
             "src/listeners",
-            "src/messages",
+            "src/local",
             "src/telemetry",
         ],
     ),
@@ -630,7 +645,7 @@ pub const MODULES: &[Module] = &[
             "src/admission",
             "src/features/context",
             "src/features/push",
-            "src/messages",
+            "src/local",
             "src/outbound",
             "src/telemetry",
         ],
@@ -646,7 +661,7 @@ pub const MODULES: &[Module] = &[
             "src/features/ingest",
             "src/features/push/feature",
             "src/listeners",
-            "src/messages",
+            "src/local",
             "src/telemetry",
         ],
     ),
@@ -789,7 +804,7 @@ pub const MODULES: &[Module] = &[
             "src/housekeeping",
             "src/lifecycle",
             "src/listeners",
-            "src/messages",
+            "src/local",
             "src/metrics",
             "src/outbound",
             "src/peers",

@@ -5,7 +5,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, SessionGrant};
 use rookery_cluster::ids::{Epoch, Nonce};
 
-use super::clients::{Client, Clients, Durable, Importing};
+use super::clients::{Client, Clients, Credentials, Durable, Importing};
 use super::read::Fault;
 use super::tenants::{of_session, of_will};
 use super::{Admitted, ConnKey, Core, Effect, View};
@@ -27,6 +27,7 @@ impl Core {
     /// Handles the first packet of a connection.
     pub(super) fn on_greeting(
         &mut self,
+        now: Moment,
         key: ConnKey,
         first: u8,
         body: &[u8],
@@ -49,7 +50,8 @@ impl Core {
             return Err(Fault::Refuse(ending, connect.version));
         }
         match self.clients.authenticate(key, *connect) {
-            Some(request) => out.push(Effect::Authenticate { conn: key, request: Box::new(request) }),
+            Some(Credentials::Unchecked(request)) => out.push(Effect::Authenticate { conn: key, request }),
+            Some(Credentials::Checked(admitted)) => self.on_authenticated(now, key, Ok(*admitted), out),
             None => self.stats.impossible("a connect of no connection"),
         }
         Ok(())

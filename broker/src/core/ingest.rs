@@ -39,7 +39,7 @@ impl IngestBatch {
 pub enum Logged {
     /// It is on the disk.
     Synced,
-    /// It is on the disk, and the log is full until [`Input::IngestRoom`](super::Input::IngestRoom).
+    /// It is on the disk, and the log is full until [`Input::IngestReady`](super::Input::IngestReady).
     Full,
     /// It may not be on the disk: the ingest was deleted, or the node stops.
     Closed,

@@ -39,8 +39,8 @@ pub enum Input<'a> {
     /// `from` accepted this worker's batches up to `through`.
     Accepted { from: Holder, through: u64 },
     /// There is credit again on the route to `to`.
-    Room { to: Holder },
-    /// There was no credit for a batch. The core keeps it until `Room`.
+    Credit { to: Holder },
+    /// There was no credit for a batch. The core keeps it until `Credit`.
     NoCredit { to: Holder, batch: Batch },
     /// The batches for `to` after `through` never left this node. Comes before `Expired`. Without this input, any batch
     /// may have arrived.
@@ -95,7 +95,7 @@ pub enum Input<'a> {
     /// The answer to [`Effect::Ingest`].
     Ingested { ingest: IngestId, token: u64, logged: Logged },
     /// The log of this ingest is not full any more.
-    IngestRoom(IngestId),
+    IngestReady(IngestId),
     /// A program publishes a message without a connection. Answered by [`Effect::Published`].
     Publish { ticket: u64, publish: ProgramPublish },
     /// Delivers a PUBLISH of MQTT 5 to the named clients only, each with at most its QoS. They need no subscription.

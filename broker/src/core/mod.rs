@@ -87,7 +87,7 @@ pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
 pub use self::tenants::{Counts, Figures, Limited, MemoryBudget, MemoryLimit, Quota, Tally, Usage};
 use self::trace::Traces;
-pub use self::view::{Admitted, AuthRequest, Certificate, Transport, Unkept, View};
+pub use self::view::{Admitted, AuthRequest, Certificate, Principal, Transport, Unkept, View};
 use self::will::Wills;
 pub use crate::mqtt::codec::QoS;
 use crate::mqtt::codec::ReasonCode;
@@ -193,6 +193,19 @@ impl Core {
         self.clients.open(now, from, server_name, transport)
     }
 
+    /// Takes over a connection from inside the node, whose client is `admitted` already.
+    pub fn open_local(
+        &mut self,
+        now: Moment,
+        from: SocketAddr,
+        transport: Transport,
+        admitted: Box<Admitted>,
+    ) -> ConnKey {
+        let key = self.open(now, from, None, transport);
+        self.clients.set_local(key, admitted);
+        key
+    }
+
     /// The client showed these certificates (DER) in the TLS handshake, its own one first.
     pub fn certified(&mut self, conn: ConnKey, certificates: Arc<[Bytes]>) {
         self.clients.certified(conn, certificates);
@@ -218,7 +231,7 @@ impl Core {
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),
             Input::Accepted { from, through } => self.on_accepted(from, through),
-            Input::Room { to } => self.on_credit(now, to, out),
+            Input::Credit { to } => self.on_credit(now, to, out),
             Input::NoCredit { to, batch } => self.on_no_credit(now, to, batch),
             Input::Sent { to, through } => self.routes.only_sent(to, through),
             Input::Expired { holder } => {
@@ -245,7 +258,7 @@ impl Core {
             Input::Events(batch) => self.on_events(now, batch, view, out),
             Input::Hooked(verdicts) => self.on_hooked(now, verdicts, out),
             Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),
-            Input::IngestRoom(ingest) => self.on_ingest_room(ingest),
+            Input::IngestReady(ingest) => self.on_ingest_room(ingest),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
             Input::Address { broker, to, packet } => self.on_address(now, broker, to, packet),
             Input::RetainedInStep => self.on_retained_in_step(),

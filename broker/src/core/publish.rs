@@ -61,7 +61,7 @@ impl Core {
             self.stats.impossible("a publish of a client that is not served");
             return Ok(Taken::Yes);
         };
-        let ingest = client.admitted().ingest;
+        let ingest = client.admitted().ingest();
         if let Some(ingest) = ingest
             && !self.ingests.has_room(ingest)
         {

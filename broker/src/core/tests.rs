@@ -153,7 +153,8 @@ impl World {
             broker: B,
             client: client.into(),
             jti: format!("jti-{client}").into(),
-            kid: "k".into(),
+            subject: None,
+            principal: Principal::Token("k".into()),
             expires: None,
             acl: Arc::new(
                 Acl::new(&["#".into()], &["#", "$SYS/#", "$events/#", "$dropped/#"].map(String::from), client)
@@ -161,7 +162,6 @@ impl World {
             ),
             settings: Arc::new(Settings::default()),
             certificate: None,
-            ingest: None,
         }
     }
 
@@ -341,7 +341,7 @@ fn r10_a_full_destination_pauses_only_who_fills_it() {
     w.publish(q, "other", None);
     assert!(!w.core.wants_read(p));
     assert!(w.core.wants_read(q));
-    let mut sent = batches(&w.step(Input::Room { to }));
+    let mut sent = batches(&w.step(Input::Credit { to }));
     assert!(w.core.wants_read(p));
     assert_eq!(sent[0], (1, 1));
     while w.core.has_batches() {
@@ -367,7 +367,7 @@ fn r19_a_flooding_broker_pauses_its_own_publishers_and_delays_nobody_else() {
     w.fill(p, "r");
     w.publish(q, "r", Some(1));
     assert!(w.core.wants_read(q), "its broker has used nothing of its share");
-    let effects = w.step(Input::Room { to });
+    let effects = w.step(Input::Credit { to });
     let carries = |e: &Effect| matches!(e, Effect::Send { batch, .. } if batch.runs.iter().any(|r| r.broker == other));
     assert!(carries(&effects[1]), "the first batch that is made has something of both");
     assert_eq!(w.sent(q, Version::V5), []);
@@ -445,7 +445,7 @@ fn what_came_while_paused_is_performed_in_order_afterwards() {
     w.publish(p, "late/1", None);
     w.publish(p, "late/2", None);
     assert_eq!(w.sent(a, Version::V5).len(), 0);
-    w.step(Input::Room { to });
+    w.step(Input::Credit { to });
     let topics: Vec<_> = w
         .sent(a, Version::V5)
         .into_iter()
@@ -720,7 +720,7 @@ fn a_paused_publisher_is_not_taken_for_silent() {
     w.now = w.now + Duration::from_secs(3);
     w.step(Input::Tick);
     assert!(!w.core.closing(conn));
-    w.step(Input::Room { to });
+    w.step(Input::Credit { to });
     w.step(Input::Tick);
     assert!(!w.core.closing(conn));
 }

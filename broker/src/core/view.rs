@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId};
+use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
 use rookery_cluster::retained::RetainedFull;
 use rookery_cluster::topics::Acl;
 
@@ -20,11 +20,11 @@ pub enum Transport {
     Tcp,
     /// MQTT over TLS.
     Tls,
-    /// MQTT over WebSocket.
+    /// WebSocket.
     Ws,
-    /// MQTT over WebSocket over TLS.
+    /// WebSocket over TLS.
     Wss,
-    /// HTTP: the node itself speaks MQTT for the client.
+    /// HTTP requests: those of a program, or those of a push subscription.
     Http,
 }
 
@@ -50,7 +50,7 @@ pub trait View {
     /// The addresses of other nodes for `transport`, separated by spaces, as Server Reference has them (MQTT 5 §4.11). `None`
     /// if there are no others.
     fn elsewhere(&self, transport: Transport) -> Option<String>;
-    /// Checks that an admitted client may stay: that its broker, its token and the token's signing key are still valid.
+    /// Checks that an admitted client may stay: that its broker exists, and that its principal is still valid.
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
@@ -91,12 +91,14 @@ impl std::fmt::Debug for AuthRequest {
 pub struct Admitted {
     /// The broker.
     pub broker: BrokerId,
-    /// The client, from the token.
+    /// The client ID of its connection.
     pub client: ClientId,
-    /// The token's identifier.
+    /// The client ID in its credential, if the connection has another one because it serves an HTTP request.
+    pub subject: Option<ClientId>,
+    /// What it was admitted with.
+    pub principal: Principal,
+    /// The ID by which its credential can be revoked; empty if it has none.
     pub jti: Arc<str>,
-    /// The key that signed it.
-    pub kid: Arc<str>,
     /// When the first of the client's credentials ends.
     pub expires: Option<UnixMillis>,
     /// The topics that the token allows.
@@ -105,8 +107,48 @@ pub struct Admitted {
     pub settings: Arc<Settings>,
     /// The client's certificate, if the broker wants one.
     pub certificate: Option<Arc<Certificate>>,
-    /// The ingest whose key the client has shown. Its log gets the client's messages.
-    pub ingest: Option<IngestId>,
+}
+
+impl Admitted {
+    /// A client that may use all topics, and has no credential that expires or can be revoked by its ID.
+    pub fn new(broker: BrokerId, client: ClientId, principal: Principal, settings: Arc<Settings>) -> Self {
+        let (jti, acl) = (Arc::default(), Arc::new(Acl::all()));
+        Self { broker, client, subject: None, principal, jti, expires: None, acl, settings, certificate: None }
+    }
+
+    /// The ingest whose log gets the client's messages.
+    pub fn ingest(&self) -> Option<IngestId> {
+        if let Principal::Ingest(ingest) = self.principal { Some(ingest) } else { None }
+    }
+}
+
+/// What a client was admitted with. Its connection ends when that is gone (P2). It is neither stored nor sent to other
+/// nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// A token that the broker's key with this ID has signed.
+    Token(Arc<str>),
+    /// A password whose hash the cluster stores.
+    Password,
+    /// Only a certificate.
+    Certificate,
+    /// A token of another issuer, or the answer of a login server.
+    Login {
+        /// The version of the broker's login rules.
+        rules: LogIndex,
+        /// The fingerprint of the issuer's key; `None` for a login server.
+        key: Option<u64>,
+    },
+    /// An API token, which an HTTP request has shown.
+    ApiToken(TokenId),
+    /// A token that the hub's access key with this ID has signed; `None`: the client is anonymous.
+    Hub(Option<u64>),
+    /// A push subscription. It has no credential.
+    Push,
+    /// A key of this ingest.
+    Ingest(IngestId),
+    /// Nothing: the session came from a disk or from another node, and its client has not connected here.
+    Absent,
 }
 
 /// What must stay true about the certificate of a client.

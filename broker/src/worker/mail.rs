@@ -12,6 +12,7 @@ use super::{Shared, spawn};
 use crate::core::{Input, Via, origin};
 use crate::mailbox::{Mail, Stop};
 use crate::serve;
+use crate::transport::Incoming;
 
 /// Handles all messages of one turn. Returns the last [`Stop`], if the worker must stop.
 pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
@@ -33,6 +34,10 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
                     shared.core.borrow_mut().certified(key, certificates);
                 }
                 spawn(serve::serve(shared.clone(), key, incoming));
+            }
+            Mail::AdoptLocal { stream, from, transport, admitted } => {
+                let key = shared.core.borrow_mut().open_local(shared.config.clock.now(), from, transport, admitted);
+                spawn(serve::serve(shared.clone(), key, Box::new(Incoming::Local(stream))));
             }
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
             Mail::Local(batch) => {
@@ -61,7 +66,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Retained { conn, broker, filter, page } => shared.on_retained(conn, broker, &filter, page),
             Mail::Hooked(verdicts) => shared.step(Input::Hooked(verdicts)),
             Mail::Ingested { ingest, token, logged } => shared.step(Input::Ingested { ingest, token, logged }),
-            Mail::IngestRoom(ingest) => shared.step(Input::IngestRoom(ingest)),
+            Mail::IngestReady(ingest) => shared.step(Input::IngestReady(ingest)),
             Mail::Publish { publish, answer } => shared.publish(publish, answer),
             Mail::Address { broker, to, packet } => shared.step(Input::Address { broker, to: &to, packet: &packet }),
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
@@ -89,7 +94,7 @@ fn on_cluster(shared: &Shared, event: ClusterEvent) {
         ClusterEvent::Accepted { peer, through } => {
             shared.step(Input::Accepted { from: Holder::Peer(peer), through });
         }
-        ClusterEvent::Credit { peer } => shared.step(Input::Room { to: Holder::Peer(peer) }),
+        ClusterEvent::Credit { peer } => shared.step(Input::Credit { to: Holder::Peer(peer) }),
         ClusterEvent::PeerExpired { peer, sent } => {
             let holder = Holder::Peer(peer.node);
             shared.step(Input::Sent { to: holder, through: sent });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_broker::core::{
-    Admitted, ConnKey, Core, Effect, Fetched, Input, Retaining, Settings, Transport, Unkept, View,
+    Admitted, ConnKey, Core, Effect, Fetched, Input, Principal, Retaining, Settings, Transport, Unkept, View,
 };
 use rookery_broker::mqtt::codec::{
     Connect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version, decode, encode,
@@ -341,12 +341,12 @@ fn admitted(client: &str) -> Admitted {
         broker: BROKER,
         client: client.into(),
         jti: format!("jti-{client}").into(),
-        kid: "k".into(),
+        subject: None,
+        principal: Principal::Token("k".into()),
         expires: None,
         acl: Arc::new(Acl::all()),
         // A limit above the number of connections, so that subscribers are counted but none is refused.
         settings: Arc::new(Settings { subscribers_per_filter: 1000, ..Settings::default() }),
         certificate: None,
-        ingest: None,
     }
 }

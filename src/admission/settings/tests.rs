@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Settings, Transport, View};
+use rookery_broker::core::{Admitted, ConnKey, Core, Effect, Input, Principal, Settings, Transport, View};
 use rookery_broker::mqtt::codec::{
     Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Sender, Subscribe, SubscribeFilter,
     Version, decode, encode, split,
@@ -145,12 +145,12 @@ impl World {
             broker: B,
             client: client.into(),
             jti: "j".into(),
-            kid: "k".into(),
+            subject: None,
+            principal: Principal::Token("k".into()),
             expires: None,
             acl: Arc::new(self.acl.clone()),
             settings: Arc::new(settings(&self.limits)),
             certificate: None,
-            ingest: None,
         };
         self.step(Input::Authenticated { conn, result: Ok(admitted) })
     }

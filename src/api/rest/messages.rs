@@ -40,7 +40,7 @@ use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::connections::Connection;
 use crate::api::service::{Barred, Call, Service, Shown};
 use crate::auth::Denied;
-use crate::messages::Refused;
+use crate::local::Refused;
 
 /// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

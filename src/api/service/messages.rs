@@ -14,7 +14,7 @@ use crate::api::error::{ApiError, ApiErrorKind};
 use crate::api::refused::Why;
 use crate::api::rights::permit_messages;
 use crate::auth::{Denied, is_ingest_key, looks_like_api_token};
-use crate::messages::Messages;
+use crate::local::Local;
 
 /// What a request shows, and where.
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ impl From<ApiError> for Barred {
 
 impl Service {
     /// Publishes and subscribes.
-    pub fn messages(&self) -> &Messages {
+    pub fn messages(&self) -> &Local {
         &self.0.messages
     }
 
@@ -76,7 +76,7 @@ impl Service {
             certificates: None,
             from: SocketAddr::new(address, 0),
         };
-        self.0.messages.gate().admit(request).await.map_err(Barred::Client)
+        self.0.messages.node().admit(request).await.map_err(Barred::Client)
     }
 
     async fn admit_program(&self, call: Call<'_>, shown: Shown<'_>) -> Result<Admitted, ApiError> {
@@ -106,7 +106,7 @@ impl Service {
                 "only an API token or a client's credential can publish and subscribe",
             )
         })?;
-        self.0.messages.gate().admit_program(broker, &token).ok_or_else(super::broker_gone)
+        self.0.messages.node().admit_program(broker, &token).ok_or_else(super::broker_gone)
     }
 
     /// The host name of a broker. If it does not exist, neither does the name.

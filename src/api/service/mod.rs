@@ -53,7 +53,7 @@ use super::refused::{Refused, Why};
 use super::reply::Reply;
 use super::uses::Uses;
 use crate::auth::Sealer;
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::outbound::Outbound;
 use audit::{Refusals, Trail};
 
@@ -87,7 +87,7 @@ pub struct Tools {
     /// Where clients connect.
     pub endpoint: BrokerEndpoint,
     /// Publishes and subscribes for HTTP requests.
-    pub messages: Messages,
+    pub messages: Local,
     /// Sends requests to URLs of tenants.
     pub outbound: Arc<Outbound>,
 }

@@ -11,7 +11,7 @@ use tonic::transport::Certificate;
 use super::port::{closed, node_tls};
 use super::*;
 use crate::api::serve_monitoring;
-use crate::messages::fake::SECRET;
+use crate::local::testing::SECRET;
 
 /// Nothing ends by itself within a test.
 const PATIENT: Bounds = Bounds { protected: Duration::ZERO, handshake: HOUR, first_call: HOUR, ..BOUNDS };

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::rest::respond;
 use crate::client::message;
-use crate::messages::fake::SECRET;
+use crate::local::testing::SECRET;
 
 const LONG: &str = "/client/v4/accounts/00000000000000000000000000000001/pubsub/namespaces/demo/brokers/hello";
 

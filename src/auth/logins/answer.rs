@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_cluster::clock::UnixMillis;
 use serde_json::{Value, json};
 
-use super::{LoginRequest, client_id, kid, rights, time};
+use super::{LoginRequest, client_id, rights, time};
 use crate::auth::admits::{Denied, Verified};
 use crate::auth::revoking::id_of;
 
@@ -46,7 +46,7 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
             broker: asked.broker,
             client_id: client.into(),
             jti: id(asked, client).into(),
-            kid: kid(asked.login.since, None).as_str().into(),
+            principal: asked.principal(None),
             expires,
             acl: Arc::new(rights(topics, &asked.login.rules, client)?),
         })

@@ -10,7 +10,7 @@ use rookery_cluster::metadata::{LoginFrom, LoginKey, State, TokenRules};
 use serde_json::{Map, Value};
 
 use super::keys::{has_name, verifies};
-use super::{LoginRequest, client_id, kid, rights, time};
+use super::{LoginRequest, client_id, rights, time};
 use crate::auth::admits::{Denied, Verified};
 use crate::auth::jwt::sha256;
 use crate::auth::revoking::id_of;
@@ -58,7 +58,7 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
         broker: asked.broker,
         client_id: client.into(),
         jti: id(asked.broker, asked.password, moment("iat")?).into(),
-        kid: kid(asked.login.since, Some(key)).as_str().into(),
+        principal: asked.principal(Some(key)),
         expires: moment("exp")?,
         acl: Arc::new(rights(claims.get(&rules.topics_claim), &asked.login.rules, client)?),
     })

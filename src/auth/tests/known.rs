@@ -52,7 +52,7 @@ fn what_can_change_about_a_known_token_is_asked_each_time() {
     world.apply(CommandBody::Unrevoke { broker: A, jtis: vec![revoked.jti] });
     assert!(recognise(&world, None, &revoked.token, NOW).is_some());
 
-    let kid = world.verify(None, &resigned.token).unwrap().kid;
+    let kid = world.active_key(B).kid;
     let next = generate_key(&world.sealer, &world.rng);
     world.apply(CommandBody::RotateKeys { broker: B, next });
     world.apply(CommandBody::RemoveKey { broker: B, kid });

@@ -157,21 +157,18 @@ fn a_login_ends_with_its_key_and_its_rules_and_can_be_revoked() {
     let memory = LoginMemory::default();
     memory.remember(&world.asked("", &token), Ok(known.clone()), None);
     let recall = |world: &World| memory.recall(&world.state, &world.asked("", &token), NOW);
-    let over_http = |world: &World| {
-        let kid = credential_kid(known.kid.as_str(), "dev-7");
-        visitor_still_valid(&world.state, A, (kid.as_str(), &*known.jti), known.expires, NOW)
-    };
+    let over_http = |world: &World| still_admits(&world.state, &over_http(&known), NOW);
     let set_keys = |keys: &[LoginKey]| {
         let (url, keys) = (url.clone().unwrap(), keys.to_vec());
         CommandBody::Outside(OutsideChange::SetLoginKeys { broker: A, url, keys })
     };
     world.apply(set_keys(&keys.keys[..2]));
     assert_eq!(known.still_admitted(&world.state, NOW), Ok(()), "another key is gone");
-    assert_eq!((recall(&world), over_http(&world)), (Some(Ok(known.clone())), Some(Ok(()))));
+    assert_eq!((recall(&world), over_http(&world)), (Some(Ok(known.clone())), Ok(())));
     world.apply(set_keys(&keys.keys[1..]));
     assert_eq!(known.still_admitted(&world.state, NOW), Err(Denied::UnknownKey));
     assert_eq!(recall(&world), None, "the token is checked again");
-    assert_eq!(over_http(&world), Some(Err(Denied::UnknownKey)));
+    assert_eq!(over_http(&world), Err(Denied::UnknownKey));
     world.apply(set_keys(&[]));
     assert_eq!(world.check_token("", &token), Err(Denied::UnknownLoginKey), "the issuer has withdrawn its last key");
     world.apply(set_keys(&keys.keys));
@@ -182,6 +179,7 @@ fn a_login_ends_with_its_key_and_its_rules_and_can_be_revoked() {
     let client = Revoked::Client("dev-7".into()).entries(&world.state, A, NOW);
     world.apply(CommandBody::Revoke { broker: A, jtis: client.clone() });
     assert_eq!(known.still_admitted(&world.state, NOW), Err(Denied::Revoked));
+    assert_eq!(over_http(&world), Err(Denied::Revoked), "the connection has another client ID");
     let later = issuer.sign(json!({"alg": "EdDSA"}), &with("iat", json!(after(2 * 3600).0 / 1000)));
     assert!(world.check_token("", &later).is_ok(), "a token from after the revocation");
     world.apply(CommandBody::Unrevoke { broker: A, jtis: client });

@@ -7,6 +7,7 @@ mod tokens;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rookery_broker::core::{Admitted, Principal};
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId};
 use rookery_cluster::metadata::{
@@ -16,6 +17,7 @@ use rookery_cluster::metadata::{
 use rookery_cluster::rng::Rng;
 
 use super::*;
+use crate::admission::still_admits;
 
 /// Different bytes at each call, and the same ones in each run.
 #[derive(Default)]
@@ -111,4 +113,28 @@ impl World {
 
 fn after(seconds: u64) -> UnixMillis {
     UnixMillis(NOW.0 + seconds * 1000)
+}
+
+/// The connection that serves an HTTP request with this credential.
+fn over_http(verified: &Verified) -> Admitted {
+    let Verified { broker, client_id, jti, principal, expires, .. } = verified.clone();
+    Admitted {
+        subject: Some(client_id),
+        jti,
+        expires,
+        ..Admitted::new(broker, "other".into(), principal, <_>::default())
+    }
+}
+
+#[test]
+fn a_connection_ends_with_its_principal() {
+    let mut world = World::new();
+    let token = world.verify(None, &world.one(A, None).token).unwrap();
+    let of = |principal| Admitted::new(A, "c".into(), principal, <_>::default());
+    let (api_token, hub) = (Principal::ApiToken(rookery_cluster::ids::TokenId(7)), Principal::Hub(Some(1)));
+    let all = [over_http(&token), of(Principal::Push), of(api_token), of(hub), of(Principal::Certificate)];
+    let check = |world: &World| all.each_ref().map(|admitted| still_admits(&world.state, admitted, NOW).err());
+    assert_eq!(check(&world), [None, None, Some(Denied::Revoked), Some(Denied::NoBroker), Some(Denied::UnknownKey)]);
+    world.apply(CommandBody::DeleteBroker { id: A });
+    assert_eq!(check(&world), [const { Some(Denied::NoBroker) }; 5]);
 }

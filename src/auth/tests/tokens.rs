@@ -53,7 +53,7 @@ fn a_token_has_the_documented_shape() {
         broker: A,
         client_id: credential.client_id.as_str().into(),
         jti: credential.jti.as_str().into(),
-        kid,
+        principal: Principal::Token(kid.0),
         expires: Some(UnixMillis(exp * 1000)),
         acl: Acl::all().into(),
     };

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
-use rookery_broker::core::{Admitted, Settings};
+use rookery_broker::core::{Admitted, Principal, Settings};
 use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_cluster::metadata::{Hub, State};
 use rookery_cluster::topics::Acl;
@@ -11,7 +11,7 @@ use rookery_webpubsub::token::{BadToken, Claims, Key, Signed};
 use rookery_webpubsub::url::host_of;
 
 use super::Hubs;
-use crate::auth::{access_key, hub_kid};
+use crate::auth::access_key;
 
 /// What workers allow the tasks of hubs. The tasks check roles themselves, because these may change.
 static TOPICS: LazyLock<Arc<Acl>> = LazyLock::new(|| {
@@ -121,17 +121,8 @@ impl Hubs {
         let (state, broker) = (self.state(), pass.hub.broker);
         let mut settings = (self.parts.settings)(&state, state.broker(broker)?);
         adapt(&mut settings);
-        Some(Admitted {
-            broker,
-            client: id.into(),
-            jti: "".into(),
-            kid: hub_kid(pass.key).into(),
-            // As in Azure, a connection outlives its token.
-            expires: None,
-            acl: TOPICS.clone(),
-            settings: Arc::new(settings),
-            certificate: None,
-            ingest: None,
-        })
+        // As in Azure, a connection outlives its token.
+        let admitted = Admitted::new(broker, id.into(), Principal::Hub(pass.key), Arc::new(settings));
+        Some(Admitted { acl: TOPICS.clone(), ..admitted })
     }
 }

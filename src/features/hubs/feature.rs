@@ -15,7 +15,7 @@ use super::{AskHook, Counter, Hubs, Parts, Peers};
 use crate::admission::settings_of;
 use crate::features::context::Context;
 use crate::listeners::{Visit, Visits};
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::telemetry::Page;
 
 /// The hubs of this node.
@@ -37,7 +37,7 @@ impl HubsFeature {
     }
 
     /// Starts the hubs, which end with `tasks`. Returns what takes connections from the listeners.
-    pub fn start(&self, tasks: &mut JoinSet<()>, messages: Messages, ask_hook: AskHook) -> Visits {
+    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ask_hook: AskHook) -> Visits {
         let context = &self.context;
         // As many as there are workers, since each message passes both.
         let threads = Threads::on_demand("hubs", context.config.node.workers.max(1));
@@ -45,7 +45,7 @@ impl HubsFeature {
             node: context.node,
             state: context.metadata.watch(),
             settings: settings_of,
-            messages,
+            local,
             budgets: context.budgets.clone(),
             peers: Box::new(context.handover.clone()),
             ask_hook,

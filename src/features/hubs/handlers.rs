@@ -19,7 +19,7 @@ use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::url;
 use tokio::time::{sleep, timeout};
 
-use super::members::{Member, Seat};
+use super::members::{Member, Membership};
 use super::records::Counter;
 use super::{Hubs, endpoint};
 use crate::features::hooks::signed::DEADLINE;
@@ -27,11 +27,11 @@ use crate::outbound::{Method, OutboundError, Request, Response};
 
 /// Requests to handlers at a time. A hub is a broker.
 const REQUESTS: Limits = Limits { node: 1024, account: 512, broker: 64, ..Limits::NONE };
-/// Places for the events that are on their way or wait. An event that finds none fails.
-const PLACES: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
-/// Each event takes one place, and another for so many bytes of its body.
-const PLACE_BYTES: usize = 16 << 10;
-/// So much of the body of an event is covered by the limit of places, bytes.
+/// Slots for the events that are on their way or wait. An event that finds none fails.
+const SLOTS: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
+/// Each event takes one slot, and another for so many bytes of its body.
+const SLOT_BYTES: usize = 16 << 10;
+/// So much of the body of an event is covered by the limit of slots, bytes.
 const SMALL_BYTES: usize = 1 << 10;
 /// Time limit of one request.
 const ATTEMPT: Duration = Duration::from_secs(30);
@@ -72,20 +72,16 @@ impl Failure {
     }
 }
 
-pub(super) fn is_success(response: &Response) -> bool {
-    (200..300).contains(&response.status)
-}
-
 /// What this node knows of the handlers of each hub.
 pub(super) struct Handlers {
     hubs: Mutex<BTreeMap<BrokerId, Arc<OfHub>>>,
-    places: Quota,
+    slots: Quota,
     requests: Quota,
 }
 
 impl Default for Handlers {
     fn default() -> Self {
-        Self { hubs: Mutex::default(), places: Quota::new(PLACES), requests: Quota::new(REQUESTS) }
+        Self { hubs: Mutex::default(), slots: Quota::new(SLOTS), requests: Quota::new(REQUESTS) }
     }
 }
 
@@ -109,18 +105,18 @@ impl Handlers {
         })
     }
 
-    /// Takes the places and the memory for an event whose body has so many `bytes`, if the hub has both.
+    /// Takes the slots and the memory for an event whose body has so many `bytes`, if the hub has both.
     fn admit(&self, hub: &OfHub, bytes: usize) -> Option<(Permit, Hold)> {
-        let places = self.places.try_take(hub.holder, (1 + bytes / PLACE_BYTES) as u64).ok()?;
+        let slots = self.slots.try_take(hub.holder, (1 + bytes / SLOT_BYTES) as u64).ok()?;
         let mut memory = hub.charge.hold();
         memory.resize(bytes.saturating_sub(SMALL_BYTES)).ok()?;
-        Some((places, memory))
+        Some((slots, memory))
     }
 }
 
 /// An event and the quota and memory reserved for it. If there was no room, the event has lost its body, and fails
 /// instead of being sent.
-pub(super) struct Placed(Event, Option<(Permit, Hold)>);
+pub(super) struct Reserved(Event, Option<(Permit, Hold)>);
 
 /// The handler that gets an event.
 fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
@@ -129,11 +125,11 @@ fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
 
 impl Hubs {
     /// Counts an event for its hub. It may outlive its connection, so the limits of connections do not bound it.
-    pub(super) fn place(&self, broker: BrokerId, event: Event) -> Placed {
+    pub(super) fn reserve(&self, broker: BrokerId, event: Event) -> Reserved {
         let hub = self.handlers.of(&self.state(), &self.parts.budgets, broker);
         match self.handlers.admit(&hub, event.body.len()) {
-            None => Placed(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
-            taken => Placed(event, taken),
+            None => Reserved(Event { body: Bytes::new(), headers: Vec::new(), ..event }, None),
+            taken => Reserved(event, taken),
         }
     }
 
@@ -143,7 +139,7 @@ impl Hubs {
         broker: BrokerId,
         source: &Source,
         profile: &Mutex<Profile>,
-        Placed(event, places): Placed,
+        Reserved(event, slots): Reserved,
     ) -> Answer {
         let state = self.state();
         let hub = state.hub(broker).ok_or(Failure::NoHandler)?.clone();
@@ -161,14 +157,14 @@ impl Hubs {
         };
         let url = events::handler_url(template, &hub.name, &event.name);
         let deliver = async {
-            let _places = places.ok_or(Failure::Full)?;
+            let _slots = slots.ok_or(Failure::Full)?;
             self.post(&limits, (&hub, template, origin), request(url, Method::POST, headers, event.body, ATTEMPT)).await
         };
         let late = |_| Err(Failure::Silent(format!("has not answered within {} s", IN_ALL.as_secs())));
         let answer = timeout(IN_ALL, deliver).await.unwrap_or_else(late);
         self.records.count(Counter::Events, outcome(&answer));
         match &answer {
-            Ok(response) if is_success(response) && (is_connect || event.is_user) => {
+            Ok(response) if response.is_success() && (is_connect || event.is_user) => {
                 response.header(STATE_HEADER).into_iter().for_each(|new| profile.lock().state = Some(new.to_owned()));
             }
             Ok(_) => {}
@@ -179,7 +175,7 @@ impl Hubs {
 
     /// Sends the `disconnected` event of a connection that has no task, and does not wait.
     pub(super) fn farewell(self: &Arc<Self>, broker: BrokerId, source: Source, profile: Profile, reason: &str) {
-        let (hubs, event) = (self.clone(), self.place(broker, Event::disconnected(reason, None)));
+        let (hubs, event) = (self.clone(), self.reserve(broker, Event::disconnected(reason, None)));
         self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event).await) });
     }
 
@@ -225,11 +221,11 @@ impl Hubs {
         }
         let had_agreed = matches!(*known, Some((_, Ok(()))));
         let (lasts, verdict) = match answer {
-            Ok(response) if is_success(&response) && events::allows(&response.headers, origin) => (CONSENT, Ok(())),
+            Ok(response) if response.is_success() && events::allows(&response.headers, origin) => (CONSENT, Ok(())),
             // A handler that is away for a moment has not changed its mind, and its events are retried.
             Ok(response) if had_agreed && events::is_temporary(response.status) => (NO_CONSENT, Ok(())),
             Err(_) if had_agreed => (NO_CONSENT, Ok(())),
-            Ok(response) if is_success(&response) => {
+            Ok(response) if response.is_success() => {
                 (NO_CONSENT, Err(format!("its WebHook-Allowed-Origin has neither * nor {origin}")))
             }
             Ok(response) => (NO_CONSENT, Err(format!("it answered the validation with status {}", response.status))),
@@ -247,7 +243,7 @@ fn request(url: String, method: Method, headers: Pairs, body: Bytes, timeout: Du
 
 fn outcome(answer: &Answer) -> &'static str {
     match answer {
-        Ok(response) if is_success(response) => "answered",
+        Ok(response) if response.is_success() => "answered",
         Ok(_) => "status",
         Err(Failure::Full) => "full",
         Err(Failure::NoConsent(_)) => "not_validated",
@@ -258,22 +254,27 @@ fn outcome(answer: &Answer) -> &'static str {
 /// The events of one connection. They are sent one after another.
 pub(super) struct Events {
     of: Arc<(Arc<Hubs>, Arc<Member>, Source)>,
-    queue: VecDeque<Placed>,
+    queue: VecDeque<Reserved>,
     /// The event that is on its way, with whether it is a user event.
     sending: Option<(bool, BoxFuture<'static, Answer>)>,
 }
 
 impl Events {
-    pub fn new(seat: &Seat, source: Source) -> Self {
-        Self { of: Arc::new((seat.hubs.clone(), seat.member.clone(), source)), queue: VecDeque::new(), sending: None }
+    pub fn new(member: &Membership, source: Source) -> Self {
+        Self {
+            of: Arc::new((member.hubs.clone(), member.shared.clone(), source)),
+            queue: VecDeque::new(),
+            sending: None,
+        }
     }
 
     pub fn push(&mut self, event: Event) {
-        self.queue.push_back(self.of.0.place(self.of.1.broker, event));
+        self.queue.push_back(self.of.0.reserve(self.of.1.broker, event));
     }
 
     pub fn has_room(&self) -> bool {
-        self.queue.len() < QUEUED && self.queue.iter().map(|placed| placed.0.body.len()).sum::<usize>() < QUEUED_BYTES
+        self.queue.len() < QUEUED
+            && self.queue.iter().map(|reserved| reserved.0.body.len()).sum::<usize>() < QUEUED_BYTES
     }
 
     /// The answer to the next user event. `None`: all events are sent.

@@ -1,50 +1,34 @@
-//! Admits JSON clients and simple ones, and recovers reliable connections. `talk` serves them.
-
-mod talk;
+//! Admits JSON clients and simple ones, and recovers reliable connections. Runs their tasks.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use hyper::upgrade::OnUpgrade;
-use rookery_broker::core::Admitted;
-use rookery_broker::mqtt::codec::{Connect, QoS, ReasonCode, Version};
+use rookery_broker::core::{Admitted, Transport};
+use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_cluster::ids::is_generated_client_id;
-use rookery_webpubsub::events::Source;
+use rookery_webpubsub::events::{Event, Source};
 use rookery_webpubsub::json::{PLAIN, RELIABLE};
 use rookery_webpubsub::names::{GROUP_RULE, is_group};
 use rookery_webpubsub::reliable::RECOVERY;
 use rookery_webpubsub::rest::Problem;
 use rookery_webpubsub::token::{BadToken, Claims, is_recovery_token, recovery_token};
 use rookery_webpubsub::url::Query;
+use tokio::sync::oneshot;
 use ulid::Ulid;
 
-use self::talk::Talk;
 use super::Hubs;
 use super::admit::Pass;
-use super::link::Link;
-use super::members::{Command, Legacy, Member, Seat, Successor};
+use super::link::{Link, Next};
+use super::members::{Command, Member, Membership, Reply, SessionState, Successor};
 use super::orders::{self, Order};
-use super::pipe::{Opened, Pipe};
-use super::records::Who;
+use super::records::{Counter, Who};
 use super::rest::problem;
-use super::serve::{Arrival, Visitor, Welcome};
-use super::socket::{Socket, WebSocket, code, websocket};
-use crate::messages::Refused;
-
-/// How a client that is no MQTT client speaks.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Dialect {
-    Json,
-    /// With the token for its recovery.
-    Reliable(String),
-    /// Each frame is the user event `message`.
-    Simple,
-    /// Each frame goes to the group.
-    ToGroup {
-        group: String,
-        no_echo: bool,
-    },
-}
+use super::serve::{Arrival, Caller, Welcome};
+use super::session::json::{Dialect, Exit};
+use super::session::{Input, JsonSession, code};
+use super::socket::{Socket, WebSocket, websocket};
+use crate::local::{Client, Refused};
 
 /// Whether a client ID has the form of these connections' IDs: a ULID of the year 9774 or later. No MQTT client may
 /// have it, so none can take such a connection over.
@@ -93,10 +77,10 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
         }
         _ => simple,
     };
-    let (subprotocol, legacy) =
-        (source.subprotocol.clone(), Legacy { profile, key: arrival.pass.key, ..Legacy::default() });
-    let opened = open(hubs, &arrival.pass, &id, arrival.from, &dialect, true).await;
-    let member = start(hubs, opened.map_err(|why| refuse("broker", problem(&why)))?, source, dialect, legacy, None);
+    let (subprotocol, state) =
+        (source.subprotocol.clone(), SessionState { profile, key: arrival.pass.key, ..SessionState::default() });
+    let opened = open(hubs, &arrival.pass, &id, (arrival.from, arrival.transport), &dialect, true).await;
+    let member = start(hubs, opened.map_err(|why| refuse("broker", problem(&why)))?, source, dialect, state, None);
     if let Some(why) = orders::command(vec![member.clone()], |reply| Command::Join(groups.clone(), reply)).await.failure
     {
         orders::command(vec![member], |reply| Command::Close(why.clone(), reply)).await;
@@ -113,37 +97,99 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
 }
 
 /// Connects to a worker. The session of a reliable connection outlives it, so that it can move to another node.
+/// Also returns whether the worker had the session.
 async fn open(
     hubs: &Hubs,
     pass: &Pass,
     id: &str,
-    from: SocketAddr,
+    from: (SocketAddr, Transport),
     dialect: &Dialect,
     clean_start: bool,
-) -> Result<(Admitted, Opened), Refused> {
+) -> Result<(Admitted, Client, bool), Refused> {
     // The kernel notices a client that has vanished.
     let by = hubs.admitted(pass, id, |settings| settings.keep_alive_maximum = 0);
     let by = by.ok_or_else(|| Refused::with(ReasonCode::NOT_AUTHORIZED, "the hub was deleted"))?;
     let mut connect = Connect { clean_start, keep_alive: 0, ..Connect::new(Version::V5, id) };
     connect.properties.session_expiry = matches!(dialect, Dialect::Reliable(_)).then_some(RECOVERY.as_secs() as u32);
-    Pipe::open(&hubs.parts.messages, &by, from, connect).await.map(|opened| (by, opened))
+    let (client, connack) = hubs.parts.local.connect(by.clone(), from, connect).await?;
+    Ok((by, client, connack.session_present))
 }
 
 /// Starts the task of a connection. One that is recovered has its `socket` already.
 fn start(
     hubs: &Arc<Hubs>,
-    (by, opened): (Admitted, Opened),
+    (by, client, _): (Admitted, Client, bool),
     source: Source,
     dialect: Dialect,
-    mut legacy: Legacy,
+    SessionState { profile, key, unacknowledged, done }: SessionState,
     socket: Option<WebSocket>,
 ) -> Arc<Member> {
-    let qos = if matches!(dialect, Dialect::Reliable(_)) { QoS::AtLeastOnce } else { QoS::AtMostOnce };
-    let profile = std::mem::take(&mut legacy.profile);
-    let seat = Seat::take(hubs, (by.broker, by.client.clone()), opened.worker, qos as u8, profile);
-    let member = seat.member.clone();
-    hubs.spawn(Talk::new(Link::new(seat, opened.pipe, source), dialect, legacy, by.settings, socket).run());
+    let (worker, qos) = (client.worker.clone(), dialect.qos() as u8);
+    let mut link =
+        Link::new(Membership::add(hubs, (by.broker, by.client.clone()), worker, qos, profile), client, source);
+    let moved = socket.is_some().then_some((unacknowledged, done));
+    socket.into_iter().for_each(|socket| link.socket.attach(socket));
+    let session = link.step(|step| JsonSession::start(step, (by.client, dialect, by.settings), moved));
+    let member = link.member.shared.clone();
+    hubs.spawn(run(Box::new((link, session)), key));
     member
+}
+
+/// The task of a connection that the access `key` has admitted.
+async fn run(mut parts: Box<(Link, JsonSession)>, key: Option<u64>) {
+    let ((link, session), mut closer, mut successor) = (&mut *parts, None, None);
+    let exit = loop {
+        let input = match link.next(session.wants()).await {
+            Next::Input(input) => input,
+            Next::Command(Command::Attach(socket)) => {
+                link.socket.attach(*socket);
+                Input::Attached
+            }
+            Next::Command(Command::Close(reason, reply)) => {
+                closer = Some(reply);
+                Input::Close(reason)
+            }
+            Next::Command(Command::Yield(Successor::Recovers, reply)) => {
+                successor = Some(reply);
+                Input::Yield
+            }
+            Next::Command(_) => continue,
+        };
+        if let Some(exit) = link.step(|step| session.handle(step, input)) {
+            break exit;
+        }
+        successor.take_if(|_| !session.is_moving());
+    };
+    let (link, _) = { *parts };
+    Box::pin(finish(link, exit, key, closer, successor)).await;
+}
+
+/// Ends a connection. The `closer` and the `successor` wait for that.
+async fn finish(
+    link: Link,
+    exit: Exit,
+    key: Option<u64>,
+    closer: Option<Reply>,
+    successor: Option<oneshot::Sender<SessionState>>,
+) {
+    let Link { mut member, client, socket, mut events, .. } = link;
+    match exit {
+        Exit::Closed(end) => {
+            member.leave();
+            member.hubs.records.count(Counter::Ended, end.cause);
+            drop((closer, successor));
+            tokio::join!(client.finish(), socket.close(end.code, &end.reason), events.finish());
+        }
+        Exit::Moved(unacknowledged, done) => {
+            client.finish().await;
+            let state = SessionState { profile: member.profile.lock().clone(), key, unacknowledged, done };
+            if successor.is_none_or(|successor| successor.send(state).is_err()) {
+                events.push(Event::disconnected("the connection could not move to another node", None));
+            }
+            member.leave();
+            events.finish().await;
+        }
+    }
 }
 
 /// Continues a reliable connection on a new WebSocket. The protocol wants the socket to be accepted even for a refusal.
@@ -151,7 +197,7 @@ fn start(
 pub(super) fn recover(
     hubs: &Arc<Hubs>,
     name: &str,
-    by: Visitor,
+    by: Caller,
     offered: &[String],
     upgrade: OnUpgrade,
 ) -> Option<String> {
@@ -163,12 +209,12 @@ pub(super) fn recover(
         by.admitted(pass);
     }
     let (hubs, id, token, from) = (hubs.clone(), id.to_owned(), token.to_owned(), by.from);
-    let charge = by.charge;
+    let (transport, charge) = (by.transport(), by.charge);
     hubs.clone().spawn(async move {
         let Ok(upgraded) = upgrade.await else { return };
         let socket = websocket(upgraded, false, &charge).await;
         let (broker, refused) = match pass {
-            Ok(pass) => (Some(pass.hub.broker), resume(&hubs, pass, (&id, token), from, socket).await),
+            Ok(pass) => (Some(pass.hub.broker), resume(&hubs, pass, (&id, token), (from, transport), socket).await),
             Err(barred) => (barred.broker, Some((socket, code::POLICY, "the reconnection token is not valid".into()))),
         };
         if let Some((socket, code, why)) = refused {
@@ -184,38 +230,38 @@ async fn resume(
     hubs: &Arc<Hubs>,
     pass: Pass,
     (id, token): (&str, String),
-    from: SocketAddr,
+    from: (SocketAddr, Transport),
     socket: WebSocket,
 ) -> Option<(WebSocket, u16, String)> {
     let broker = pass.hub.broker;
     if let Some(member) = hubs.members.one(broker, id)
-        && let Ok(place) = member.commands.reserve().await
+        && let Ok(permit) = member.commands.reserve().await
     {
-        place.send(Command::Attach(Box::new(socket)));
+        permit.send(Command::Attach(Box::new(socket)));
         return None;
     }
     let report = hubs.elsewhere(broker, &Order::Yield(id.to_owned(), Successor::Recovers)).await;
-    let mut legacy = match (report.legacy, report.failure) {
-        (Some(legacy), _) => legacy,
+    let mut state = match (report.session, report.failure) {
+        (Some(state), _) => state,
         (None, Some(why)) => return Some((socket, code::TRY_AGAIN, why)),
         (None, None) if report.found => {
             return Some((socket, code::TRY_AGAIN, "the connection cannot move to this node now".to_owned()));
         }
         (None, None) => return Some((socket, code::POLICY, "the connection has ended".to_owned())),
     };
-    let roles = std::mem::take(&mut legacy.profile.role_names);
-    legacy.profile.set_roles(roles);
+    let roles = std::mem::take(&mut state.profile.role_names);
+    state.profile.set_roles(roles);
     let (hub, subprotocol, dialect) = (pass.hub.name.clone(), Some(RELIABLE.to_owned()), Dialect::Reliable(token));
     let source = Source { hub, connection: id.to_owned(), subprotocol, physical: None };
-    let why = match open(hubs, &Pass { key: legacy.key, ..pass }, id, from, &dialect, false).await {
-        Ok(opened) if opened.1.connack.session_present => {
-            start(hubs, opened, source, dialect, legacy, Some(socket));
+    let why = match open(hubs, &Pass { key: state.key, ..pass }, id, from, &dialect, false).await {
+        Ok(opened @ (_, _, true)) => {
+            start(hubs, opened, source, dialect, state, Some(socket));
             return None;
         }
         Ok(_) => "the broker has not kept the connection's groups".to_owned(),
         Err(why) => why.to_string(),
     };
     // The other node has left the last event to this one.
-    hubs.farewell(broker, source, legacy.profile, &why);
+    hubs.farewell(broker, source, state.profile, &why);
     Some((socket, code::POLICY, why))
 }

@@ -49,7 +49,7 @@ pub(super) enum Command {
     /// With the reason. The reply is dropped when the connection is gone.
     Close(String, Reply),
     /// The client has a newer connection. The reply is dropped if that gets nothing of this one.
-    Yield(Successor, oneshot::Sender<Legacy>),
+    Yield(Successor, oneshot::Sender<SessionState>),
     /// Gives a JSON connection or a simple one its socket.
     Attach(Box<WebSocket>),
 }
@@ -75,7 +75,7 @@ impl Successor {
 
 /// What a connection leaves to its successor.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Legacy {
+pub(super) struct SessionState {
     pub profile: Profile,
     /// The ID of the access key that admitted it.
     pub key: Option<u64>,
@@ -158,10 +158,10 @@ impl Members {
     }
 }
 
-/// A connection's place among the members, which its task owns.
-pub(super) struct Seat {
+/// A connection's entry among the members, which its task owns.
+pub(super) struct Membership {
     pub hubs: Arc<Hubs>,
-    pub member: Arc<Member>,
+    pub shared: Arc<Member>,
     pub inbox: mpsc::Receiver<Command>,
     /// The node waits for the task as long as this exists.
     pub stops: watch::Receiver<bool>,
@@ -196,17 +196,17 @@ impl Drop for Kept {
     }
 }
 
-impl Deref for Seat {
+impl Deref for Membership {
     type Target = Member;
 
     fn deref(&self) -> &Member {
-        &self.member
+        &self.shared
     }
 }
 
-impl Seat {
+impl Membership {
     /// Adds a connection. It replaces an older one with its ID.
-    pub fn take(hubs: &Arc<Hubs>, key: (BrokerId, ClientId), worker: Arc<Mailbox>, qos: u8, profile: Profile) -> Self {
+    pub fn add(hubs: &Arc<Hubs>, key: (BrokerId, ClientId), worker: Arc<Mailbox>, qos: u8, profile: Profile) -> Self {
         let ((broker, id), (commands, inbox)) = (key, mpsc::channel(COMMANDS));
         let since = hubs.parts.clock.wall().0;
         let member = Arc::new(Member { broker, id, worker, qos, since, profile: Mutex::new(profile), commands });
@@ -220,13 +220,13 @@ impl Seat {
         hub.lock().add(member.clone());
         let hold = hubs.parts.budgets.of(Payer::Broker(broker)).hold();
         let kept = Kept { of_hub: hub.lock().kept.clone(), own: 0, hold };
-        Self { hubs: hubs.clone(), member, inbox, stops: hubs.stops.subscribe(), hub, kept }
+        Self { hubs: hubs.clone(), shared: member, inbox, stops: hubs.stops.subscribe(), hub, kept }
     }
 
     /// Notes that the connection is in a group with this highest QoS, or is not (`None`).
     pub fn set_group(&self, group: &str, qos: Option<u8>) {
         let mut hub = self.hub.lock();
-        let (is_listed, mut profile) = (hub.has(&self.member), self.profile.lock());
+        let (is_listed, mut profile) = (hub.has(&self.shared), self.profile.lock());
         match qos {
             Some(qos) => _ = profile.groups.insert(group.to_owned(), qos),
             None => _ = profile.groups.remove(group),
@@ -243,15 +243,15 @@ impl Seat {
         self.inbox.close();
         {
             let mut hub = self.hub.lock();
-            if hub.has(&self.member) {
-                hub.remove(&self.member.id);
+            if hub.has(&self.shared) {
+                hub.remove(&self.shared.id);
             }
         }
         while self.inbox.try_recv().is_ok() {}
     }
 }
 
-impl Drop for Seat {
+impl Drop for Membership {
     fn drop(&mut self) {
         self.leave();
     }

@@ -6,7 +6,8 @@
 //! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
 //! - `members` knows this node's connections. `orders` acts on them, for this node and for others, and `select` applies
 //!   its filters.
-//! - `link` joins a `socket` with a `pipe` to a worker. `mqtt` and `json` translate between the two.
+//! - `mqtt` and `json` admit clients and run their tasks. A pure `session` translates between a client's `socket` and its
+//!   worker, and `link` drives it.
 //! - `handlers` sends events to tenants' servers.
 
 mod admit;
@@ -14,15 +15,15 @@ pub(crate) mod feature;
 mod handlers;
 mod json;
 mod link;
-mod marks;
 mod members;
 mod mqtt;
 mod orders;
-mod pipe;
+mod properties;
 mod records;
 mod rest;
 mod select;
 mod serve;
+mod session;
 mod socket;
 
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub use self::orders::{ask_for_refusals, empty_report, refusals_in};
 pub use self::records::{Counter, Refusal};
 use super::hooks::Web;
 use crate::auth::Sealer;
-use crate::messages::Messages;
+use crate::local::Local;
 
 /// How long a node that stops waits for its last `disconnected` events.
 const FAREWELL: Duration = Duration::from_secs(2);
@@ -68,7 +69,7 @@ pub struct Parts {
     /// The limits of a broker.
     pub settings: fn(&State, &Broker) -> Settings,
     /// The way to the workers.
-    pub messages: Messages,
+    pub local: Local,
     /// The memory of each broker.
     pub budgets: Arc<Budgets>,
     /// The other nodes.

@@ -1,9 +1,7 @@
-//! Admits MQTT clients, and continues their sessions. `relay` serves them, and `away` waits for them after a break.
+//! Admits MQTT clients, continues their sessions, and runs their tasks. `away` waits for them after a break.
 
 mod away;
-mod relay;
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -14,33 +12,32 @@ use hyper::upgrade::OnUpgrade;
 use rookery_broker::Mail;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{
-    Connack, Connect, ConnectReturnCode, Packet, QoS, ReasonCode, Sender, Version, decode, encode_within, split,
+    Connack, Connect, ConnectReturnCode, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
 };
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::limits::{CONNECT_DEADLINE, MAX_PACKET_BYTES};
-use rookery_cluster::topics::validate_filter;
 use rookery_webpubsub::events::{MqttConnect, Source};
-use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
-use rookery_webpubsub::roles::Permission;
 use rookery_webpubsub::token::is_unsigned_token;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
-use self::relay::Relay;
+use self::away::{Away, Fate};
 use super::Hubs;
 use super::json::is_connection_id;
-use super::link::{Asker, Link, group_in};
-use super::marks::{self, Marks};
-use super::members::{Member, Seat, Successor};
+use super::link::{Link, Next};
+use super::members::{Command, Member, Membership, Successor};
 use super::orders::Order;
-use super::pipe::{Opened, Pipe};
+use super::properties::{self, HubProperties};
+use super::records::Counter;
 use super::serve::{Arrival, Unwelcome, Welcome};
-use super::socket::{NO_MEMORY, Socket, code, websocket};
-use crate::auth::visitor_id;
-use crate::messages::Refused;
+use super::session::mqtt::{Exit, GROUP_QOS, Terms};
+use super::session::{Input, MqttSession, NO_MEMORY, code, may_publish};
+use super::socket::{Socket, websocket};
+use crate::auth::new_client_id;
+use crate::local::{Client, Refused};
 
 const SUBPROTOCOL: &str = "mqtt";
 /// How long a worker may take to answer about a session. To end one, it claims the client ID.
@@ -55,15 +52,15 @@ pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> R
     }
     let task = hubs.clone();
     hubs.spawn(async move {
-        if let Some(relay) = Box::pin(greet(task, arrival, upgrade)).await {
-            relay.run().await;
+        if let Some(parts) = Box::pin(greet(task, arrival, upgrade)).await {
+            run(parts).await;
         }
     });
     Ok(Some(SUBPROTOCOL.to_owned()))
 }
 
 /// Reads the CONNECT. Returns the connection if it is admitted; otherwise closes it.
-async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<Relay>> {
+async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<(Link, MqttSession)>> {
     let mut socket = Socket::new(websocket(upgrade.await.ok()?, true, &arrival.charge).await);
     let mut input = BytesMut::new();
     let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
@@ -71,7 +68,7 @@ async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<
         Ok(connect) => {
             let (version, most) = (connect.version, packet_limit(&connect));
             match admit(&hubs, &arrival, connect).await {
-                Ok(admitted) => return Some(Relay::new(admitted, socket, input)),
+                Ok(admission) => return Some(start(admission, socket, input).await),
                 Err(connack) => (version, most, connack),
             }
         }
@@ -126,24 +123,15 @@ fn packet_limit(connect: &Connect) -> usize {
 /// A client that is admitted, and has not got its CONNACK yet.
 struct Admission {
     link: Link,
-    by: Admitted,
-    version: Version,
+    terms: Terms,
     connack: Connack,
-    /// The largest packet that the client takes.
-    most: usize,
-    /// How long its session outlives the connection, seconds.
-    expiry: u32,
-    /// Most publishes that may wait for the worker's answer.
-    publishes: usize,
-    /// Tells whether it is in its first groups.
-    joined: oneshot::Receiver<Result<(), String>>,
-    /// Whether the session is new to the hub, so that the event handler gets `connected`.
-    is_new: bool,
+    /// Its first groups.
+    groups: Vec<String>,
 }
 
 /// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK.
 async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Result<Admission, Box<Connack>> {
-    let new_id = || visitor_id(hubs.parts.clock.wall(), &*hubs.parts.rng);
+    let new_id = || new_client_id(hubs.parts.clock.wall(), &*hubs.parts.rng);
     let id = if connect.client_id.is_empty() { new_id() } else { connect.client_id.clone() };
     let refuse = |label, why: Refused| {
         arrival.refuse(hubs, &id, label, &why.what);
@@ -173,14 +161,15 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
             let why = "the connection does not have the permission sendToGroup for the topic of its will";
             return Err(refuse("request", Refused::with(ReasonCode::NOT_AUTHORIZED, why)));
         }
-        Marks { from: profile.user.as_deref(), ..Marks::default() }.put(&mut will.properties.user_properties);
+        HubProperties { from: profile.user.as_deref(), ..HubProperties::default() }
+            .put(&mut will.properties.user_properties);
     }
-    // The worker speaks MQTT 5 in any case, so that messages can have marks.
-    let mut publishes = usize::MAX;
+    // The worker speaks MQTT 5 in any case, so that messages can have the properties of hubs.
+    let mut max_publishes = usize::MAX;
     let by = hubs.admitted(&arrival.pass, &id, |settings| {
         if is_old {
             // Such a client cannot be told these limits. It is not read from while it is too far ahead.
-            publishes = std::mem::replace(&mut settings.receive_maximum, u16::MAX).into();
+            max_publishes = std::mem::replace(&mut settings.receive_maximum, u16::MAX).into();
             (settings.keep_alive_minimum, settings.keep_alive_maximum) = (0, 0);
         }
     });
@@ -190,34 +179,22 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     }
     // The task must see the topic of each message.
     connect.properties.topic_alias_maximum = None;
-    let (most, expiry) =
+    let (max_packet, expiry) =
         (packet_limit(&connect), by.settings.session_expiry(connect.properties.session_expiry.unwrap_or(0)));
-    let (opened, earlier) = open(hubs, arrival, &by, connect, &profile).await.map_err(|why| refuse("broker", why))?;
-    let Opened { pipe, mut connack, worker } = opened;
+    let (client, mut connack, earlier) =
+        open(hubs, arrival, &by, connect, &profile).await.map_err(|why| refuse("broker", why))?;
     let is_new = earlier.is_none();
     profile.session = Some(new_id());
     if let Some(earlier) = earlier {
         profile = profile.continuing(earlier, &groups);
     }
-    let marked = profile.user.as_ref().map_or(0, |user| user.len() + marks::FROM.len() + 8);
-    connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(marked) as u32);
+    let added = profile.user.as_ref().map_or(0, |user| user.len() + properties::FROM.len() + 8);
+    connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(added) as u32);
     connack.properties.user_properties = verdict.mqtt.unwrap_or_default().user_properties();
-    let seat = Seat::take(hubs, (by.broker, by.client.clone()), worker, QoS::AtLeastOnce as u8, profile);
-    let mut link = Link::new(seat, pipe, source);
-    if connack.session_present {
-        reconcile(&mut link, is_new.then_some(&groups[..])).await;
-    }
-    let (tell, joined) = oneshot::channel();
-    if is_new {
-        link.join(groups.clone(), Asker::order(Some(tell)));
-        // Messages that have waited in the session come before the SUBACK.
-        for group in groups.iter().filter(|_| connack.session_present) {
-            if !link.seat.profile.lock().groups.contains_key(group) {
-                link.seat.set_group(group, Some(link.seat.qos));
-            }
-        }
-    }
-    Ok(Admission { link, by, version, connack, most, expiry, publishes, joined, is_new })
+    let member = Membership::add(hubs, (by.broker, by.client), client.worker.clone(), GROUP_QOS as u8, profile);
+    let (settings, is_present) = (by.settings, connack.session_present);
+    let terms = Terms { version, settings, max_packet, expiry, max_publishes, is_present, is_new };
+    Ok(Admission { link: Link::new(member, client, source), terms, connack, groups })
 }
 
 /// The CONNACK for what the connect handler has refused.
@@ -245,72 +222,78 @@ async fn open(
     by: &Admitted,
     connect: Connect,
     profile: &Profile,
-) -> Result<(Opened, Option<Profile>), Refused> {
-    let (messages, broker, id) = (&hubs.parts.messages, by.broker, by.client.to_string());
-    let opened = Pipe::open(messages, by, arrival.from, connect.clone()).await?;
-    if !opened.connack.session_present {
+) -> Result<(Client, Connack, Option<Profile>), Refused> {
+    let (broker, id) = (by.broker, by.client.to_string());
+    let send = |connect| hubs.parts.local.connect(by.clone(), (arrival.from, arrival.transport), connect);
+    let (client, connack) = send(connect.clone()).await?;
+    if !connack.session_present {
         let order = Order::Yield(id, Successor::Fresh(hubs.parts.clock.wall().0));
         if !hubs.here(broker, &order).await.found && !connect.client_id.is_empty() {
             hubs.announce(broker, order);
         }
-        return Ok((opened, None));
+        return Ok((client, connack, None));
     }
     let successor = Successor::Resumes { user: profile.user.clone(), has_token: profile.has_token };
     let report = hubs.everywhere(broker, Order::Yield(id, successor)).await;
-    if report.legacy.is_none() && (report.found || report.failure.is_some()) {
-        let mut pipe = opened.pipe;
-        // Without a DISCONNECT, the will would be published.
-        pipe.send_bytes(&[0xe0, 0]);
-        pipe.finish().await;
+    if report.session.is_none() && (report.found || report.failure.is_some()) {
+        client.disconnect().await;
         if !report.found {
             let why = "a node that may know the user of this session does not answer";
             return Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, why));
         }
-        return Ok((Pipe::open(messages, by, arrival.from, Connect { clean_start: true, ..connect }).await?, None));
+        let (client, connack) = send(Connect { clean_start: true, ..connect }).await?;
+        return Ok((client, connack, None));
     }
-    Ok((opened, report.legacy.map(|legacy| legacy.profile)))
+    Ok((client, connack, report.session.map(|state| state.profile)))
 }
 
-/// Makes the subscriptions of a continued session agree with its groups, which the REST API may have changed meanwhile.
-/// If nothing is known of the session, it has `first` groups. It keeps these, and the subscriptions that its roles allow.
-async fn reconcile(link: &mut Link, first: Option<&[String]>) {
-    let (is_new, first): (_, BTreeSet<&str>) =
-        (first.is_some(), first.into_iter().flatten().map(String::as_str).collect());
-    let found = ask_worker(&link.seat, ClientsAsked::Describe((link.seat.broker, link.seat.id.clone()))).await;
-    let subscriptions = found.into_iter().flat_map(|found| found.clients).flat_map(|client| client.subscriptions);
-    let (profile, mut ended) = (link.seat.profile.lock().clone(), Vec::new());
-    let mut missing = profile.groups.clone();
-    for (filter, options) in subscriptions {
-        let stays = match group_in(&filter) {
-            Some(group) if !is_new => missing.remove(&*group).is_some(),
-            Some(group) if first.contains(&*group) => true,
-            _ => may_subscribe(&profile, &filter),
-        };
-        match stays {
-            // The lowest two bits of the options are the QoS.
-            true => link.note(&filter, Some((options & 0b11) as u8)),
-            false => ended.push(filter.to_string()),
-        }
+/// Starts the session. `input` is what the client has sent behind its CONNECT.
+async fn start(admission: Admission, socket: Socket, input: BytesMut) -> Box<(Link, MqttSession)> {
+    let Admission { mut link, terms, connack, groups } = admission;
+    let mut session = MqttSession::new(terms, input);
+    link.socket = socket;
+    if connack.session_present {
+        let found =
+            ask_worker(&link.member, ClientsAsked::Describe((link.member.broker, link.member.id.clone()))).await;
+        let subscriptions: Vec<_> =
+            found.into_iter().flat_map(|it| it.clients).flat_map(|it| it.subscriptions).collect();
+        link.step(|step| session.reconcile(step, &subscriptions, &groups));
     }
-    link.change(false, ended, Asker::order(None));
-    link.change(true, missing.keys().map(|group| topic_of(group).into_owned()).collect(), Asker::order(None));
+    link.step(|step| session.start(step, connack, &groups));
+    Box::new((link, session))
+}
+
+/// The task of a connection, and then of its session.
+async fn run(mut parts: Box<(Link, MqttSession)>) {
+    let ((link, session), mut fate) = (&mut *parts, Fate::Open);
+    let Exit { end, event, expiry, discard } = loop {
+        let input = match link.next(session.wants()).await {
+            Next::Input(input) => input,
+            Next::Command(Command::Close(reason, reply)) => {
+                fate = Fate::Closed(Some(reply));
+                Input::Close(reason)
+            }
+            // The worker ends this connection too, and tells the client why.
+            Next::Command(Command::Yield(successor, reply)) => {
+                fate = Fate::of(&link.member, &successor, reply);
+                continue;
+            }
+            Next::Command(_) => continue,
+        };
+        if let Some(exit) = link.step(|step| session.handle(step, input)) {
+            break exit;
+        }
+    };
+    let (link, _) = { *parts };
+    let Link { member, client, socket, events, .. } = link;
+    member.hubs.records.count(Counter::Ended, end.cause);
+    let close = Box::pin(async move { socket.close(end.code, &end.reason).await });
+    let away = Away { member, events, fate: if discard { Fate::Closed(None) } else { fate }, last_event: event };
+    tokio::join!(close, away.run(client, expiry));
 }
 
 async fn ask_worker(member: &Member, asked: ClientsAsked) -> Option<ClientsFound> {
     let (tell, told) = oneshot::channel();
     member.worker.post(Mail::Clients { asked: Arc::new(asked), answer: Box::new(|found| drop(tell.send(found))) });
     timeout(WORKER_ANSWERS, told).await.ok()?.ok()
-}
-
-fn may_publish(profile: &Profile, topic: &str) -> bool {
-    group_in(topic).is_some_and(|group| profile.may(Permission::SendToGroup, Some(&group)))
-}
-
-/// A filter with a wildcard needs the permission for all groups. The worker refuses what is no filter.
-fn may_subscribe(profile: &Profile, filter: &str) -> bool {
-    let Ok(parsed) = validate_filter(filter) else { return true };
-    match group_in(parsed.filter) {
-        Some(group) => profile.may(Permission::JoinLeaveGroup, Some(&group)),
-        None => !parsed.filter.starts_with('$') && profile.may(Permission::JoinLeaveGroup, None),
-    }
 }

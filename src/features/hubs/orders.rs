@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::members::{Command, Legacy, Member, Reply, Successor};
+use super::members::{Command, Member, Reply, SessionState, Successor};
 use super::records::{REFUSALS, Refusal};
-use super::{Hubs, marks};
+use super::{Hubs, properties};
 
 /// Most bytes of large orders on their way to other nodes. They share a connection with leases and claims, which must not
 /// wait behind them for long (R18).
@@ -38,7 +38,7 @@ const CARRY_OUT: Duration = PUBLISH_TIMEOUT.saturating_add(Duration::from_secs(1
 /// How long a node may take to report. By then, a dead node has lost its lease.
 const REPORT: Duration = CARRY_OUT.saturating_add(Duration::from_secs(1));
 /// How long a client that comes back waits for what its older connection leaves.
-const LEGACY: Duration = Duration::from_secs(3);
+const HANDOVER: Duration = Duration::from_secs(3);
 /// Connections of one node that carry out one order at a time.
 const AT_ONCE: usize = 1024;
 /// If a filter chooses at most so many connections of a node, each MQTT session gets a copy that names its addressee.
@@ -96,7 +96,7 @@ pub(super) struct Report {
     pub failure: Option<String>,
     /// IDs and users.
     pub connections: Vec<(String, Option<String>)>,
-    pub legacy: Option<Legacy>,
+    pub session: Option<SessionState>,
     refusals: Vec<Refusal>,
 }
 
@@ -180,16 +180,16 @@ impl Hubs {
 
     /// Gives the other nodes an order, and does not wait.
     pub(super) fn announce(self: &Arc<Self>, broker: BrokerId, order: Order) {
-        let Ok(place) = self.orders.announcements.try_take(self.state().holder(broker), 1) else {
+        let Ok(permit) = self.orders.announcements.try_take(self.state().holder(broker), 1) else {
             return tracing::warn!(%broker, "other nodes answer too slowly to be told of new sessions of a hub");
         };
         let hubs = self.clone();
-        self.spawn(async move { drop((hubs.elsewhere(broker, &order).await, place)) });
+        self.spawn(async move { drop((hubs.elsewhere(broker, &order).await, permit)) });
     }
 
     pub(super) async fn elsewhere(&self, broker: BrokerId, order: &Order) -> Report {
         let (state, bytes) = (self.state(), encoded(&(broker, order)));
-        let within = if matches!(order, Order::Yield(..)) { LEGACY } else { REPORT };
+        let within = if matches!(order, Order::Yield(..)) { HANDOVER } else { REPORT };
         let others = state.live_set().keys().filter(|node| **node != self.parts.node);
         let ask = |node: &NodeId| timeout(within, self.ask(*node, &state, broker, bytes.clone(), within));
         let (mut reports, mut all): (FuturesUnordered<_>, _) = (others.map(ask).collect(), Report::default());
@@ -257,7 +257,7 @@ impl Hubs {
                 let (tell, told) = oneshot::channel();
                 // If the connection has just ended, the command is dropped with `tell`.
                 let _ = member.commands.send(Command::Yield(successor.clone(), tell)).await;
-                Report { found: true, legacy: told.await.ok(), ..Report::default() }
+                Report { found: true, session: told.await.ok(), ..Report::default() }
             }
             Order::Refusals => Report { refusals: self.records.refusals(broker), ..Report::default() },
         }
@@ -277,7 +277,7 @@ async fn send(broker: BrokerId, members: &[Arc<Member>], which: &Selection, pack
             if let Scope::Group(group) = scope { member.profile.lock().groups.get(group).copied() } else { None };
         let to = (member.id.clone(), QoS::from_u8(of_group.unwrap_or(member.qos)).unwrap_or_default());
         let addressee = is_private.then(|| member.profile.lock().addressee().map(str::to_owned)).flatten();
-        if let Some(packet) = addressee.and_then(|addressee| marks::only_for(packet, addressee)) {
+        if let Some(packet) = addressee.and_then(|addressee| properties::only_for(packet, addressee)) {
             own.push(address(&member.worker, broker, vec![to], packet));
             continue;
         }

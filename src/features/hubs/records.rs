@@ -9,6 +9,7 @@ use rookery_cluster::ids::{BrokerId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::Hubs;
+use super::session::cut;
 
 /// Refused connections that a node remembers for one hub.
 pub(super) const REFUSALS: usize = 100;
@@ -85,11 +86,6 @@ impl Records {
     pub fn refusals(&self, broker: BrokerId) -> Vec<Refusal> {
         self.refusals.lock().get(&broker).into_iter().flatten().cloned().collect()
     }
-}
-
-/// The beginning of a text, with at most `bytes` bytes.
-pub(super) fn cut(text: &str, bytes: usize) -> &str {
-    &text[..(0..=bytes.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)]
 }
 
 impl Hubs {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use hyper::body::Incoming;
 use hyper::{Request, header};
 use rookery_broker::core::{Admitted, HookMessage, Verdict};
-use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode, Version, encode};
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::BrokerId;
 use rookery_webpubsub::data::{Data, MAX_MESSAGE_BYTES, metadata_of};
@@ -22,11 +22,11 @@ use serde_json::json;
 
 use super::Hubs;
 use super::admit::Pass;
-use super::marks::{self, Marks};
 use super::orders::{Order, Report};
+use super::properties::{self, HubProperties};
 use super::records::Counter;
-use super::serve::{Response, Visitor, bearer, hub_name, last, refusal, response, text};
-use crate::messages::{Published, Refused, Room};
+use super::serve::{Caller, Response, bearer, hub_name, last, refusal, response, text};
+use crate::local::{BodyMemory, Published, Refused};
 
 /// How long a body may take to arrive.
 const BODY_DEADLINE: Duration = Duration::from_secs(30);
@@ -53,11 +53,11 @@ impl Hubs {
     pub(super) async fn answer_call(
         &self,
         request: Request<Incoming>,
-        by: &Visitor,
+        by: &Caller,
         path: &str,
     ) -> Result<Response, Problem> {
         if path == "health" {
-            let serves = self.parts.messages.gate().worker(BrokerId(0), &PUBLISHER.into()).is_some();
+            let serves = self.parts.local.node().worker(BrokerId(0), &PUBLISHER.into()).is_some();
             return Ok(last(response(if serves { 200 } else { 503 }, None)));
         }
         let (has_token, answer) = match self.admit_call(&request, by, path) {
@@ -78,7 +78,7 @@ impl Hubs {
     fn admit_call<'a>(
         &self,
         request: &Request<Incoming>,
-        by: &Visitor,
+        by: &Caller,
         path: &'a str,
     ) -> Result<(Pass, &'a str), Problem> {
         let path = path.strip_prefix("hubs/").ok_or_else(|| Problem::new(404, "the REST API is below /api/hubs/"))?;
@@ -90,15 +90,16 @@ impl Hubs {
     async fn read_call(
         &self,
         request: Request<Incoming>,
-        by: &Visitor,
+        by: &Caller,
         pass: &Pass,
         path: &str,
     ) -> Result<Response, Problem> {
         by.admitted(pass);
         let (head, body) = request.into_parts();
-        let (head, mut room) = (Request::from_parts(head, ()), self.parts.messages.room(pass.hub.broker, PUBLISHER));
+        let (head, mut memory) =
+            (Request::from_parts(head, ()), self.parts.local.body_memory(pass.hub.broker, PUBLISHER));
         let late = |_| Err(Problem::new(408, "the body has not arrived in time"));
-        let body = tokio::time::timeout(BODY_DEADLINE, read(body, &mut room)).await.unwrap_or_else(late)?;
+        let body = tokio::time::timeout(BODY_DEADLINE, read(body, &mut memory)).await.unwrap_or_else(late)?;
         let headers = head.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap_or("\0")));
         let (method, content_type) = (head.method().as_str(), text(&head, header::CONTENT_TYPE));
         let request =
@@ -106,7 +107,7 @@ impl Hubs {
         self.call(pass, by, request.call()?).await
     }
 
-    async fn call(&self, pass: &Pass, by: &Visitor, call: Call) -> Result<Response, Problem> {
+    async fn call(&self, pass: &Pass, by: &Caller, call: Call) -> Result<Response, Problem> {
         // The key may have been replaced while the body arrived, or while the hook was asked (P2).
         let check_key = || self.has_key_of(pass).then_some(()).ok_or_else(hub_gone);
         check_key()?;
@@ -165,9 +166,10 @@ impl Hubs {
             Scope::Hub | Scope::Connection(_) => (SERVER_MESSAGES.into(), None),
         };
         let qos = by.settings.qos().min(QoS::AtLeastOnce);
-        let mut publish = marks::publish(&topic, data, ttl, Marks { to: user, ..Marks::default() }, qos);
+        let mut publish =
+            properties::publish(&topic, data, ttl, HubProperties { to: user, ..HubProperties::default() }, qos);
         if matches!(to.scope, Scope::Group(_)) && to.filter.is_none() && to.excluded.is_empty() {
-            return match self.parts.messages.publish(&by, vec![publish]).await.map(|mut outcomes| outcomes.pop()) {
+            return match self.parts.local.publish(&by, vec![publish]).await.map(|mut outcomes| outcomes.pop()) {
                 Ok(Some(Published::Taken(_))) => Ok(None),
                 Ok(Some(Published::Refused(why))) | Err((_, why)) => Err(problem(&why)),
                 Ok(_) => Err(Problem::new(503, "another node does not answer; the message may be delivered")),
@@ -176,13 +178,13 @@ impl Hubs {
         if by.settings.hook.as_ref().is_some_and(|hook| hook.selects(&publish.topic)) {
             publish.payload = self.hooked(&by, &publish).await?;
         }
-        Ok(Some(Order::Send(to, packet(publish, by.settings.max_packet)?)))
+        Ok(Some(Order::Send(to, properties::addressed(publish, by.settings.max_packet)?)))
     }
 
     /// The payload that the broker's on-publish hook returns for a message that no worker publishes (P11).
     async fn hooked(&self, by: &Admitted, publish: &Publish) -> Result<Bytes, Problem> {
-        let (answer, mut room) = (Arc::new(Mailbox::default()), self.parts.messages.room(by.broker, PUBLISHER));
-        room.hold(publish.payload.len() + 1).await.map_err(|why| problem(&why))?;
+        let (answer, mut memory) = (Arc::new(Mailbox::default()), self.parts.local.body_memory(by.broker, PUBLISHER));
+        memory.hold(publish.payload.len() + 1).await.map_err(|why| problem(&why))?;
         let message = HookMessage {
             token: 0,
             broker: by.broker,
@@ -195,9 +197,9 @@ impl Hubs {
             received: self.parts.clock.wall(),
         };
         (self.parts.ask_hook)(answer.clone(), message);
-        // The message keeps its room until the hook has answered, also if the caller gives up.
+        // The message keeps its memory until the hook has answered, also if the caller gives up.
         let verdict = self.parts.threads.spawn(async move {
-            let (mut mail, _room) = (Vec::new(), room);
+            let (mut mail, _memory) = (Vec::new(), memory);
             answer.collect(&mut mail).await;
             if let Some(Mail::Hooked(mut verdicts)) = mail.pop() { verdicts.pop() } else { None }
         });
@@ -211,16 +213,6 @@ impl Hubs {
 
 fn hub_gone() -> Problem {
     Problem::new(401, "the hub or its access key is gone")
-}
-
-/// A message for named clients, as their workers take it.
-pub(super) fn packet(publish: Publish, most: usize) -> Result<Bytes, Problem> {
-    let (packet_id, mut bytes) = ((publish.qos != QoS::AtMostOnce).then_some(PacketId::MIN), BytesMut::new());
-    match encode(&Packet::Publish(Box::new(Publish { packet_id, ..publish })), Version::V5, &mut bytes) {
-        Ok(size) if size <= most => Ok(bytes.freeze()),
-        Ok(_) => Err(Problem::new(413, format!("the message is larger than the broker allows: {most} bytes"))),
-        Err(why) => Err(Problem::new(400, format!("not a message that MQTT can carry: {why}"))),
-    }
 }
 
 /// The first `most` connections, and the link to the next page. `top` is how many the caller still wants.
@@ -237,7 +229,7 @@ fn page(mut connections: Vec<(String, Option<String>)>, most: usize, top: Option
     json!({"value": value, "nextLink": next}).to_string()
 }
 
-async fn read(body: Incoming, room: &mut Room) -> Result<Bytes, Problem> {
+async fn read(body: Incoming, memory: &mut BodyMemory) -> Result<Bytes, Problem> {
     let (mut kept, mut size, mut parts) = (Vec::new(), 0, Body::new(body).into_data_stream());
     while size <= DRAINED_BYTES
         && let Some(part) = parts.next().await
@@ -245,7 +237,7 @@ async fn read(body: Incoming, room: &mut Room) -> Result<Bytes, Problem> {
         let part = part.map_err(|_| Problem::new(400, "the body has ended too early"))?;
         size += part.len();
         if size <= MAX_MESSAGE_BYTES {
-            room.hold(size).await.map_err(|why| problem(&why))?;
+            memory.hold(size).await.map_err(|why| problem(&why))?;
             kept.extend_from_slice(&part);
         }
     }

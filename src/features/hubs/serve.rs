@@ -16,6 +16,7 @@ use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rookery_broker::budgets::{Charge, Payer};
+use rookery_broker::core::Transport;
 use rookery_cluster::net::BoxStream;
 use rookery_webpubsub::events::{Event, Handshake, MqttConnect, Source, Verdict};
 use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, is_group, is_hub};
@@ -26,8 +27,9 @@ use rookery_webpubsub::url::{Query, decoded, is_authority};
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
 use super::admit::Pass;
-use super::handlers::{Failure, is_success};
-use super::records::{HANDLER_ANSWERED, Who, cut};
+use super::handlers::Failure;
+use super::records::{HANDLER_ANSWERED, Who};
+use super::session::cut;
 use super::{Hubs, json, mqtt};
 use crate::read_buffer::ReadBuffer;
 
@@ -43,7 +45,7 @@ const USER_BYTES: usize = 1024;
 pub(super) type Response = hyper::Response<Body>;
 
 /// Where a request comes from, and where it went.
-pub(super) struct Visitor {
+pub(super) struct Caller {
     pub from: SocketAddr,
     /// `http` or `https`.
     pub scheme: &'static str,
@@ -56,7 +58,12 @@ pub(super) struct Visitor {
     pub charge: Charge,
 }
 
-impl Visitor {
+impl Caller {
+    /// How its WebSocket is listed.
+    pub fn transport(&self) -> Transport {
+        if self.scheme == "https" { Transport::Wss } else { Transport::Ws }
+    }
+
     /// The request may use the hub of `pass`, so the hub's broker pays for the connection's memory from now on.
     pub fn admitted(&self, pass: &Pass) {
         self.charge.authenticate(Payer::Broker(pass.hub.broker));
@@ -66,6 +73,7 @@ impl Visitor {
 /// A client whose token is good, before anything is allocated for it.
 pub(super) struct Arrival {
     pub from: SocketAddr,
+    pub transport: Transport,
     pub pass: Pass,
     pub handshake: Handshake,
     pub charge: Charge,
@@ -162,26 +170,26 @@ impl Hubs {
         }
         let (scheme, query) =
             (if tls.is_some() { "https" } else { "http" }, Query::parse(uri.query().unwrap_or_default()));
-        let (visitor, path) = (
-            Visitor { from, scheme, host, query, certificates: tls.unwrap_or_default(), charge },
+        let (caller, path) = (
+            Caller { from, scheme, host, query, certificates: tls.unwrap_or_default(), charge },
             uri.path().trim_end_matches('/'),
         );
         if let Some(rest) = path.strip_prefix("/api/") {
-            return self.answer_call(request, &visitor, rest).await;
+            return self.answer_call(request, &caller, rest).await;
         }
         let (name, is_mqtt) = match path.split('/').collect::<Vec<_>>()[..] {
             ["", "clients", "mqtt", "hubs", name] => (hub_name(name)?, true),
             ["", "client", "hubs", name] => (hub_name(name)?, false),
-            ["", "client"] => (hub_name(visitor.query.get("hub").unwrap_or_default())?, false),
+            ["", "client"] => (hub_name(caller.query.get("hub").unwrap_or_default())?, false),
             _ => return Err(Problem::new(404, "clients connect at /client/hubs/HUB and /clients/mqtt/hubs/HUB")),
         };
-        self.upgrade(request, visitor, &name, is_mqtt).await
+        self.upgrade(request, caller, &name, is_mqtt).await
     }
 
     async fn upgrade(
         self: &Arc<Self>,
         mut request: Request<Incoming>,
-        visitor: Visitor,
+        caller: Caller,
         name: &str,
         is_mqtt: bool,
     ) -> Result<Response, Problem> {
@@ -191,12 +199,13 @@ impl Hubs {
         let lines = request.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL).into_iter();
         let offered = lines.filter_map(|line| line.to_str().ok()).flat_map(|line| line.split(','));
         let subprotocols: Vec<String> = offered.map(|name| name.trim().to_owned()).collect();
-        let subprotocol = if !is_mqtt && visitor.query.get("awps_connection_id").is_some() {
-            json::recover(self, name, visitor, &subprotocols, upgrade)
+        let subprotocol = if !is_mqtt && caller.query.get("awps_connection_id").is_some() {
+            json::recover(self, name, caller, &subprotocols, upgrade)
         } else {
-            let pass = self.pass(&request, &visitor, name, is_mqtt)?;
-            visitor.admitted(&pass);
-            let Visitor { from, query, certificates, charge, .. } = visitor;
+            let pass = self.pass(&request, &caller, name, is_mqtt)?;
+            caller.admitted(&pass);
+            let transport = caller.transport();
+            let Caller { from, query, certificates, charge, .. } = caller;
             let headers = request.headers().iter();
             let headers =
                 headers.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_ref()).into()));
@@ -207,7 +216,7 @@ impl Hubs {
                 subprotocols,
                 certificates,
             };
-            let arrival = Arrival { from, pass, handshake, charge };
+            let arrival = Arrival { from, transport, pass, handshake, charge };
             if is_mqtt { mqtt::begin(self, arrival, upgrade)? } else { json::begin(self, arrival, upgrade).await? }
         };
         if let Some(chosen) = subprotocol.and_then(|name| HeaderValue::try_from(name).ok()) {
@@ -216,12 +225,12 @@ impl Hubs {
         Ok(accepted)
     }
 
-    fn pass(&self, request: &Request<Incoming>, visitor: &Visitor, name: &str, is_mqtt: bool) -> Result<Pass, Problem> {
-        let token = visitor.query.get("access_token").or_else(|| bearer(request));
-        let anonymous = if token.is_none() { self.anonymous(name, &visitor.host) } else { None };
-        anonymous.map_or_else(|| self.verify(name, &visitor.host, &client_path(name, is_mqtt), token), Ok).map_err(
+    fn pass(&self, request: &Request<Incoming>, caller: &Caller, name: &str, is_mqtt: bool) -> Result<Pass, Problem> {
+        let token = caller.query.get("access_token").or_else(|| bearer(request));
+        let anonymous = if token.is_none() { self.anonymous(name, &caller.host) } else { None };
+        anonymous.map_or_else(|| self.verify(name, &caller.host, &client_path(name, is_mqtt), token), Ok).map_err(
             |barred| {
-                let who = Who { broker: barred.broker, from: visitor.from, connection: "", user: None };
+                let who = Who { broker: barred.broker, from: caller.from, connection: "", user: None };
                 self.note_refusal(who, "token", &barred.why);
                 Problem::new(401, barred.why)
             },
@@ -247,7 +256,7 @@ impl Arrival {
         let token = self.pass.claims.identity();
         let profile =
             Mutex::new(Profile { user: token.user.clone().filter(|user| !user.is_empty()), ..Profile::default() });
-        let event = hubs.place(self.pass.hub.broker, Event::connect(&self.handshake, mqtt));
+        let event = hubs.reserve(self.pass.hub.broker, Event::connect(&self.handshake, mqtt));
         let answer = hubs.tell(self.pass.hub.broker, source, &profile, event).await;
         let refuse = |status, told: &str, noted: &str, verdict| {
             self.refuse(hubs, &source.connection, "handler", noted);
@@ -256,7 +265,7 @@ impl Arrival {
         let verdict = match answer {
             Err(Failure::NoHandler) => Verdict::default(),
             Err(why) => return Err(refuse(500, &why.for_client(), &why.to_string(), Verdict::default())),
-            Ok(answer) if is_success(&answer) => Verdict::read(&answer.body)
+            Ok(answer) if answer.is_success() => Verdict::read(&answer.body)
                 .map_err(|why| refuse(500, "the event handler has failed", &why, Verdict::default()))?,
             Ok(answer) => {
                 let (status, body) = (answer.status, String::from_utf8_lossy(&answer.body));

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::records::cut;
+use super::session::{Broken, FRAME_BYTES, NO_MEMORY, code, cut};
 
 /// A client that takes no frame for so long is disconnected.
 const STALL: Duration = Duration::from_secs(60);
@@ -29,41 +29,12 @@ const STALL: Duration = Duration::from_secs(60);
 const GOODBYE: Duration = Duration::from_secs(2);
 /// Longest reason in a close frame, bytes (RFC 6455 §5.5).
 const REASON_BYTES: usize = 123;
-/// What a waiting frame costs besides its content, bytes.
-pub(super) const FRAME_BYTES: usize = 64;
 /// What a frame of an MQTT client may have besides one packet of the largest size, bytes.
 const SMALL_PACKETS: usize = 64 << 10;
 /// Frames are written together until they have so many bytes.
 const WRITE_BYTES: usize = 32 << 10;
 
-/// Why a connection ends whose buffers do not fit into the share of its hub's broker.
-pub(super) const NO_MEMORY: &str = "the hub has used up its memory on this node";
-
 pub(super) type WebSocket = WebSocketStream<Measured<TokioIo<Upgraded>>>;
-
-/// Close codes (RFC 6455 §7.4).
-pub(super) mod code {
-    pub const NORMAL: u16 = 1000;
-    pub const GOING_AWAY: u16 = 1001;
-    pub const PROTOCOL: u16 = 1002;
-    pub const UNSUPPORTED: u16 = 1003;
-    pub const INVALID: u16 = 1007;
-    pub const POLICY: u16 = 1008;
-    pub const TOO_LARGE: u16 = 1009;
-    pub const FAILURE: u16 = 1011;
-    pub const TRY_AGAIN: u16 = 1013;
-}
-
-/// Why a socket brings no more frames.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Broken {
-    /// The client has closed it in order.
-    Left,
-    /// The network has failed, or the client has closed it with an error.
-    Lost,
-    /// The client has broken a rule: the close code and the reason.
-    Offence(u16, &'static str),
-}
 
 /// The WebSocket on a connection whose handshake is done.
 pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
@@ -92,12 +63,12 @@ impl Socket {
         Self { stream: Some(stream), ..Self::default() }
     }
 
+    /// Frames that waited for an earlier WebSocket are dropped with it.
     pub fn attach(&mut self, stream: WebSocket) {
+        if self.stream.is_some() {
+            *self = Self::default();
+        }
         self.stream = Some(stream);
-    }
-
-    pub fn is_attached(&self) -> bool {
-        self.stream.is_some()
     }
 
     pub fn push(&mut self, frame: Message) {

@@ -87,7 +87,7 @@ impl IngestFeature {
             };
             answer.post(Mail::Ingested { ingest, token, logged });
             if logged == Logged::Full {
-                written.when_room(Box::new(move || answer.post(Mail::IngestRoom(ingest))));
+                written.when_room(Box::new(move || answer.post(Mail::IngestReady(ingest))));
             }
         };
         log.append(frames, Box::new(done));

@@ -16,10 +16,10 @@ use tokio::task::JoinSet;
 
 use super::Parts;
 use super::backlog::{Backlog, Next};
-use super::letters::{self, Taken};
+use super::encode::{self, Taken};
 use super::send::{self, Sent};
 use super::stats::{Fate, Listed};
-use crate::messages::{Durable, Refused};
+use crate::local::{Durable, Refused};
 
 /// How often the messages in the session are counted, while some wait.
 const COUNT_EVERY: Duration = Duration::from_secs(1);
@@ -105,7 +105,7 @@ impl<'a> Delivery<'a> {
     }
 
     fn take(&mut self, message: Publish) {
-        let (at, bytes) = (self.parts.clock.now(), letters::size(&message));
+        let (at, bytes) = (self.parts.clock.now(), encode::size(&message));
         if self.backlog.messages().len() == 0 {
             (self.behind, self.count_at) = (0, at + COUNT_EVERY);
         }

@@ -14,7 +14,7 @@ use super::send::BODY_BYTES;
 use super::{Parts, PushStats};
 use crate::admission::settings_of;
 use crate::features::context::Context;
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::outbound::Notifier;
 use crate::telemetry::Page;
 
@@ -36,13 +36,13 @@ impl PushFeature {
     ///
     /// # Errors
     /// What is wrong with the settings.
-    pub fn start(&self, tasks: &mut JoinSet<()>, messages: Messages) -> Result<(), String> {
+    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local) -> Result<(), String> {
         let Context { node, config, clock, metadata, sealer, .. } = &*self.context;
         let parts = Parts {
             node: *node,
             state: metadata.watch(),
             settings: settings_of,
-            messages,
+            local,
             sealer: sealer.clone(),
             clock: clock.clone(),
             domain: config.node.domain.clone(),

@@ -4,15 +4,15 @@
 //! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
 //! node runs the subscription, because only one can claim the client ID.
 //!
-//! Three modules are pure. [`place`] chooses the node, [`backlog`] decides what is sent when, and [`letters`] writes
+//! Three modules are pure. [`placement`] chooses the node, [`backlog`] decides what is sent when, and [`encode`] writes
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
 //! batch.
 
 mod backlog;
 mod delivery;
+mod encode;
 pub(crate) mod feature;
-mod letters;
-mod place;
+mod placement;
 mod send;
 mod stats;
 mod subscription;
@@ -34,7 +34,7 @@ use tokio::task::JoinSet;
 
 pub use self::stats::PushStats;
 use crate::auth::Sealer;
-use crate::messages::Messages;
+use crate::local::Local;
 use crate::outbound::Notifier;
 
 /// How long a node that has started waits before it runs the subscriptions that existed. After a restart of the whole
@@ -50,7 +50,7 @@ pub struct Parts {
     /// The limits of a broker's clients.
     pub settings: fn(&State, &Broker) -> Settings,
     /// Connects to the workers, and publishes dead letters.
-    pub messages: Messages,
+    pub local: Local,
     /// Decrypts the keys that sign requests.
     pub sealer: Sealer,
     /// The clock.

@@ -7,12 +7,12 @@ use rookery_cluster::quota::{Holder, Limits, Permit};
 
 use super::Parts;
 use super::backlog::Failure;
-use super::letters::{self, Envelope, Taken};
+use super::encode::{self, Envelope, Taken};
 use super::stats::Fate;
 use super::subscription::admitted;
 use crate::auth::signing_key;
 use crate::features::hooks::{Outcome, signed};
-use crate::messages::Published;
+use crate::local::Published;
 
 /// Most bytes of an answer that are read. After a longer one, the next request may need a new connection.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken
     let answer = match owner {
         Some((broker, namespace)) => {
             let host = signed::host_name(broker, namespace, &parts.domain);
-            let bytes = letters::most_body_bytes(&host, push.name.as_str(), messages);
+            let bytes = encode::most_body_bytes(&host, push.name.as_str(), messages);
             let holder = Holder::namespace(namespace.account, namespace.id);
             let Some(memory) = wait_for_memory(parts, push, holder, bytes).await else { return Sent::Withdrawn };
             request(parts, broker, &host, push, messages, memory).await
@@ -82,7 +82,7 @@ async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usiz
         true = async { views.wait_for(|state| !is_same(state)).await.is_ok() } => return None,
         memory = take => memory,
     };
-    parts.messages.gate().worker(push.broker, &push.client_id()).map(|_| memory)
+    parts.local.node().worker(push.broker, &push.client_id()).map(|_| memory)
 }
 
 /// What a body counts for in [`BODY_BYTES`].
@@ -99,7 +99,7 @@ async fn request(
     mut memory: Permit,
 ) -> Result<u16, (Outcome, String)> {
     let key = broker.active_key().and_then(|key| signing_key(&parts.sealer, key).ok()).ok_or_else(no_key)?;
-    let mut body = letters::body(host, push.name.as_str(), messages);
+    let mut body = encode::body(host, push.name.as_str(), messages);
     body.shrink_to_fit();
     memory.set(counted(body.len()));
     let request = signed::request(&key, parts.clock.wall(), &push.target.url, body, ANSWER_BYTES);
@@ -139,7 +139,7 @@ pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages
 /// The outcomes of the first letters, at least one. The others were not published.
 async fn publish(parts: &Parts, by: &Admitted, mut letters: Vec<Publish>) -> Vec<Published> {
     loop {
-        match parts.messages.publish(by, letters.clone()).await {
+        match parts.local.publish(by, letters.clone()).await {
             Ok(outcomes) => return outcomes,
             Err((0, why)) => return vec![Published::Refused(why)],
             Err((invalid, _)) => letters.truncate(invalid),

@@ -5,14 +5,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_broker::core::{Admitted, Settings};
+use rookery_broker::core::{Admitted, Principal, Settings};
 use rookery_cluster::metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 use rookery_cluster::topics::Acl;
 
 use super::backlog::{HELD_MESSAGES, RETRY_DELAYS};
 use super::delivery::Delivery;
 use super::stats::Listed;
-use super::{Parts, place};
+use super::{Parts, placement};
 
 /// How long the session is kept while no node runs the subscription, seconds.
 const SESSION_EXPIRY: u32 = 7 * 24 * 3600;
@@ -37,7 +37,7 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
 /// A node that is no longer the chosen one goes on until the chosen one takes the session over. So there is no gap
 /// while that node starts.
 async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
-    let is_chosen = |state: &State| place::runner(push.id, state.live_set().keys().copied()) == Some(parts.node);
+    let is_chosen = |state: &State| placement::runner(push.id, state.live_set().keys().copied()) == Some(parts.node);
     let mut views = parts.state.clone();
     tokio::time::sleep(wait).await;
     loop {
@@ -49,7 +49,7 @@ async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
             let (connected, why) = connect(parts, push, &listed).await;
             failures = if connected { 1 } else { failures.saturating_add(1) };
             // The first failure is usual when another node has died. A node that serves nobody says so elsewhere.
-            if failures > 1 && parts.messages.gate().worker(push.broker, &push.client_id()).is_some() {
+            if failures > 1 && parts.local.node().worker(push.broker, &push.client_id()).is_some() {
                 let (broker, subscription) = (push.broker, &push.name);
                 tracing::warn!(%broker, %subscription, error = why, "this node cannot run a push subscription; it tries again");
             }
@@ -62,7 +62,7 @@ async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
 /// Connects, and delivers until the connection ends. Returns whether there was a connection, and the error.
 async fn connect(parts: &Arc<Parts>, push: &Push, listed: &Listed) -> (bool, String) {
     let Some(by) = admitted(parts, push) else { return (false, "the broker was deleted".to_owned()) };
-    match parts.messages.resume(&by, &push.filter).await {
+    match parts.local.resume(&by, &push.filter).await {
         Ok(session) => {
             let why = Delivery::new(parts, push, &by.settings, session, listed).run().await;
             (true, format!("the connection to its session ended: {why}"))
@@ -76,7 +76,7 @@ async fn end_session(parts: &Parts, push: &Push) {
     for failures in 1..=END_TRIES {
         // The sessions of a deleted broker end with it.
         let Some(by) = admitted(parts, push) else { return };
-        if parts.messages.end_session(&by).await.is_ok() {
+        if parts.local.end_session(&by).await.is_ok() {
             return;
         }
         tokio::time::sleep(RETRY_DELAYS.after(failures).min(RECONNECT_DELAY)).await;
@@ -99,15 +99,5 @@ pub(super) fn admitted(parts: &Parts, push: &Push) -> Option<Admitted> {
     let settings = (parts.settings)(&state, state.broker(push.broker)?).with_exemptions(&own);
     let client = push.client_id();
     let acl = Acl::new(&["#".to_owned()], std::slice::from_ref(&push.filter), &client).ok()?;
-    Some(Admitted {
-        broker: push.broker,
-        client,
-        jti: "".into(),
-        kid: "".into(),
-        expires: None,
-        acl: Arc::new(acl),
-        settings: Arc::new(settings),
-        certificate: None,
-        ingest: None,
-    })
+    Some(Admitted { acl: Arc::new(acl), ..Admitted::new(push.broker, client, Principal::Push, Arc::new(settings)) })
 }

@@ -14,12 +14,12 @@ use rookery_cluster::quota::{Holder, Permit};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::validate_filter;
 
-use super::letters::Taken;
+use super::encode::Taken;
 use super::send::SMALL_BODY_BYTES;
 use super::send::Sent;
 use super::*;
 use crate::auth::generate_key;
-use crate::messages::fake::Fake;
+use crate::local::testing::Fake;
 use crate::outbound::testing;
 
 const ACCOUNT: AccountId = AccountId(1);
@@ -83,7 +83,7 @@ impl World {
             node: NodeId(1),
             state: views.subscribe(),
             settings: lowered,
-            messages: node.messages(),
+            local: node.local(),
             sealer,
             clock: Arc::new(SystemClock),
             domain: "example.com".into(),

@@ -8,7 +8,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{
-    Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Quota, Settings, Tally, Transport, Verdict, View,
+    Admitted, AuthRequest, Bulletin, ConnKey, Fetched, HookMessage, Principal, Quota, Settings, Tally, Transport,
+    Verdict, View,
 };
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Answer, Mail, Mailbox, Services};
@@ -111,12 +112,12 @@ impl Fake {
             broker: BROKER,
             client: client.into(),
             jti: "any".into(),
-            kid: "any".into(),
+            subject: None,
+            principal: Principal::Token("any".into()),
             expires: None,
             acl: Arc::new(rookery_cluster::topics::Acl::all()),
             settings: self.settings.clone(),
             certificate: None,
-            ingest: None,
         }
     }
 

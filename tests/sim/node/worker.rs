@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::core::{
-    Admitted, AuthRequest, Batch, ConnKey, Core, Effect, Fetched, Input, Settings, Transport, Via, View, origin,
+    Admitted, AuthRequest, Batch, ConnKey, Core, Effect, Fetched, Input, Principal, Settings, Transport, Via, View,
+    origin,
 };
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
@@ -219,7 +220,7 @@ impl World {
             Mail::Accepted { peer, through } => {
                 self.input(incarnation, worker, Input::Accepted { from: Holder::Peer(peer), through });
             }
-            Mail::Room { peer } => self.input(incarnation, worker, Input::Room { to: Holder::Peer(peer) }),
+            Mail::Room { peer } => self.input(incarnation, worker, Input::Credit { to: Holder::Peer(peer) }),
             Mail::PeerExpired { peer, sent } => {
                 self.shared_expired();
                 self.input(incarnation, worker, Input::Sent { to: Holder::Peer(peer), through: sent });
@@ -379,12 +380,12 @@ impl World {
                 broker: BROKER,
                 client: request.client_id.as_str().into(),
                 jti: jti.as_str().into(),
-                kid: "a".into(),
+                subject: None,
+                principal: Principal::Token("a".into()),
                 expires: None,
                 acl: Arc::new(Acl::new(&["#".into()], &["#".into(), "$events/#".into()], "").expect("valid")),
                 settings: Arc::new(Settings { client_events: w.events.is_some(), ..Settings::default() }),
                 certificate: None,
-                ingest: None,
             };
             let result = if good { Ok(admitted()) } else { Err(ReasonCode::NOT_AUTHORIZED) };
             w.post(incarnation, worker, Mail::Authenticated { conn, result });

@@ -26,6 +26,15 @@ pub enum Progress {
     Over,
 }
 
+/// The credentials of a client whose CONNECT has arrived.
+#[derive(Debug)]
+pub enum Credentials {
+    /// Those in the CONNECT.
+    Unchecked(Box<AuthRequest>),
+    /// A local client was admitted before it connected.
+    Checked(Box<Admitted>),
+}
+
 /// What is left to clean up after a connection has ended.
 #[derive(Debug)]
 pub enum Remains {
@@ -44,7 +53,7 @@ impl Clients {
     pub fn progress(&self, key: ConnKey) -> Option<Progress> {
         let conn = self.conn(key)?;
         Some(match &conn.phase {
-            Phase::Greeting => Progress::Greeting,
+            Phase::Greeting(_) => Progress::Greeting,
             Phase::Active(_) => Progress::Active,
             Phase::Parked(_) | Phase::Closing => Progress::Over,
             Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Importing(_) => {
@@ -77,9 +86,22 @@ impl Clients {
         }
     }
 
-    /// A CONNECT arrived. Returns the credentials that must be checked; `None` if the connection is gone.
-    pub fn authenticate(&mut self, key: ConnKey, connect: Connect) -> Option<AuthRequest> {
+    /// The connection comes from inside the node, which has admitted its client.
+    pub fn set_local(&mut self, key: ConnKey, admitted: Box<Admitted>) {
+        if let Some(conn) = self.conn_mut(key) {
+            (conn.is_local, conn.phase) = (true, Phase::Greeting(Some(admitted)));
+        }
+    }
+
+    /// A CONNECT arrived. `None` if the connection is gone.
+    pub fn authenticate(&mut self, key: ConnKey, connect: Connect) -> Option<Credentials> {
         let conn = self.conn_mut(key)?;
+        if let Phase::Greeting(local) = &mut conn.phase
+            && let Some(admitted) = local.take()
+        {
+            conn.phase = Phase::Authenticating(Box::new(connect));
+            return Some(Credentials::Checked(admitted));
+        }
         let request = AuthRequest {
             server_name: conn.server_name.clone(),
             client_id: connect.client_id.clone(),
@@ -89,7 +111,7 @@ impl Clients {
             from: conn.from,
         };
         conn.phase = Phase::Authenticating(Box::new(Connect { password: None, ..connect }));
-        Some(request)
+        Some(Credentials::Unchecked(Box::new(request)))
     }
 
     /// The CONNECT whose token is being checked.
@@ -182,7 +204,7 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         let Phase::Claiming(claiming) = &conn.phase else { return None };
         let (nonce, version) = (claiming.nonce, claiming.connect.version);
-        conn.phase = Phase::Greeting;
+        conn.phase = Phase::Greeting(None);
         self.claims.remove(&nonce);
         Some(version)
     }
@@ -273,7 +295,9 @@ impl Clients {
                 let nonce = importing.client().nonce();
                 (Remains::Importing(importing, buffered), nonce)
             }
-            Phase::Greeting | Phase::Authenticating(_) | Phase::Parked(_) | Phase::Closing => return Remains::Nothing,
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Parked(_) | Phase::Closing => {
+                return Remains::Nothing;
+            }
         };
         if flush_first {
             conn.releasing = Some(nonce);

@@ -29,6 +29,8 @@ pub(super) struct Conn {
     /// Until the CONNECT comes.
     pub certificates: Option<Arc<[Bytes]>>,
     pub transport: Transport,
+    /// Whether it comes from inside the node.
+    pub is_local: bool,
     pub opened: Moment,
     /// An incomplete packet, or packets that arrived while nothing was read from the client.
     pub unread: BytesMut,
@@ -51,8 +53,8 @@ pub(super) struct Conn {
 /// The phase of a connection.
 #[derive(Debug)]
 pub(super) enum Phase {
-    /// No CONNECT has come.
-    Greeting,
+    /// No CONNECT has come. A local client is admitted already.
+    Greeting(Option<Box<Admitted>>),
     /// The token is being checked.
     Authenticating(Box<Connect>),
     /// The claim on the client ID was requested.
@@ -164,6 +166,7 @@ impl Conn {
             server_name,
             certificates: None,
             transport,
+            is_local: false,
             opened: now,
             unread: BytesMut::new(),
             out: OutBuffer::default(),
@@ -173,7 +176,7 @@ impl Conn {
             left: false,
             watched: false,
             releasing: None,
-            phase: Phase::Greeting,
+            phase: Phase::Greeting(None),
         }
     }
 
@@ -189,7 +192,7 @@ impl Conn {
             Phase::Authenticating(connect) => Some(connect),
             Phase::Claiming(claiming) => Some(&claiming.connect),
             Phase::Importing(importing) => Some(&importing.connect),
-            Phase::Greeting | Phase::Active(_) | Phase::Parked(_) | Phase::Closing => None,
+            Phase::Greeting(_) | Phase::Active(_) | Phase::Parked(_) | Phase::Closing => None,
         }
     }
 
@@ -198,14 +201,14 @@ impl Conn {
         match &self.phase {
             Phase::Active(client) | Phase::Parked(client) => Some(client),
             Phase::Importing(importing) => Some(&importing.client),
-            Phase::Greeting | Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Closing => None,
+            Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Claiming(_) | Phase::Closing => None,
         }
     }
 
     /// Whether packets are read from the connection. `serving`: clients may publish on this node.
     pub fn wants_read(&self, serving: bool) -> bool {
         match &self.phase {
-            Phase::Greeting => true,
+            Phase::Greeting(_) => true,
             Phase::Active(client) => {
                 let waits = self.blocked_on.is_some() || client.waits();
                 serving && !waits && client.pending_answers() < PENDING_ANSWERS

@@ -67,7 +67,7 @@ impl Clients {
 
 fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<Ending> {
     let client = match &conn.phase {
-        Phase::Greeting | Phase::Authenticating(_) => {
+        Phase::Greeting(_) | Phase::Authenticating(_) => {
             let late = now.since(conn.opened) >= CONNECT_DEADLINE;
             return late.then_some(Ending::with(ReasonCode::MAXIMUM_CONNECT_TIME, "no CONNECT arrived in time"));
         }

@@ -26,7 +26,7 @@ impl Clients {
         let conn = self.conn(key)?;
         let (broker, topics) = match &conn.phase {
             Phase::Active(client) => (Some(client.broker()), client.topic_bytes()),
-            Phase::Greeting | Phase::Authenticating(_) => (None, 0),
+            Phase::Greeting(_) | Phase::Authenticating(_) => (None, 0),
             Phase::Claiming(claiming) => (Some(claiming.admitted.broker), 0),
             Phase::Importing(importing) => (Some(importing.client().broker()), 0),
             Phase::Parked(_) | Phase::Closing => return None,

@@ -20,7 +20,7 @@ impl Clients {
     pub fn resume_for_log(&mut self, ingest: IngestId) {
         for (_, conn) in &mut self.table {
             if let Phase::Active(client) = &mut conn.phase
-                && client.admitted.ingest == Some(ingest)
+                && client.admitted.ingest() == Some(ingest)
                 && mem::take(&mut client.awaits_log)
             {
                 self.resumable.push(conn.key);

@@ -39,15 +39,8 @@ impl Client {
     /// 0x96: more packets per second than the tenant's settings allow.
     pub(super) fn meter(&mut self, now: Moment, bytes: usize) -> Result<bool, Ending> {
         let (settings, meter) = (&self.admitted.settings, &mut self.meter);
-        let (packets, rate) = (settings.packets_per_second, settings.bytes_per_second);
-        if packets != 0 && !meter.rates.packets.take(now, packets) {
-            return Err(Ending::with(ReasonCode::MESSAGE_RATE_TOO_HIGH, "more packets per second than allowed"));
-        }
-        let waited = meter.waits;
-        if rate != 0 {
-            meter.rates.bytes.owe(now, rate, bytes as u64);
-            meter.waits = meter.rates.bytes.in_debt(now);
-        }
+        meter.rates.count(now, (settings.packets_per_second, settings.bytes_per_second), bytes)?;
+        let waited = std::mem::replace(&mut meter.waits, meter.rates.must_wait(now, settings.bytes_per_second));
         Ok(meter.waits && !waited)
     }
 
@@ -65,7 +58,7 @@ impl Client {
 
     /// Whether the client still has to wait because of its rate of bytes. If the limit was removed, the wait ends.
     pub(super) fn still_waits(&mut self, now: Moment) -> bool {
-        self.meter.waits = self.admitted.settings.bytes_per_second != 0 && self.meter.rates.bytes.in_debt(now);
+        self.meter.waits = self.meter.rates.must_wait(now, self.admitted.settings.bytes_per_second);
         self.meter.waits
     }
 

@@ -26,7 +26,7 @@ use slab::Slab;
 
 pub use self::answers::{Answer, Counting, Persisting};
 pub use self::client::{Client, Durable};
-pub use self::connecting::{Progress, Remains};
+pub use self::connecting::{Credentials, Progress, Remains};
 use self::connection::{Conn, Phase};
 pub use self::connection::{Importing, Stage};
 pub use self::deadlines::Watch;
@@ -190,7 +190,7 @@ impl Clients {
     pub fn to_end(&self, greeting: bool) -> Vec<ConnKey> {
         let ends = |conn: &Conn| match conn.phase {
             Phase::Parked(_) => false,
-            Phase::Greeting => greeting,
+            Phase::Greeting(_) => greeting,
             _ => true,
         };
         self.table.iter().filter(|(_, conn)| ends(conn)).map(|(_, conn)| conn.key).collect()
@@ -232,7 +232,7 @@ impl Clients {
                 Phase::Active(client) | Phase::Parked(client) => &mut client.admitted,
                 Phase::Importing(importing) => &mut importing.client_mut().admitted,
                 Phase::Claiming(claiming) => &mut claiming.admitted,
-                Phase::Greeting | Phase::Authenticating(_) | Phase::Closing => continue,
+                Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => continue,
             };
             if admitted.broker == broker {
                 let own = &admitted.settings;
@@ -278,8 +278,8 @@ impl Clients {
     /// # Errors
     /// 0x96: more packets per second than the tenant's settings allow.
     pub fn meter(&mut self, now: Moment, key: ConnKey, bytes: usize) -> Result<(), Ending> {
-        // The node itself sends these packets, for a program that uses HTTP.
-        if self.conn(key).is_some_and(|conn| conn.transport == Transport::Http) {
+        // Some of a local client's packets are the node's own. Its owner counts what the real client sends.
+        if self.conn(key).is_some_and(|conn| conn.is_local) {
             return Ok(());
         }
         if let Some(client) = self.active(key)

@@ -36,7 +36,7 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         let (tenant, settings) = (client.tenant(), client.settings().clone());
         let (broker, id, jti) = (client.broker(), client.id().clone(), client.admitted().jti.clone());
-        let ingest = client.admitted().ingest;
+        let ingest = client.admitted().ingest();
         if settings.publishes_per_second > 0
             && let Err(why) = client.may_publish_now(now)
         {

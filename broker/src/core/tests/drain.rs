@@ -36,7 +36,7 @@ fn r14_what_was_published_before_is_accepted_before_the_worker_says_that_it_is_d
     assert_eq!(w.step(drain(2)), [], "it is on its way");
     w.step(Input::NoCredit { to: TO, batch });
     assert_eq!(w.step(drain(3)), [], "it waits for credit");
-    assert!(matches!(w.step(Input::Room { to: TO })[..], [Effect::Send { .. }]));
+    assert!(matches!(w.step(Input::Credit { to: TO })[..], [Effect::Send { .. }]));
     let effects = w.step(Input::Accepted { from: TO, through: 1 });
     assert_eq!(effects, [1, 2, 3].map(|ticket| Effect::Drained { ticket }));
 }

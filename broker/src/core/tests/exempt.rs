@@ -1,4 +1,4 @@
-//! Sessions of the node itself, for which some limits of the broker do not hold.
+//! Clients inside the node, for which some limits of the broker do not hold.
 
 use super::*;
 
@@ -19,4 +19,22 @@ fn exemptions_outlast_a_change_of_the_broker_and_other_limits_follow_it() {
     }
     let (sent, granted) = (w.sent(conn, Version::V5), ReasonCode::granted(QoS::AtMostOnce));
     assert!(matches!(&sent[..], [Packet::Suback(it)] if it.reasons == [granted]), "{sent:?}");
+}
+
+#[test]
+fn a_local_client_needs_no_credential_and_its_packets_are_not_counted() {
+    let mut w = World::new();
+    let settings = Arc::new(Settings { packets_per_second: 1, ..Settings::default() });
+    let admitted = Box::new(Admitted::new(B, "own".into(), Principal::Hub(None), settings));
+    let conn = w.core.open_local(w.now, ([127, 0, 0, 1], 9).into(), Transport::Wss, admitted);
+    let effects = w.packet(conn, Version::V5, &Packet::Connect(Box::new(Connect::new(Version::V5, "own"))));
+    let [Effect::Claim(claim)] = &effects[..] else { panic!("{effects:?}") };
+    w.grant("own", claim.nonce, 1);
+    w.sent(conn, Version::V5);
+    for _ in 0..3 {
+        w.packet(conn, Version::V5, &Packet::Pingreq);
+    }
+    assert_eq!(w.sent(conn, Version::V5), vec![Packet::Pingresp; 3]);
+    let found = w.core.describe_client(&(B, "own".into()));
+    assert_eq!(found.clients[0].connection.as_ref().map(|it| &*it.transport), Some("wss"));
 }

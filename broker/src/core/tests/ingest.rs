@@ -8,7 +8,8 @@ use super::*;
 const INGEST: IngestId = IngestId(4);
 
 fn device(w: &mut World, settings: Settings) -> ConnKey {
-    let admitted = Admitted { ingest: Some(INGEST), settings: Arc::new(settings), ..World::admitted("d") };
+    let admitted =
+        Admitted { principal: Principal::Ingest(INGEST), settings: Arc::new(settings), ..World::admitted("d") };
     let (conn, nonce) = w.claiming_as(admitted, Connect::new(Version::V5, "d"));
     w.grant("d", nonce, 1);
     w.sent(conn, Version::V5);
@@ -54,7 +55,7 @@ fn a_full_or_slow_log_pauses_only_its_own_publishers_and_drops_nothing() {
     logged(&mut w, token, Logged::Full);
     w.publish(other, "a", None);
     assert!(!w.core.wants_read(d) && w.core.wants_read(other) && w.flush().is_empty());
-    w.step(Input::IngestRoom(INGEST));
+    w.step(Input::IngestReady(INGEST));
     assert!(w.core.wants_read(d));
     assert_eq!(batch(&mut w).1.len(), 1, "the publish that had to wait");
 }
@@ -62,7 +63,7 @@ fn a_full_or_slow_log_pauses_only_its_own_publishers_and_drops_nothing() {
 #[test]
 fn a_connection_does_not_wait_for_a_full_log_for_ever() {
     let mut w = World::new();
-    let admitted = Admitted { ingest: Some(INGEST), ..World::admitted("d") };
+    let admitted = Admitted { principal: Principal::Ingest(INGEST), ..World::admitted("d") };
     let (d, nonce) = w.claiming_as(admitted, Connect { keep_alive: 10, ..Connect::new(Version::V5, "d") });
     w.grant("d", nonce, 1);
     w.sent(d, Version::V5);

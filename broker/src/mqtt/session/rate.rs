@@ -1,6 +1,10 @@
 //! Rate limits of a client: one token bucket for each limit.
 
+use rookery_cluster::clock::Moment;
 use rookery_cluster::rate::Bucket;
+
+use super::Ending;
+use crate::mqtt::codec::ReasonCode;
 
 /// A client's buckets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -11,4 +15,25 @@ pub struct Rates {
     pub bytes: Bucket,
     /// PUBLISH packets per second.
     pub publishes: Bucket,
+}
+
+impl Rates {
+    /// Counts an incoming packet of `size` bytes against the limits of packets and of bytes per second. A limit of 0 is off.
+    ///
+    /// # Errors
+    /// 0x96: more packets per second than allowed.
+    pub fn count(&mut self, now: Moment, (packets, bytes): (u32, u32), size: usize) -> Result<(), Ending> {
+        if packets != 0 && !self.packets.take(now, packets) {
+            return Err(Ending::with(ReasonCode::MESSAGE_RATE_TOO_HIGH, "more packets per second than allowed"));
+        }
+        if bytes != 0 {
+            self.bytes.owe(now, bytes, size as u64);
+        }
+        Ok(())
+    }
+
+    /// Whether the client has exceeded this limit of bytes per second, so that nothing may be read from it now.
+    pub fn must_wait(&self, now: Moment, bytes: u32) -> bool {
+        bytes != 0 && self.bytes.in_debt(now)
+    }
 }

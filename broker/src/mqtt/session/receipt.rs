@@ -32,7 +32,7 @@ impl Session {
         }
     }
 
-    /// The topic and [`DedupKey::value`](super::Mark::value) of a publish that waits for PUBACK or PUBREC. `None` if
+    /// The topic and [`DedupKey::value`](super::DedupKey::value) of a publish that waits for PUBACK or PUBREC. `None` if
     /// the message is not kept.
     pub fn unacknowledged_publish(&self, packet_id: PacketId) -> Option<(String, u64)> {
         let sent = self.window.inflight.iter().find(|sent| sent.id == packet_id)?;

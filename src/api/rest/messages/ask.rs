@@ -12,7 +12,7 @@ use super::super::codes::{Failure, INVALID, MAYBE_PUBLISHED, NO_ANSWER, NOBODY};
 use super::Visit;
 use super::fields::PATIENCE;
 use super::publish::message;
-use crate::messages::Asked;
+use crate::local::Asked;
 
 /// The type of an answer that does not say what it is.
 const BYTES: &str = "application/octet-stream";
@@ -22,10 +22,10 @@ pub async fn ask(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
         return Err(Failure::new(INVALID, "the path must end with the topic of the request"));
     }
     let patience = Duration::from_secs(visit.given.number("timeout").unwrap_or(PATIENCE));
-    let mut room = visit.service.messages().room(visit.by.broker, &visit.by.client);
-    let message = message(&visit, body, &mut room).await?;
+    let mut memory = visit.service.messages().body_memory(visit.by.broker, &visit.by.client);
+    let message = message(&visit, body, &mut memory).await?;
     let topic = message.topic.clone();
-    match visit.service.messages().ask(&visit.by, message, room, patience, visit.from).await {
+    match visit.service.messages().ask(&visit.by, message, memory, patience, visit.from).await {
         Asked::Answered(answer) => Ok(response(*answer)),
         Asked::Nobody => Err(Failure::new(NOBODY, format!("nobody subscribes to {topic}"))),
         Asked::Late => Err(Failure::new(NO_ANSWER, format!("no client answered within {} s", patience.as_secs()))),

@@ -5,10 +5,10 @@ use futures_util::StreamExt as _;
 
 use super::super::codes::{Failure, NOT_JSON, TOO_LARGE, TOO_SLOW};
 use super::super::{BODY_DEADLINE, MAX_DRAINED_BYTES};
-use crate::messages::Room;
+use crate::local::BodyMemory;
 
-/// Reads a body of at most `most` bytes, each part as soon as `room` has memory for it.
-pub async fn read(body: Body, most: usize, room: &mut Room) -> Result<Bytes, Failure> {
+/// Reads a body of at most `most` bytes, each part as soon as `memory` has grown for it.
+pub async fn read(body: Body, most: usize, memory: &mut BodyMemory) -> Result<Bytes, Failure> {
     let reading = async {
         let (mut kept, mut size, mut chunks) = (Vec::new(), 0, body.into_data_stream());
         while size <= MAX_DRAINED_BYTES
@@ -17,12 +17,12 @@ pub async fn read(body: Body, most: usize, room: &mut Room) -> Result<Bytes, Fai
             let chunk = chunk.map_err(|_| Failure::new(NOT_JSON, "the body ended too early"))?;
             size += chunk.len();
             if size <= most {
-                room.hold(size).await?;
+                memory.hold(size).await?;
                 kept.extend_from_slice(&chunk);
             } else {
                 // The rest is read too, because most clients read the answer only after they have sent everything.
                 kept = Vec::new();
-                room.clear();
+                memory.clear();
             }
         }
         if size > most {

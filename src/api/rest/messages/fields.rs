@@ -2,7 +2,7 @@
 
 use super::super::fields::{Field, Kind};
 use super::super::routes::query;
-use crate::messages::MOST_PATIENCE;
+use crate::local::MOST_PATIENCE;
 
 /// How long a program waits for an answer if it does not say, seconds.
 pub const PATIENCE: u64 = 10;

@@ -11,7 +11,7 @@ use super::super::{envelope, text};
 use super::body::read;
 use super::note::{Note, usual};
 use super::{Visit, code};
-use crate::messages::{Checked, Published, Refused, Room};
+use crate::local::{BodyMemory, Checked, Published, Refused};
 
 /// Largest body with several messages, bytes.
 const MAX_LINES_BYTES: usize = 4 << 20;
@@ -28,9 +28,9 @@ const MAX_LISTED: usize = 100;
 const FORM: &str = "application/x-www-form-urlencoded";
 
 pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
-    let mut room = visit.service.messages().room(visit.by.broker, &visit.by.client);
+    let mut memory = visit.service.messages().body_memory(visit.by.broker, &visit.by.client);
     if !visit.topic.is_empty() {
-        let message = message(&visit, body, &mut room).await?;
+        let message = message(&visit, body, &mut memory).await?;
         let outcomes = visit.service.messages().publish(&visit.by, vec![message]).await.map_err(|(_, why)| why)?;
         return match outcomes.into_iter().next() {
             Some(Published::Taken(reason)) => Ok(envelope::result(outcome(reason))),
@@ -38,16 +38,16 @@ pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> 
             Some(Published::Unknown) | None => Err(unknown()),
         };
     }
-    let body = read(body, MAX_LINES_BYTES, &mut room).await?;
-    let (lines, packets) = lines(&visit, &body, &mut room).await?;
+    let body = read(body, MAX_LINES_BYTES, &mut memory).await?;
+    let (lines, packets) = lines(&visit, &body, &mut memory).await?;
     drop(body);
     let outcomes = visit.service.messages().publish_checked(&visit.by, &packets).await;
     summary(&lines, outcomes)
 }
 
-/// The message that the body is the payload of. It is in `room`.
-pub async fn message(visit: &Visit<'_>, body: Body, room: &mut Room) -> Result<Publish, Failure> {
-    let payload = read(body, visit.by.settings.max_packet, room).await?;
+/// The message that the body is the payload of. It is in `memory`.
+pub async fn message(visit: &Visit<'_>, body: Body, memory: &mut BodyMemory) -> Result<Publish, Failure> {
+    let payload = read(body, visit.by.settings.max_packet, memory).await?;
     let mut message = usual(&visit.given, visit.by.settings.qos());
     let content_type = text(&visit.parts.headers, CONTENT_TYPE.as_str()).filter(|kind| *kind != FORM);
     let says_text = content_type.is_some_and(|kind| kind.starts_with("text/") || kind.contains("json"));
@@ -57,9 +57,9 @@ pub async fn message(visit: &Visit<'_>, body: Body, room: &mut Room) -> Result<P
     Ok(Publish { topic: visit.topic.clone(), payload, ..message })
 }
 
-/// The numbers of the lines, and their messages. Each message is checked, and gets its memory from `room`, before the
+/// The numbers of the lines, and their messages. Each message is checked, and counted in `memory`, before the
 /// next line is read.
-async fn lines(visit: &Visit<'_>, body: &[u8], room: &mut Room) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
+async fn lines(visit: &Visit<'_>, body: &[u8], memory: &mut BodyMemory) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
     let usual = usual(&visit.given, visit.by.settings.qos());
     let (mut numbers, mut packets, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
@@ -79,7 +79,7 @@ async fn lines(visit: &Visit<'_>, body: &[u8], room: &mut Room) -> Result<(Vec<u
             return Err(wrong(TOO_LARGE, &why));
         }
         // The packets take the place of the body.
-        room.hold(bytes).await?;
+        memory.hold(bytes).await?;
         if packet.bytes() > line.len() + CHEAP_PROPERTIES_BYTES {
             tokio::task::yield_now().await;
         }

@@ -19,7 +19,7 @@ use super::Visit;
 use super::fields::KEPT;
 use super::note::Note;
 use crate::api::awake::Awake;
-use crate::messages::{Arrived, Kept, Messages, Refused, Subscription, Wanted};
+use crate::local::{Arrived, Kept, Local, Refused, Subscription, Wanted};
 
 /// A response without events gets a comment this often. So both sides notice a broken connection.
 const HEARTBEAT: Duration = Duration::from_secs(15);
@@ -106,7 +106,7 @@ struct Events {
     /// Why it has ended, until the program is told.
     ended: Option<Refused>,
     awake: Option<Awake>,
-    messages: Messages,
+    messages: Local,
     greeted: bool,
 }
 
@@ -125,7 +125,7 @@ impl Events {
             if let Some(ended) = ended.take() {
                 return Err(ended);
             }
-            subscription.taken()?;
+            subscription.taken();
             let mut part = event(subscription.next().await?);
             while part.len() < TOGETHER
                 && let Some(more) = subscription.next().now_or_never()

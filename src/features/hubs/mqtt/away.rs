@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::ask_worker;
 use crate::features::hubs::handlers::Events;
-use crate::features::hubs::members::{Command, Legacy, Member, Reply, Seat, Successor};
-use crate::features::hubs::pipe::Pipe;
+use crate::features::hubs::members::{Command, Member, Membership, Reply, SessionState, Successor};
+use crate::local::Client;
 
 /// How often the task checks whether its worker still has the session, which an administrator may end.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
@@ -35,10 +35,10 @@ pub(super) enum Fate {
 
 impl Fate {
     /// Answers a newer connection of the client.
-    pub fn of(seat: &Seat, successor: &Successor, reply: oneshot::Sender<Legacy>) -> Self {
-        let profile = seat.profile.lock().clone();
+    pub fn of(member: &Membership, successor: &Successor, reply: oneshot::Sender<SessionState>) -> Self {
+        let profile = member.profile.lock().clone();
         let is_same = matches!(successor, Successor::Resumes { user, has_token } if (user, *has_token) == (&profile.user, profile.has_token));
-        if is_same && reply.send(Legacy { profile, ..Legacy::default() }).is_ok() {
+        if is_same && reply.send(SessionState { profile, ..SessionState::default() }).is_ok() {
             Self::Continued
         } else {
             Self::Over
@@ -47,7 +47,7 @@ impl Fate {
 }
 
 pub(super) struct Away {
-    pub seat: Seat,
+    pub member: Membership,
     pub events: Events,
     pub fate: Fate,
     /// Says how the connection has ended.
@@ -56,27 +56,27 @@ pub(super) struct Away {
 
 impl Away {
     /// Ends the connection to the worker, then waits for up to `expiry` seconds.
-    pub async fn run(mut self, pipe: Pipe, expiry: u32) {
-        Box::pin(pipe.finish()).await;
-        let (mut stops, mut expires) = (self.seat.stops.clone(), Box::pin(sleep(Duration::from_secs(expiry.into()))));
-        let mut vanished = Box::pin(vanished(self.seat.member.clone()));
+    pub async fn run(mut self, client: Client, expiry: u32) {
+        Box::pin(client.finish()).await;
+        let (mut stops, mut expires) = (self.member.stops.clone(), Box::pin(sleep(Duration::from_secs(expiry.into()))));
+        let mut vanished = Box::pin(vanished(self.member.shared.clone()));
         while matches!(self.fate, Fate::Open) && expiry > 0 {
             tokio::select! {
-                Some(command) = self.seat.inbox.recv() => self.obey(command),
+                Some(command) = self.member.inbox.recv() => self.obey(command),
                 () = async { self.events.finish().await; vanished.as_mut().await } => break,
                 () = &mut expires => break,
                 // What this node knows of the session ends with it, so the handler is told now.
                 () = async { drop(stops.wait_for(|stops| *stops).await) } => break,
             }
         }
-        self.seat.leave();
+        self.member.leave();
         if !matches!(self.fate, Fate::Continued) {
             self.events.push(self.last_event);
         }
         if let Fate::Closed(reply) = self.fate {
-            let kick = ClientsAsked::Kick { client: (self.seat.broker, self.seat.id.clone()), session: true };
+            let kick = ClientsAsked::Kick { client: (self.member.broker, self.member.id.clone()), session: true };
             let has_ended = expiry == 0
-                || ask_worker(&self.seat, kick).await.is_some_and(|it| it.kicked.session != KickedSession::Refused);
+                || ask_worker(&self.member, kick).await.is_some_and(|it| it.kicked.session != KickedSession::Refused);
             // The caller may have given up.
             let outcome = has_ended.then_some(()).ok_or_else(|| "a session could not be ended".to_owned());
             let _ = reply.map(|reply| reply.send(outcome));
@@ -87,19 +87,19 @@ impl Away {
     /// Changes of groups become subscriptions when the client is back.
     fn obey(&mut self, command: Command) {
         match command {
-            Command::Join(groups, reply) if self.seat.profile.lock().groups.len() + groups.len() > GROUPS => {
+            Command::Join(groups, reply) if self.member.profile.lock().groups.len() + groups.len() > GROUPS => {
                 let _ = reply.send(Err(format!("a session is in at most {GROUPS} groups")));
             }
             Command::Join(mut groups, _) => {
-                groups.retain(|group| !self.seat.profile.lock().groups.contains_key(group));
-                groups.iter().for_each(|group| self.seat.set_group(group, Some(self.seat.qos)));
+                groups.retain(|group| !self.member.profile.lock().groups.contains_key(group));
+                groups.iter().for_each(|group| self.member.set_group(group, Some(self.member.qos)));
             }
             Command::Leave(groups, _) => {
-                let groups = groups.unwrap_or_else(|| self.seat.profile.lock().groups.keys().cloned().collect());
-                groups.iter().for_each(|group| self.seat.set_group(group, None));
+                let groups = groups.unwrap_or_else(|| self.member.profile.lock().groups.keys().cloned().collect());
+                groups.iter().for_each(|group| self.member.set_group(group, None));
             }
             Command::Close(_, reply) => self.fate = Fate::Closed(Some(reply)),
-            Command::Yield(successor, reply) => self.fate = Fate::of(&self.seat, &successor, reply),
+            Command::Yield(successor, reply) => self.fate = Fate::of(&self.member, &successor, reply),
             Command::Attach(_) => {}
         }
     }

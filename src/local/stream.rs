@@ -12,10 +12,9 @@ use std::num::NonZeroU16;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
 
-use super::connect::Inside;
-use super::{Messages, Refused};
-use crate::auth::{lasting_visitor_id, visitor_id};
-use crate::client::Event;
+use super::http::HttpConnection;
+use super::{Local, Refused};
+use crate::auth::{derived_client_id, new_client_id};
 
 /// How many of the newest messages come again after a break.
 const HELD: u16 = 100;
@@ -55,9 +54,7 @@ pub struct Arrived {
 
 /// A subscription while its response lasts.
 pub struct Subscription {
-    inside: Inside,
-    /// Messages that came again, before new ones.
-    again: VecDeque<Publish>,
+    connection: HttpConnection,
     /// Messages that the caller has, and the response may not have taken.
     given: VecDeque<PacketId>,
     /// Messages that the response has taken, and that are not acknowledged yet.
@@ -68,45 +65,36 @@ pub struct Subscription {
     gap: bool,
 }
 
-impl Messages {
+impl Local {
     /// Subscribes with the rights of `by`.
     ///
     /// # Errors
     /// The broker refuses it.
     pub async fn subscribe(&self, by: &Admitted, wanted: &Wanted, from: SocketAddr) -> Result<Subscription, Refused> {
         let id = match &wanted.kept {
-            None => visitor_id(self.0.clock.wall(), &*self.0.rng),
+            None => new_client_id(self.0.clock.wall(), &*self.0.rng),
             Some(kept) => {
                 let own = [&*by.client, &kept.name, if wanted.qos == QoS::AtMostOnce { "0" } else { "1" }];
-                lasting_visitor_id(
-                    &own.into_iter().chain(wanted.filters.iter().map(String::as_str)).collect::<Vec<_>>(),
-                )
+                derived_client_id(&own.into_iter().chain(wanted.filters.iter().map(String::as_str)).collect::<Vec<_>>())
             }
         };
         let is_shared = wanted.filters.iter().any(|filter| filter.starts_with("$share/"));
         // A message that one member of a group holds back could not go to another member. And the broker must be able to
         // send more messages than those that are held back.
         let hold = if wanted.kept.is_none() || is_shared { 0 } else { HELD.min(by.settings.send_maximum / 2) };
-        let mut inside = self
-            .connect(by, id.into(), from, |connect| {
+        let mut connection = self
+            .connect_http(by, id.into(), from, |connect| {
                 connect.clean_start = wanted.kept.is_none();
                 connect.properties.session_expiry = wanted.kept.as_ref().map(|kept| kept.expiry);
                 connect.properties.receive_maximum = NonZeroU16::new(hold + WINDOW);
             })
             .await?;
-        inside.client.leave_acks();
         // After a break, the program need not get all retained messages again.
         let retain_handling = if wanted.kept.is_some() { RetainHandling::IfNew } else { RetainHandling::Always };
         let filter = |filter: &String| SubscribeFilter { retain_handling, ..SubscribeFilter::new(filter, wanted.qos) };
-        inside.client.subscribe_to(wanted.filters.iter().map(filter).collect()).await?;
-        let mut subscription = Subscription {
-            inside,
-            again: VecDeque::new(),
-            given: VecDeque::new(),
-            held: VecDeque::new(),
-            hold: hold.into(),
-            gap: false,
-        };
+        connection.subscriber.subscribe(wanted.filters.iter().map(filter).collect()).await?;
+        let mut subscription =
+            Subscription { connection, given: VecDeque::new(), held: VecDeque::new(), hold: hold.into(), gap: false };
         subscription.skip_known(wanted.kept.as_ref().and_then(|kept| kept.last.as_deref()));
         Ok(subscription)
     }
@@ -115,19 +103,12 @@ impl Messages {
 impl Subscription {
     /// Skips the messages up to `last`, which the program has. The others that came already are next.
     fn skip_known(&mut self, last: Option<&str>) {
-        let waiting = self.inside.client.take_waiting().into_iter();
-        let mut messages: VecDeque<Publish> = waiting
-            .filter_map(|event| match event {
-                Event::Message(message) => Some(*message),
-                Event::Acked(..) | Event::Answered(..) => None,
-            })
-            .collect();
+        let messages = &mut self.connection.subscriber.early;
         let is_last = |message: &Publish| message.dup && last.is_some_and(|last| id(message).as_deref() == Some(last));
         let known = messages.iter().rposition(is_last).map_or(0, |at| at + 1);
         self.gap = last.is_some() && known == 0;
         // They stay unacknowledged until later ones are taken. Otherwise `last` would be unknown after the next break.
         self.held.extend(messages.drain(..known).filter_map(|message| message.packet_id));
-        self.again = messages;
     }
 
     /// Whether messages may be missing after the last one that the program has: it is not among the newest ones of the
@@ -137,17 +118,13 @@ impl Subscription {
     }
 
     /// The response has taken all messages that [`Subscription::next`] returned.
-    ///
-    /// # Errors
-    /// The subscription has ended.
-    pub fn taken(&mut self) -> Result<(), Refused> {
+    pub fn taken(&mut self) {
         self.held.append(&mut self.given);
         while self.held.len() > self.hold {
             if let Some(packet_id) = self.held.pop_front() {
-                self.inside.client.acknowledge(packet_id)?;
+                self.connection.subscriber.acknowledge(packet_id);
             }
         }
-        Ok(())
     }
 
     /// Waits for the next message. Can be cancelled without losing one.
@@ -155,14 +132,7 @@ impl Subscription {
     /// # Errors
     /// The subscription has ended.
     pub async fn next(&mut self) -> Result<Arrived, Refused> {
-        let message = match self.again.pop_front() {
-            Some(message) => message,
-            None => loop {
-                if let Event::Message(message) = self.inside.client.next().await? {
-                    break *message;
-                }
-            },
-        };
+        let message = self.connection.subscriber.next().await?;
         self.given.extend(message.packet_id);
         Ok(Arrived { id: if self.hold > 0 { id(&message) } else { None }, message })
     }

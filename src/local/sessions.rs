@@ -9,7 +9,7 @@ use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId};
 
-use super::{Messages, Refused};
+use super::{Local, Refused};
 
 /// Most sessions of one client that are kept.
 const SESSIONS: usize = 32;
@@ -75,25 +75,25 @@ impl Sessions {
 
 /// A session has a connection as long as this exists.
 pub(super) struct InUse {
-    messages: Messages,
+    local: Local,
     owner: Owner,
     session: ClientId,
     /// How long the session is kept after the connection; zero until the session exists.
     pub(super) kept_for: Duration,
 }
 
-impl Messages {
+impl Local {
     /// Counts a connection of `by` to its session with the client ID `session`.
     pub(super) fn use_session(&self, by: &Admitted, session: ClientId) -> Result<InUse, Refused> {
         let owner = (by.broker, by.client.clone());
         self.0.sessions.take(&owner, &session, self.0.clock.now())?;
-        Ok(InUse { messages: self.clone(), owner, session, kept_for: Duration::ZERO })
+        Ok(InUse { local: self.clone(), owner, session, kept_for: Duration::ZERO })
     }
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        let inner = &self.messages.0;
+        let inner = &self.local.0;
         let now = inner.clock.now();
         inner.sessions.give_back(&self.owner, &self.session, now + self.kept_for, now);
     }

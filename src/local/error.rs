@@ -6,8 +6,6 @@ use std::fmt;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::mqtt::session::Ending;
 
-use crate::client::ClientError;
-
 /// A refusal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
@@ -40,6 +38,16 @@ impl Refused {
         )
     }
 
+    /// A worker has answered with this reason code, and perhaps with a Reason String.
+    pub(super) fn by_worker(reason: ReasonCode, text: Option<String>) -> Self {
+        Self { reason, what: text.map_or(Cow::Borrowed(reason.name()), Cow::Owned) }
+    }
+
+    /// A worker has closed the connection without a reason.
+    pub(super) fn closed() -> Self {
+        Self::with(ReasonCode::SERVER_UNAVAILABLE, "the node ended the connection to its worker")
+    }
+
     /// The node serves no clients, or has no room for more.
     pub(super) fn busy(what: &'static str) -> Self {
         Self::with(ReasonCode::SERVER_BUSY, what)
@@ -55,16 +63,5 @@ impl fmt::Display for Refused {
 impl From<Ending> for Refused {
     fn from(ending: Ending) -> Self {
         Self::with(ending.reason, ending.what)
-    }
-}
-
-impl From<ClientError> for Refused {
-    fn from(error: ClientError) -> Self {
-        let (reason, text) = match error {
-            ClientError::Refused { reason, text } | ClientError::Disconnected { reason, text } => (reason, text),
-            ClientError::Failed { reason, .. } => (reason, None),
-            _ => (ReasonCode::SERVER_UNAVAILABLE, Some("the node ended the connection to its worker".to_owned())),
-        };
-        Self { reason, what: text.map_or(Cow::Borrowed(reason.name()), Cow::Owned) }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::quota::{Limits, Permit};
 
-use super::{Messages, Refused};
+use super::{Local, Refused};
 
 /// Bytes of bodies in memory.
 pub(super) const BODY_BYTES: Limits = Limits { node: 64 << 20, client: 16 << 20, ..Limits::NONE };
@@ -14,16 +14,16 @@ pub(super) const BODY_BYTES: Limits = Limits { node: 64 << 20, client: 16 << 20,
 const WAIT: Duration = Duration::from_secs(2);
 
 /// The memory of one body. It is given back when this is dropped.
-pub struct Room(Permit);
+pub struct BodyMemory(Permit);
 
-impl Messages {
+impl Local {
     /// Memory for a new body of a client: none at first.
-    pub fn room(&self, broker: BrokerId, client: &str) -> Room {
-        Room(self.0.bodies.permit(self.0.gate.holder(broker).client(client)))
+    pub fn body_memory(&self, broker: BrokerId, client: &str) -> BodyMemory {
+        BodyMemory(self.0.bodies.permit(self.0.node.holder(broker).client(client)))
     }
 }
 
-impl Room {
+impl BodyMemory {
     /// Waits until there is memory for `bytes` bytes of the body, those before included.
     ///
     /// # Errors

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use rookery_broker::Mail;
-use rookery_broker::core::Settings;
+use rookery_broker::core::{Principal, Settings};
 use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
 };
-use rookery_broker::transport::Incoming;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::ids::{AccountId, NamespaceId};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::Acl;
+use tokio::io::DuplexStream;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -52,8 +52,8 @@ impl Fake {
         })
     }
 
-    pub fn messages(self: &Arc<Self>) -> Messages {
-        Messages::new(self.clone(), Arc::new(SystemClock), Arc::new(SystemRng))
+    pub fn local(self: &Arc<Self>) -> Local {
+        Local::new(self.clone(), Arc::new(SystemClock), Arc::new(SystemRng))
     }
 
     /// The client, which may use topics below `own`.
@@ -63,12 +63,12 @@ impl Fake {
             broker: BrokerId(9),
             client: "till".into(),
             jti: "jti".into(),
-            kid: "kid".into(),
+            subject: None,
+            principal: Principal::Token("kid".into()),
             expires: None,
             acl: Arc::new(Acl::new(&own, &own, "till").unwrap()),
             settings: self.settings.clone(),
             certificate: None,
-            ingest: None,
         }
     }
 
@@ -88,7 +88,7 @@ impl Fake {
         let mut mail = Vec::new();
         self.mailbox.collect(&mut mail).await;
         match mail.pop() {
-            Some(Mail::Adopt { incoming, .. }) => accept(*incoming).await,
+            Some(Mail::AdoptLocal { stream, .. }) => accept(stream).await,
             _ => panic!("not a connection"),
         }
     }
@@ -112,11 +112,11 @@ impl Fake {
                         self.published.lock().push(message);
                         answer(reason);
                     }
-                    Mail::Adopt { incoming, .. } => {
+                    Mail::AdoptLocal { stream, .. } => {
                         let waiting = std::mem::take(&mut *self.waiting.lock());
                         let ending = self.ending.lock().take();
                         connections.spawn(async move {
-                            let (mut script, _) = accept(*incoming).await;
+                            let (mut script, _) = accept(stream).await;
                             subscribed(&mut script, ReasonCode::GRANTED_QOS_1).await;
                             for message in waiting {
                                 script.send(Packet::Publish(Box::new(message))).await;
@@ -134,8 +134,7 @@ impl Fake {
     }
 }
 
-async fn accept(incoming: Incoming) -> (Script, Connect) {
-    let Incoming::Inside(stream) = incoming else { panic!("not from inside") };
+async fn accept(stream: DuplexStream) -> (Script, Connect) {
     let (mut script, connect) = Script::accept_on(Box::pin(stream)).await;
     script.welcome().await;
     (script, connect)
@@ -157,7 +156,7 @@ fn decoded(packet: &[u8]) -> Publish {
     }
 }
 
-impl Gate for Fake {
+impl Node for Fake {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>> {
         let right = request.password.as_deref() == Some(SECRET.as_bytes());
         let own_id = request.client_id.is_empty() || request.client_id == "till";
@@ -179,9 +178,5 @@ impl Gate for Fake {
 
     fn worker(&self, _: BrokerId, _: &ClientId) -> Option<Arc<Mailbox>> {
         (!self.rests.load(Ordering::Relaxed)).then(|| self.mailbox.clone())
-    }
-
-    fn ticket(&self, by: &Admitted, _: ClientId) -> Ticket {
-        Ticket { password: by.client.to_string(), discard: None }
     }
 }

@@ -1,33 +1,32 @@
 //! A session that the node itself uses, without an HTTP request behind it. The caller acknowledges each message.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_broker::core::Admitted;
+use rookery_broker::Mail;
+use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
-use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::handle::{ClientKey, ClientsAsked};
 use tokio::sync::oneshot;
 
-use super::{Messages, Refused};
-use crate::client::{Client, Event};
+use super::subscriber::Subscriber;
+use super::{Local, Refused};
 
-/// The address that administrators see: the connection comes from nowhere.
-const NOWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+/// What administrators see: the connection comes from nowhere, and its messages leave in HTTP requests.
+const NOWHERE: (SocketAddr, Transport) = (SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0), Transport::Http);
 /// How long a worker may take to say how many messages wait.
 const COUNT_WITHIN: Duration = Duration::from_secs(1);
 
 /// The connection of such a session. When it is dropped, the session stays.
 pub struct Durable {
-    client: Client,
-    messages: Messages,
-    worker: Arc<Mailbox>,
+    subscriber: Subscriber,
+    local: Local,
     key: ClientKey,
 }
 
-impl Messages {
+impl Local {
     /// Begins or continues the session of `by`, and subscribes to `filter` at QoS 1, without retained messages. The
     /// session's expiry and its window are the largest that `by` allows.
     ///
@@ -39,11 +38,10 @@ impl Messages {
         (connect.clean_start, connect.keep_alive) = (false, 0);
         connect.properties.session_expiry = Some(by.settings.max_session_expiry);
         connect.properties.receive_maximum = NonZeroU16::new(by.settings.send_maximum);
-        let (mut client, worker) = self.open(by, by.client.clone(), NOWHERE, connect).await?;
-        client.leave_acks();
+        let mut subscriber = Subscriber::new(self.connect(by.clone(), NOWHERE, connect).await?.0, 0);
         let wanted = SubscribeFilter::new(filter, QoS::AtLeastOnce);
-        client.subscribe_to(vec![SubscribeFilter { retain_handling: RetainHandling::Never, ..wanted }]).await?;
-        Ok(Durable { client, messages: self.clone(), worker, key: (by.broker, by.client.clone()) })
+        subscriber.subscribe(vec![SubscribeFilter { retain_handling: RetainHandling::Never, ..wanted }]).await?;
+        Ok(Durable { subscriber, local: self.clone(), key: (by.broker, by.client.clone()) })
     }
 
     /// Ends the session of `by`, on whichever node it is.
@@ -53,9 +51,9 @@ impl Messages {
     pub async fn end_session(&self, by: &Admitted) -> Result<(), Refused> {
         let mut connect = Connect::new(Version::V5, String::new());
         connect.clean_start = true;
-        let (client, _) = self.open(by, by.client.clone(), NOWHERE, connect).await?;
+        let (client, _) = self.connect(by.clone(), NOWHERE, connect).await?;
         // The session has ended with the CONNACK.
-        let _ = client.disconnect().await;
+        client.disconnect().await;
         Ok(())
     }
 }
@@ -66,11 +64,7 @@ impl Durable {
     /// # Errors
     /// The connection has ended.
     pub async fn next(&mut self) -> Result<Publish, Refused> {
-        loop {
-            if let Event::Message(message) = self.client.next().await? {
-                return Ok(*message);
-            }
-        }
+        self.subscriber.next().await
     }
 
     /// Tells the session that it can forget these messages.
@@ -78,8 +72,8 @@ impl Durable {
     /// # Errors
     /// The connection has ended, so the messages come again.
     pub async fn acknowledge(&mut self, ids: Vec<PacketId>) -> Result<(), Refused> {
-        ids.into_iter().try_for_each(|id| self.client.acknowledge(id))?;
-        Ok(self.client.flush().await?)
+        ids.into_iter().for_each(|id| self.subscriber.acknowledge(id));
+        self.subscriber.flush().await
     }
 
     /// Checks that this node may still serve clients. Otherwise another node may have the session.
@@ -87,7 +81,7 @@ impl Durable {
     /// # Errors
     /// It may not.
     pub fn check(&self) -> Result<(), Refused> {
-        self.messages.worker(self.key.0, &self.key.1).map(drop)
+        self.local.worker(self.key.0, &self.key.1).map(drop)
     }
 
     /// How many messages the session has that are not acknowledged. `None`: its worker did not answer in time.
@@ -97,7 +91,7 @@ impl Durable {
     pub async fn count(&mut self) -> Result<Option<u64>, Refused> {
         let (tell, told) = oneshot::channel();
         let asked = Arc::new(ClientsAsked::Describe(self.key.clone()));
-        self.worker.post(Mail::Clients { asked, answer: Box::new(|found| drop(tell.send(found))) });
+        self.subscriber.client.worker.post(Mail::Clients { asked, answer: Box::new(|found| drop(tell.send(found))) });
         let Ok(Ok(found)) = tokio::time::timeout(COUNT_WITHIN, told).await else { return Ok(None) };
         let seen = found.clients.first().filter(|seen| seen.connection.is_some());
         let seen = seen.ok_or_else(|| Refused::busy("the node ended the connection to its worker"))?;

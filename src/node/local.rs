@@ -1,54 +1,34 @@
-//! Lets HTTP requests publish and subscribe. Checks a request's credential, and admits the in-process MQTT connection
-//! that serves the request.
+//! Connects local clients with this node: checks the credentials of HTTP requests, and chooses workers.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use parking_lot::Mutex;
-use rookery_broker::core::{Admitted, AuthRequest, View as _};
+use rookery_broker::core::{Admitted, AuthRequest, Principal, View as _};
 use rookery_broker::{Mailbox, Services as _};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::quota::Holder;
-use rookery_cluster::rng::SharedRng;
-use rookery_cluster::topics::Acl;
 use tokio::sync::Semaphore;
 
 use super::services::NodeServices;
 use crate::admission::settings_of;
-use crate::auth::{Denied, api_token_kid, credential_kid};
-use crate::messages::{Gate, Ticket};
+use crate::auth::Denied;
+use crate::local::Node;
 
-/// The beginning of a ticket. No credential begins with it.
-const TICKET: &str = "http ticket ";
 /// Checks of credentials from HTTP requests at one time. The others wait.
 const CHECKS: usize = 16;
 
-/// The tickets that were made and not used.
-#[derive(Default)]
-pub(super) struct Tickets(Mutex<BTreeMap<String, Admitted>>);
-
-impl Tickets {
-    /// The client that this password admits, once.
-    pub(super) fn redeem(&self, password: Option<&[u8]>) -> Option<Admitted> {
-        let password = password.filter(|password| password.starts_with(TICKET.as_bytes()))?;
-        self.0.lock().remove(std::str::from_utf8(password).ok()?)
-    }
-}
-
-/// The node, as messages over HTTP see it.
-pub(super) struct Visitors {
+/// The node, as local clients see it.
+pub(super) struct LocalNode {
     services: Arc<NodeServices>,
-    rng: SharedRng,
     checks: Semaphore,
 }
 
-impl Visitors {
-    pub(super) fn new(services: Arc<NodeServices>, rng: SharedRng) -> Self {
-        Self { services, rng, checks: Semaphore::new(CHECKS) }
+impl LocalNode {
+    pub(super) fn new(services: Arc<NodeServices>) -> Self {
+        Self { services, checks: Semaphore::new(CHECKS) }
     }
 
     /// Checks a credential on a thread for handshakes, as for a connection.
@@ -59,7 +39,7 @@ impl Visitors {
     }
 }
 
-impl Gate for Visitors {
+impl Node for LocalNode {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>> {
         Box::pin(async move {
             if let Some(known) = self.services.recognise(&request) {
@@ -82,16 +62,10 @@ impl Gate for Visitors {
 
     fn admit_program(&self, broker: BrokerId, token: &ApiToken) -> Option<Admitted> {
         let state = self.services.metadata.view();
+        let (client, settings) = (token.id.to_string().into(), Arc::new(settings_of(&state, state.broker(broker)?)));
         Some(Admitted {
-            broker,
-            client: token.id.to_string().into(),
-            jti: "".into(),
-            kid: api_token_kid(token.id).into(),
             expires: token.expires,
-            acl: Arc::new(Acl::all()),
-            settings: Arc::new(settings_of(&state, state.broker(broker)?)),
-            certificate: None,
-            ingest: None,
+            ..Admitted::new(broker, client, Principal::ApiToken(token.id), settings)
         })
     }
 
@@ -112,14 +86,5 @@ impl Gate for Visitors {
         (broker, client).hash(&mut hasher);
         let workers = services.mailboxes();
         workers.get(hasher.finish() as usize % workers.len().max(1)).cloned()
-    }
-
-    fn ticket(&self, by: &Admitted, client: ClientId) -> Ticket {
-        let password = format!("{TICKET}{:032x}", self.rng.u128());
-        let kid = credential_kid(&by.kid, &by.client).into();
-        let admitted = Admitted { client, kid, ..by.clone() };
-        self.services.tickets.0.lock().insert(password.clone(), admitted);
-        let (services, unused) = (self.services.clone(), password.clone());
-        Ticket { password, discard: Some(Box::new(move || _ = services.tickets.0.lock().remove(&unused))) }
     }
 }

@@ -1,24 +1,32 @@
-//! What programs that speak HTTP do with messages: publish, subscribe, and ask a client for an answer. The node's
-//! workers do the rest. A subscriber is an MQTT client inside the node, so that all that holds for clients holds for
-//! it. Push subscriptions have such a client too.
+//! Clients inside the node. HTTP requests, push subscriptions and the clients of hubs reach a worker through an MQTT
+//! [`Client`] in memory, so sessions, limits, hooks and routing hold for them as for any client.
+//!
+//! - `client` is that connection, and `subscriber` one that only receives. `publish` needs no connection.
+//! - `http` connects for an HTTP request: for a `stream` of messages, or to `ask` a device. `durable` connects for a push
+//!   subscription.
+//! - `body`, `pace` and `sessions` bound what HTTP requests use.
 
 mod ask;
-mod connect;
+mod body;
+mod client;
 mod durable;
 mod error;
-#[cfg(test)]
-pub(crate) mod fake;
+mod http;
 mod pace;
 mod publish;
-mod room;
 mod sessions;
 mod stream;
+mod subscriber;
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
 pub use ask::{Asked, MOST_PATIENCE};
+pub use body::BodyMemory;
+pub use client::Client;
 pub use durable::Durable;
 pub use error::Refused;
 use pace::Pace;
@@ -29,21 +37,17 @@ use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
-use rookery_cluster::quota::{Holder, Limits, Quota};
+use rookery_cluster::quota::{Holder, Quota};
 use rookery_cluster::rng::SharedRng;
-pub use room::Room;
 use sessions::Sessions;
 pub use stream::{Arrived, Kept, Subscription, Wanted};
 use tokio::sync::watch;
 
+use self::http::CONNECTIONS;
 use crate::auth::Denied;
 
-/// Most subscriptions and requests for answers at one time. The API's port accepts more connections than
-/// this, so there is always room for other requests.
-const CONNECTIONS: Limits = Limits { node: 1536, client: 32, ..Limits::NONE };
-
-/// The node, as far as messages over HTTP need it.
-pub trait Gate: Send + Sync + 'static {
+/// The node, as far as local clients need it.
+pub trait Node: Send + Sync + 'static {
     /// Checks a client's credential.
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>>;
     /// The rights of an API token that covers the broker: every topic. `None`: the broker does not exist.
@@ -52,34 +56,16 @@ pub trait Gate: Send + Sync + 'static {
     fn holder(&self, broker: BrokerId) -> Holder;
     /// Whether the credential of `by` is still valid (P2).
     fn still_admits(&self, by: &Admitted) -> bool;
-    /// The worker for all that this client does over HTTP. `None` if the node serves no clients now.
+    /// The worker for all that this client does. `None` if the node serves no clients now.
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
-    /// A ticket for one connection with the rights of `by` and the client ID `client`.
-    fn ticket(&self, by: &Admitted, client: ClientId) -> Ticket;
 }
 
-/// Admits one CONNECT from inside the node.
-pub struct Ticket {
-    /// The password of the CONNECT.
-    pub password: String,
-    /// Called when nobody needs the ticket any more.
-    pub discard: Option<Box<dyn FnOnce() + Send>>,
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        if let Some(discard) = self.discard.take() {
-            discard();
-        }
-    }
-}
-
-/// Publishes and subscribes for programs. Cheap to clone.
+/// Connects and publishes for clients inside the node. Cheap to clone.
 #[derive(Clone)]
-pub struct Messages(Arc<Inner>);
+pub struct Local(Arc<Inner>);
 
 struct Inner {
-    gate: Arc<dyn Gate>,
+    node: Arc<dyn Node>,
     clock: SharedClock,
     rng: SharedRng,
     pace: Pace,
@@ -89,24 +75,29 @@ struct Inner {
     over: watch::Sender<bool>,
 }
 
-impl Messages {
+impl Local {
     /// With the node's part.
-    pub fn new(gate: Arc<dyn Gate>, clock: SharedClock, rng: SharedRng) -> Self {
+    pub fn new(node: Arc<dyn Node>, clock: SharedClock, rng: SharedRng) -> Self {
         Self(Arc::new(Inner {
-            gate,
+            node,
             clock,
             rng,
             pace: Pace::default(),
             sessions: Sessions::default(),
             connections: Quota::new(CONNECTIONS),
-            bodies: Quota::new(room::BODY_BYTES),
+            bodies: Quota::new(body::BODY_BYTES),
             over: watch::Sender::new(false),
         }))
     }
 
     /// The node's part.
-    pub fn gate(&self) -> &dyn Gate {
-        &*self.0.gate
+    pub fn node(&self) -> &dyn Node {
+        &*self.0.node
+    }
+
+    /// The worker for the client ID `id`.
+    fn worker(&self, broker: BrokerId, id: &ClientId) -> Result<Arc<Mailbox>, Refused> {
+        self.0.node.worker(broker, id).ok_or_else(|| Refused::busy("this node serves no clients at the moment"))
     }
 
     /// Ends all subscriptions, because the node stops. Their programs go on at another node.
@@ -114,7 +105,7 @@ impl Messages {
         self.0.over.send_replace(true);
     }
 
-    /// Resolves when [`Messages::stop`] is called.
+    /// Resolves when [`Local::stop`] is called.
     pub async fn stopped(&self) {
         // An error means that nobody can stop it any more.
         let _ = self.0.over.subscribe().wait_for(|over| *over).await;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode, RetainHandling, SubscribeFilter};
 
-use super::{Messages, Published, Refused, Room};
-use crate::auth::visitor_id;
-use crate::client::{Client, Event};
+use super::subscriber::Subscriber;
+use super::{BodyMemory, Local, Published, Refused};
+use crate::auth::new_client_id;
 
 /// Longest time that a program may wait for an answer.
 pub const MOST_PATIENCE: Duration = Duration::from_secs(120);
@@ -29,19 +29,19 @@ pub enum Asked {
     Unknown,
 }
 
-impl Messages {
-    /// Publishes `message`, which is in `room`, with the rights of `by`. Without a Response Topic it gets a new one,
+impl Local {
+    /// Publishes `message`, which is in `memory`, with the rights of `by`. Without a Response Topic it gets a new one,
     /// below its topic. The first message there with the same Correlation Data is the answer. On a new topic, so is one
     /// without any.
     pub async fn ask(
         &self,
         by: &Admitted,
         mut message: Publish,
-        room: Room,
+        memory: BodyMemory,
         patience: Duration,
         from: SocketAddr,
     ) -> Asked {
-        let id = visitor_id(self.0.clock.wall(), &*self.0.rng);
+        let id = new_client_id(self.0.clock.wall(), &*self.0.rng);
         let properties = &mut message.properties;
         let is_new = properties.response_topic.is_none();
         let topic = properties.response_topic.get_or_insert_with(|| format!("{}/response/{id}", message.topic)).clone();
@@ -49,20 +49,19 @@ impl Messages {
         let qos = by.settings.qos().min(QoS::AtLeastOnce);
         let filter = SubscribeFilter { retain_handling: RetainHandling::Never, ..SubscribeFilter::new(&topic, qos) };
         let subscribed = async {
-            let mut inside = self.connect(by, id.into(), from, |_| {}).await?;
-            inside.client.subscribe_to(vec![filter]).await.map_err(|error| {
-                let Refused { reason, what } = error.into();
+            let mut connection = self.connect_http(by, id.into(), from, |_| {}).await?;
+            connection.subscriber.subscribe(vec![filter]).await.map_err(|Refused { reason, what }| {
                 Refused::with(reason, format!("cannot subscribe to the response topic {topic}: {what}"))
             })?;
-            Ok(inside)
+            Ok(connection)
         };
-        let mut inside = match subscribed.await {
-            Ok(inside) => inside,
+        let mut connection = match subscribed.await {
+            Ok(connection) => connection,
             Err(refused) => return Asked::Refused(refused),
         };
         let published = self.publish(by, vec![message]).await;
         // Only the answer is waited for, which may take long.
-        drop(room);
+        drop(memory);
         match published {
             Err((_, refused)) => return Asked::Refused(refused),
             Ok(outcomes) => match outcomes.into_iter().next() {
@@ -72,7 +71,7 @@ impl Messages {
                 Some(Published::Unknown) | None => return Asked::Unknown,
             },
         }
-        match tokio::time::timeout(patience, answer(&mut inside.client, &correlation, is_new)).await {
+        match tokio::time::timeout(patience, answer(&mut connection.subscriber, &correlation, is_new)).await {
             Ok(Some(answer)) => Asked::Answered(answer),
             Ok(None) => Asked::Unknown,
             Err(_) => Asked::Late,
@@ -81,12 +80,12 @@ impl Messages {
 }
 
 /// The first answer; `None` if the connection ends. `alone`: nobody else gets answers on the topic.
-async fn answer(client: &mut Client, correlation: &Bytes, alone: bool) -> Option<Box<Publish>> {
+async fn answer(subscriber: &mut Subscriber, correlation: &Bytes, alone: bool) -> Option<Box<Publish>> {
     loop {
-        if let Event::Message(message) = client.next().await.ok()?
-            && message.properties.correlation_data.as_ref().map_or(alone, |data| data == correlation)
-        {
-            return Some(message);
+        let message = subscriber.next().await.ok()?;
+        message.packet_id.into_iter().for_each(|id| subscriber.acknowledge(id));
+        if message.properties.correlation_data.as_ref().map_or(alone, |data| data == correlation) {
+            return Some(Box::new(message));
         }
     }
 }

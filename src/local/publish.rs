@@ -12,7 +12,7 @@ use rookery_broker::mqtt::session::allow;
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use tokio::sync::oneshot;
 
-use super::{Messages, Refused};
+use super::{Local, Refused};
 
 /// Messages of one request that may wait for their acknowledgements.
 const AT_ONCE: usize = 256;
@@ -61,7 +61,7 @@ impl Checked {
     }
 }
 
-impl Messages {
+impl Local {
     /// Publishes messages with the rights of `by`, in their order. Returns when all of them are acknowledged.
     ///
     /// If the client is too fast or revoked, or if it is unknown what became of a message because the broker's hook or a
@@ -76,17 +76,17 @@ impl Messages {
         Ok(self.publish_checked(by, &packets).await)
     }
 
-    /// As [`Messages::publish`], for messages that were checked with the rights of `by`.
+    /// As [`Local::publish`], for messages that were checked with the rights of `by`.
     pub async fn publish_checked(&self, by: &Admitted, packets: &[Checked]) -> Vec<Published> {
         let mut outcomes = Vec::with_capacity(packets.len());
         for part in packets.chunks(AT_ONCE) {
             // One worker takes all messages of a client, so their order holds.
-            let Some(worker) = self.0.gate.worker(by.broker, &by.client) else {
+            let Some(worker) = self.0.node.worker(by.broker, &by.client) else {
                 outcomes.push(Published::Refused(Refused::busy("this node serves no clients at the moment")));
                 break;
             };
             // The body, or the earlier parts, may have taken long (P2).
-            if !self.0.gate.still_admits(by) {
+            if !self.0.node.still_admits(by) {
                 outcomes.push(Published::Refused(Refused::with(ReasonCode::BAD_CREDENTIALS, NO_LONGER_VALID)));
                 break;
             }

@@ -38,7 +38,7 @@ impl Pace {
         let (last, rates) = known.entry(owner).or_default();
         *last = now;
         let too_fast = |what: &'static str| Err(Refused::with(ReasonCode::MESSAGE_RATE_TOO_HIGH, what));
-        if bytes_per_second != 0 && rates.bytes.in_debt(now) {
+        if rates.must_wait(now, bytes_per_second) {
             return too_fast("more bytes per second than the broker allows");
         }
         if packets_per_second != 0 && !rates.packets.take(now, packets_per_second)

@@ -7,8 +7,8 @@ use futures_util::FutureExt as _;
 use rookery_broker::core::Settings;
 use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
 
-use super::fake::{Fake, subscribed};
-use super::room::BODY_BYTES;
+use super::body::BODY_BYTES;
+use super::testing::{Fake, subscribed};
 use super::*;
 use crate::client::message;
 use crate::client::tests::Script;
@@ -24,7 +24,7 @@ async fn the_broker_s_limits_and_the_client_s_rights_hold() {
     let settings =
         Settings { max_packet: 30, max_qos: QoS::AtLeastOnce, retain_available: false, ..Settings::default() };
     let fake = Fake::new(settings);
-    let messages = fake.messages();
+    let local = fake.local();
     for (refused, reason) in [
         (publish("other", ""), ReasonCode::NOT_AUTHORIZED),
         (publish("own/+", ""), ReasonCode::TOPIC_NAME_INVALID),
@@ -33,7 +33,7 @@ async fn the_broker_s_limits_and_the_client_s_rights_hold() {
         (Publish { retain: true, ..publish("own/a", "") }, ReasonCode::RETAIN_NOT_SUPPORTED),
     ] {
         let all = vec![publish("own/a", "good"), refused];
-        let (at, why) = messages.publish(&fake.client(), all).await.unwrap_err();
+        let (at, why) = local.publish(&fake.client(), all).await.unwrap_err();
         assert_eq!((at, why.reason), (1, reason), "{why}");
     }
 }
@@ -41,7 +41,7 @@ async fn the_broker_s_limits_and_the_client_s_rights_hold() {
 #[tokio::test]
 async fn each_message_gets_its_answer_in_order() {
     let fake = Fake::new(Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let all = ["1", "2", "3"].map(|payload| publish("own/a", payload)).to_vec();
     let play = async {
         let mut all = fake.publishes().await;
@@ -54,7 +54,7 @@ async fn each_message_gets_its_answer_in_order() {
             }
         }
     };
-    let (outcomes, ()) = tokio::join!(messages.publish(&by, all), play);
+    let (outcomes, ()) = tokio::join!(local.publish(&by, all), play);
     let refused = Refused::with(ReasonCode::QUOTA_EXCEEDED, "quota exceeded");
     let expected = [Published::Taken(ReasonCode::SUCCESS), Published::Refused(refused), Published::Unknown];
     assert_eq!(outcomes.unwrap(), expected);
@@ -64,9 +64,9 @@ async fn each_message_gets_its_answer_in_order() {
 async fn a_client_that_is_too_fast_publishes_no_later_message() {
     let fake = Fake::new(Settings { publishes_per_second: 2, ..Settings::default() });
     let all = (0..9).map(|_| publish("own/a", "")).collect();
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let outcomes = tokio::select! {
-        outcomes = messages.publish(&by, all) => outcomes.unwrap(),
+        outcomes = local.publish(&by, all) => outcomes.unwrap(),
         () = fake.serve() => unreachable!(),
     };
     assert!(outcomes.len() < 9, "{outcomes:?}");
@@ -78,7 +78,7 @@ async fn a_client_that_is_too_fast_publishes_no_later_message() {
 #[tokio::test]
 async fn after_an_unknown_outcome_the_rest_is_not_published() {
     let fake = Fake::new(Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let all = (0..999).map(|_| publish("own/a", "")).collect();
     let play = async {
         let published = fake.publishes().await;
@@ -88,19 +88,19 @@ async fn after_an_unknown_outcome_the_rest_is_not_published() {
         }
         count
     };
-    let (outcomes, count) = tokio::join!(messages.publish(&by, all), play);
+    let (outcomes, count) = tokio::join!(local.publish(&by, all), play);
     assert!(count < 999, "they are published in parts");
     assert_eq!(outcomes.unwrap().len(), count);
 }
 
 #[tokio::test]
 async fn slow_uploads_leave_memory_for_other_clients_and_namespaces() {
-    let messages = Fake::new(Settings::default()).messages();
+    let local = Fake::new(Settings::default()).local();
     let upload = |broker, client: &str| {
-        let mut room = messages.room(BrokerId(broker), client);
-        room.hold(1 << 20).now_or_never().map(|_| room)
+        let mut memory = local.body_memory(BrokerId(broker), client);
+        memory.hold(1 << 20).now_or_never().map(|_| memory)
     };
-    let mut slow: Vec<Room> = std::iter::from_fn(|| upload(1, "slow")).collect();
+    let mut slow: Vec<BodyMemory> = std::iter::from_fn(|| upload(1, "slow")).collect();
     assert_eq!(slow.len() as u64, BODY_BYTES.client >> 20);
     assert!(upload(1, "other").is_some());
     slow[0].clear();
@@ -112,14 +112,14 @@ async fn slow_uploads_leave_memory_for_other_clients_and_namespaces() {
 #[tokio::test]
 async fn the_clients_of_one_namespace_leave_connections_for_another() {
     let fake = Fake::new(Settings::default());
-    let messages = fake.messages();
+    let local = fake.local();
     // A connection that has its permit fails later, and with another text.
     fake.rests.store(true, Ordering::Relaxed);
-    let take = |n: u64| messages.0.connections.try_take(fake.holder(BrokerId(9)).client(&n), 1).ok();
+    let take = |n: u64| local.0.connections.try_take(fake.holder(BrokerId(9)).client(&n), 1).ok();
     let open: Vec<_> = (0..).map_while(take).collect();
     assert!(open.len() >= 768, "{}", open.len());
     for (broker, why) in [(BrokerId(9), "has no room"), (BrokerId(10), "serves no clients")] {
-        let refused = messages.connect(&Admitted { broker, ..fake.client() }, "id".into(), FROM, |_| {}).await.err();
+        let refused = local.connect_http(&Admitted { broker, ..fake.client() }, "id".into(), FROM, |_| {}).await.err();
         assert!(refused.as_ref().is_some_and(|refused| refused.what.contains(why)), "{refused:?}");
     }
 }
@@ -127,7 +127,7 @@ async fn the_clients_of_one_namespace_leave_connections_for_another() {
 #[tokio::test]
 async fn one_client_leaves_connections_for_others() {
     let fake = Fake::new(Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let wanted = Wanted { filters: vec!["own/#".to_owned()], qos: QoS::AtMostOnce, kept: None };
     let play = async || {
         let mut script = fake.connects().await.0;
@@ -136,14 +136,14 @@ async fn one_client_leaves_connections_for_others() {
     };
     let mut open = Vec::new();
     for _ in 0..CONNECTIONS.client {
-        let (subscription, script) = tokio::join!(messages.subscribe(&by, &wanted, FROM), play());
+        let (subscription, script) = tokio::join!(local.subscribe(&by, &wanted, FROM), play());
         open.push((subscription.unwrap(), script));
     }
-    let refused = messages.subscribe(&by, &wanted, FROM).await.err();
+    let refused = local.subscribe(&by, &wanted, FROM).await.err();
     assert_eq!(refused.map(|why| why.reason), Some(ReasonCode::QUOTA_EXCEEDED));
     let other = Admitted { client: "other".into(), ..by.clone() };
     for by in [&other, &by] {
-        let (subscription, _script) = tokio::join!(messages.subscribe(by, &wanted, FROM), play());
+        let (subscription, _script) = tokio::join!(local.subscribe(by, &wanted, FROM), play());
         assert!(subscription.is_ok());
         open.pop();
     }
@@ -158,7 +158,7 @@ fn numbered(n: u16, dup: bool) -> Packet {
 async fn kept(fake: &Arc<Fake>, last: Option<String>, again: &[u16]) -> (Subscription, Script) {
     let kept = Kept { name: "s".to_owned(), expiry: 60, last };
     let wanted = Wanted { filters: vec!["own/#".to_owned()], qos: QoS::AtLeastOnce, kept: Some(kept) };
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let play = async {
         let (mut script, connect) = fake.connects().await;
         assert_eq!((connect.clean_start, connect.properties.session_expiry), (false, Some(60)));
@@ -168,7 +168,7 @@ async fn kept(fake: &Arc<Fake>, last: Option<String>, again: &[u16]) -> (Subscri
         assert_eq!(subscribed(&mut script, ReasonCode::GRANTED_QOS_1).await, "own/#");
         script
     };
-    let (subscription, script) = tokio::join!(messages.subscribe(&by, &wanted, FROM), play);
+    let (subscription, script) = tokio::join!(local.subscribe(&by, &wanted, FROM), play);
     (subscription.unwrap(), script)
 }
 
@@ -186,7 +186,7 @@ async fn what_the_program_has_does_not_come_again() {
     for n in 1..=3 {
         script.send(numbered(n, false)).await;
         ids.push(payload(&mut subscription).await.0);
-        subscription.taken().unwrap();
+        subscription.taken();
     }
     let acked = async {
         let Packet::Puback(ack) = script.expect().await else { panic!("no puback") };
@@ -217,15 +217,15 @@ async fn a_refused_filter_refuses_the_subscription() {
         subscribed(&mut script, ReasonCode::NOT_AUTHORIZED).await;
         script
     };
-    let (messages, by) = (fake.messages(), fake.client());
-    let (refused, _script) = tokio::join!(messages.subscribe(&by, &wanted, FROM), play);
+    let (local, by) = (fake.local(), fake.client());
+    let (refused, _script) = tokio::join!(local.subscribe(&by, &wanted, FROM), play);
     assert_eq!(refused.err().map(|why| why.reason), Some(ReasonCode::NOT_AUTHORIZED));
 }
 
 #[tokio::test]
 async fn the_answer_has_the_data_of_the_request() {
     let fake = Fake::new(Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let play = async |reason: ReasonCode, answers: bool| {
         let mut script = fake.connects().await.0;
         let topic = subscribed(&mut script, ReasonCode::GRANTED_QOS_1).await;
@@ -244,7 +244,7 @@ async fn the_answer_has_the_data_of_the_request() {
         script
     };
     let ask = |patience| {
-        messages.ask(&by, publish("own/a", "how warm?"), messages.room(by.broker, &by.client), patience, FROM)
+        local.ask(&by, publish("own/a", "how warm?"), local.body_memory(by.broker, &by.client), patience, FROM)
     };
     let (answered, _script) = tokio::join!(ask(Duration::from_secs(60)), play(ReasonCode::SUCCESS, true));
     assert!(matches!(&answered, Asked::Answered(answer) if answer.payload == "21"), "{answered:?}");
@@ -257,7 +257,7 @@ async fn the_answer_has_the_data_of_the_request() {
 #[tokio::test]
 async fn on_a_topic_of_the_caller_an_answer_needs_the_data_of_the_request() {
     let fake = Fake::new(Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let (local, by) = (fake.local(), fake.client());
     let mut request = publish("own/a", "how warm?");
     request.properties.response_topic = Some("own/answers".to_owned());
     let play = async {
@@ -273,15 +273,15 @@ async fn on_a_topic_of_the_caller_an_answer_needs_the_data_of_the_request() {
         }
         script
     };
-    let asked = messages.ask(&by, request, messages.room(by.broker, &by.client), Duration::from_secs(60), FROM);
+    let asked = local.ask(&by, request, local.body_memory(by.broker, &by.client), Duration::from_secs(60), FROM);
     let (answered, _script) = tokio::join!(asked, play);
     assert!(matches!(&answered, Asked::Answered(answer) if answer.payload == "21"), "{answered:?}");
 }
 
 #[tokio::test]
 async fn p2_a_revocation_ends_a_long_batch() {
-    let fake = fake::Fake::new(rookery_broker::core::Settings::default());
-    let (messages, by) = (fake.messages(), fake.client());
+    let fake = Fake::new(rookery_broker::core::Settings::default());
+    let (local, by) = (fake.local(), fake.client());
     let batch = vec![Publish { topic: "own/a".into(), ..Publish::default() }; 1000];
     let worker = async {
         let taken = fake.publishes().await;
@@ -290,9 +290,20 @@ async fn p2_a_revocation_ends_a_long_batch() {
         fake.serve().await;
     };
     let outcomes = tokio::select! {
-        outcomes = messages.publish(&by, batch) => outcomes.unwrap(),
+        outcomes = local.publish(&by, batch) => outcomes.unwrap(),
         () = worker => unreachable!(),
     };
     assert!(matches!(outcomes.last(), Some(Published::Refused(why)) if why.reason == ReasonCode::BAD_CREDENTIALS));
     assert_eq!(fake.published.lock().len(), 0);
+}
+
+#[tokio::test]
+async fn an_http_request_has_its_own_client_id_and_the_principal_of_its_client() {
+    let fake = Fake::new(Settings::default());
+    let (local, by) = (fake.local(), fake.client());
+    assert!(local.connect_http(&by, "id".into(), FROM, |_| {}).now_or_never().is_none());
+    let mut mail = Vec::new();
+    fake.worker(by.broker, &by.client).unwrap().collect(&mut mail).await;
+    let [rookery_broker::Mail::AdoptLocal { admitted, .. }] = &mail[..] else { panic!("not one connection") };
+    assert_eq!((&*admitted.client, &admitted.subject, &admitted.principal), ("id", &Some(by.client), &by.principal));
 }

@@ -1,0 +1,33 @@
+//! Client IDs that the node assigns. Every broker allows their form.
+
+use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::rng::Rng;
+use ulid::Ulid;
+
+use super::jwt::sha256;
+
+/// A new client ID.
+pub fn new_client_id(now: UnixMillis, rng: &dyn Rng) -> String {
+    Ulid::from_parts(now.0, rng.u128()).to_string()
+}
+
+/// The client ID that always belongs to these texts.
+pub fn derived_client_id(texts: &[&str]) -> String {
+    let all: Vec<u8> = texts.iter().flat_map(|text| sha256(text.as_bytes())).collect();
+    Ulid(sha256(&all).iter().take(16).fold(0, |id, byte| id << 8 | u128::from(*byte))).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use rookery_cluster::ids::is_generated_client_id;
+
+    use super::*;
+
+    #[test]
+    fn a_derived_id_belongs_to_its_texts_alone() {
+        let id = derived_client_id(&["a", "bc"]);
+        assert!(is_generated_client_id(&id), "{id}");
+        assert_eq!(id, derived_client_id(&["a", "bc"]));
+        assert!(id != derived_client_id(&["ab", "c"]) && id != derived_client_id(&["a", "bc", ""]));
+    }
+}

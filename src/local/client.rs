@@ -1,0 +1,147 @@
+//! The MQTT 5 client inside the node: an in-memory connection to a worker.
+
+use std::future::poll_fn;
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf as _, BytesMut};
+use rookery_broker::core::{Admitted, Transport};
+use rookery_broker::mqtt::codec::{
+    Connack, Connect, EncodeError, Frame, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode, encode, split,
+};
+use rookery_broker::{Mail, Mailbox};
+use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
+use tokio::time::timeout;
+
+use super::{Local, Refused};
+
+/// Longest time until the CONNACK, and until the worker has taken the last packets. A session may have to move here from
+/// a node that has died.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Bytes that may be on their way in each direction. As many may wait for the worker before the client is full.
+const PIPE_BYTES: usize = 64 << 10;
+/// Size of the first read. A quiet connection keeps no larger buffer.
+const READ_BYTES: usize = 512;
+
+/// A connection to a worker. It makes progress only while it is polled.
+pub struct Client {
+    /// The worker that has its session.
+    pub worker: Arc<Mailbox>,
+    /// Encoded packets that wait for the worker.
+    pub output: BytesMut,
+    input: BytesMut,
+    stream: DuplexStream,
+    is_closed: bool,
+}
+
+impl Local {
+    /// Connects a client that the caller has admitted, and waits for the CONNACK. The real client is at `from`, and uses
+    /// `transport`.
+    ///
+    /// The caller bounds the number of its connections. The worker does not apply `packets_per_s` and `bytes_per_s` to
+    /// them, because only the caller knows which packets come from the real client.
+    ///
+    /// # Errors
+    /// The broker refuses the client, or the node serves no clients now.
+    pub async fn connect(
+        &self,
+        by: Admitted,
+        (from, transport): (SocketAddr, Transport),
+        connect: Connect,
+    ) -> Result<(Client, Connack), Refused> {
+        let (worker, (near, far)) = (self.worker(by.broker, &by.client)?, tokio::io::duplex(PIPE_BYTES));
+        let mut client =
+            Client { worker, output: BytesMut::new(), input: BytesMut::new(), stream: near, is_closed: false };
+        let connect = Connect { version: Version::V5, user_name: None, password: None, ..connect };
+        let sent = client.send(&Packet::Connect(Box::new(connect)));
+        sent.map_err(|why| Refused::with(ReasonCode::MALFORMED_PACKET, why.to_string()))?;
+        client.worker.post(Mail::AdoptLocal { stream: far, from, transport, admitted: Box::new(by) });
+        match timeout(PATIENCE, poll_fn(|cx| client.poll_packet(cx))).await {
+            Ok(Some(Packet::Connack(connack))) if connack.reason.is_error() => {
+                Err(Refused::by_worker(connack.reason, connack.properties.reason_string))
+            }
+            Ok(Some(Packet::Connack(connack))) => Ok((client, *connack)),
+            _ => Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, "this node cannot admit clients at the moment")),
+        }
+    }
+}
+
+impl Client {
+    /// Queues a packet.
+    ///
+    /// # Errors
+    /// It cannot be encoded.
+    pub fn send(&mut self, packet: &Packet) -> Result<(), EncodeError> {
+        encode(packet, Version::V5, &mut self.output).map(drop)
+    }
+
+    /// Whether the worker keeps up with the packets.
+    pub fn has_room(&self) -> bool {
+        self.output.len() < PIPE_BYTES
+    }
+
+    /// Whether a write has found that the worker closed its end. Its last packets can still be read.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Writes what is queued, or drops it if the worker has closed its end.
+    pub fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while !self.output.is_empty() {
+            let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output));
+            self.is_closed |= written.is_err();
+            self.output.advance(written.unwrap_or(self.output.len()));
+        }
+        Poll::Ready(())
+    }
+
+    /// Reads more bytes; `false` at the end.
+    pub fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
+        self.input.reserve(READ_BYTES.max(self.input.len()));
+        let spare = self.input.capacity() - self.input.len();
+        let read = ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).unwrap_or(0);
+        if read == spare {
+            self.input.reserve((2 * spare).min(PIPE_BYTES));
+        }
+        Poll::Ready(read > 0)
+    }
+
+    /// The next packet, not decoded, if all of it was read.
+    pub fn take(&mut self) -> Option<(Frame, BytesMut)> {
+        let frame = split(&self.input, MAX_PACKET).ok()??;
+        Some((frame, self.input.split_to(frame.total)))
+    }
+
+    /// The next packet; `None` at the end. Meanwhile, writes what is queued.
+    pub(super) fn poll_packet(&mut self, cx: &mut Context<'_>) -> Poll<Option<Packet>> {
+        loop {
+            if let Some((frame, bytes)) = self.take() {
+                return Poll::Ready(
+                    decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&bytes)).ok(),
+                );
+            }
+            let _ = self.poll_write(cx);
+            if !ready!(self.poll_read(cx)) {
+                return Poll::Ready(None);
+            }
+        }
+    }
+
+    /// Ends the connection after the worker has handled all packets. What it sends meanwhile is dropped.
+    pub async fn finish(self) {
+        let Self { stream, output, .. } = self;
+        let ((mut reading, mut writing), mut nowhere) = (tokio::io::split(stream), tokio::io::sink());
+        let write = async { writing.write_all(&output).await.and(writing.shutdown().await) };
+        // Errors mean that the worker has ended the connection itself.
+        let _ = timeout(PATIENCE, async { tokio::join!(write, tokio::io::copy(&mut reading, &mut nowhere)) }).await;
+    }
+
+    /// Ends the connection with a DISCONNECT, so that no will is published.
+    pub async fn disconnect(mut self) {
+        self.output.extend_from_slice(&[0xe0, 0]);
+        self.finish().await;
+    }
+}
