@@ -62,7 +62,7 @@ impl ClientCertificates {
         let asks = move |name: &str| {
             let view = known.view();
             let NameOf::Broker(id) = broker_of_name(&view, name, &domain) else { return false };
-            view.proof(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
+            view.auth_type(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
         };
         let tls = ClientTls::new(resolver.clone(), clock.clone(), Box::new(asks))?;
         Ok(Self { tls, resolver, clock: clock.clone(), reload })

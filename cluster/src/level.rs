@@ -1,7 +1,7 @@
 //! The committed level (R17). New behaviour is switched on by a Raft command, never by the version of a binary.
 //!
-//! Level 1 is what the first release knows. Commands, and new meanings of old ones, belong to the level that introduced
-//! them: see [`crate::metadata::CommandBody::level`] for group 0. The metadata leader raises the level once every node
+//! A new meaning of a command belongs to the level that introduced it: see [`crate::metadata::CommandBody::level`] for
+//! group 0. A level has a name for each thing that it brings. The metadata leader raises the level once every node
 //! supports it (`placement::level`), and each shard's leader passes it on to its shard
 //! ([`crate::sessions::Command::Level`]).
 
@@ -20,28 +20,37 @@ impl Default for Level {
 }
 
 impl Level {
-    /// The level of the first release.
+    /// The level of release 0.0.1.
     pub const FIRST: Level = Level(1);
     /// A client's will is published before what its next connection publishes.
-    pub const SECOND: Level = Level(2);
-    /// Sessions get a new home when their node stops or dies. A client's credentials are revoked by its client ID.
-    pub const THIRD: Level = Level(3);
+    pub const ORDERED_WILLS: Level = Level(2);
+    /// Sessions get a new home when their node stops or dies.
+    pub const SESSION_HANDOVER: Level = Level(3);
+    /// A client's credentials are revoked by its client ID.
+    pub const CLIENT_REVOCATION: Level = Level(3);
     /// A cluster can be backed up and restored.
-    pub const FOURTH: Level = Level(4);
+    pub const BACKUPS: Level = Level(4);
     /// A change can be made on the condition that nobody has changed the same record since.
-    pub const FIFTH: Level = Level(5);
-    /// API tokens have roles, changes are in an audit log, and clients have other credentials than tokens.
-    pub const SIXTH: Level = Level(6);
-    /// Brokers rely on servers outside the cluster: for on-publish hooks and logins.
-    pub const SEVENTH: Level = Level(7);
+    pub const CONDITIONAL_CHANGES: Level = Level(5);
+    /// API tokens have roles, changes are in an audit log, and clients have other credentials than tokens. Keys are
+    /// rotated with an overlap, and former names go on working.
+    pub const ACCESS_CONTROL: Level = Level(6);
+    /// Brokers ask on-publish hooks, and accept logins from elsewhere.
+    pub const HOOKS_AND_LOGINS: Level = Level(7);
     /// Brokers have push subscriptions.
-    pub const EIGHTH: Level = Level(8);
-    /// Brokers have client events, and may be hubs or have an ingest.
-    pub const NINTH: Level = Level(9);
+    pub const PUSH_SUBSCRIPTIONS: Level = Level(8);
+    /// Brokers may have ingests, or be hubs. The level of release 0.1.0.
+    pub const INGESTS_AND_HUBS: Level = Level(9);
+    /// Brokers publish client events.
+    pub const CLIENT_EVENTS: Level = Level(9);
     /// Namespaces and accounts share the cluster's API tokens, passwords, push subscriptions, ingests and audit log.
-    pub const TENTH: Level = Level(10);
+    pub const TENANT_SHARES: Level = Level(10);
+    /// Snapshots of the metadata are tagged, and commands may be. So their records can get fields.
+    pub const TAGGED_RECORDS: Level = Level(10);
+    /// A backup contains the certificate authority.
+    pub const AUTHORITY_IN_BACKUPS: Level = Level(10);
     /// The highest level that this binary knows.
-    pub const LATEST: Level = Level::TENTH;
+    pub const LATEST: Level = Level(10);
 }
 
 impl fmt::Display for Level {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::{Metadata, Proof, State};
+use rookery_cluster::metadata::{AuthType, Metadata, State};
 use tokio::runtime::Handle;
 
 use self::catch_up::CatchUp;
@@ -112,7 +112,7 @@ impl Admission {
         let now = self.clock.wall();
         let shown = |broker| certified(&state, broker, request.certificates.as_deref(), now);
         let right_id = |client: &str| request.client_id.is_empty() || request.client_id == client;
-        if let Some(broker) = expected.filter(|broker| !state.proof(*broker).has_token()) {
+        if let Some(broker) = expected.filter(|broker| !state.auth_type(*broker).has_token()) {
             let certified = shown(broker)?;
             return if right_id(&certified.client) {
                 admit_certified(&state, broker, certified)
@@ -130,11 +130,11 @@ impl Admission {
         if !right_id(&verified.client_id) {
             return Err(Denied::OtherClient);
         }
-        let certified = match state.proof(verified.broker) {
-            Proof::Token => None,
+        let certified = match state.auth_type(verified.broker) {
+            AuthType::Token => None,
             // It has a token, and connected without the broker's host name.
-            Proof::Certificate => return Err(Denied::NoCertificate),
-            Proof::Both => Some(shown(verified.broker)?),
+            AuthType::Certificate => return Err(Denied::NoCertificate),
+            AuthType::Both => Some(shown(verified.broker)?),
         };
         if certified.as_ref().is_some_and(|certified| certified.client != verified.client_id) {
             return Err(Denied::OtherClient);

@@ -53,7 +53,7 @@ pub(super) fn admit_key(
     if expected.is_some_and(|expected| expected != key.ingest.broker) {
         return Err(Denied::OtherBroker);
     }
-    if state.proof(key.ingest.broker).has_certificate() {
+    if state.auth_type(key.ingest.broker).has_certificate() {
         return Err(Denied::NoCertificate);
     }
     let assigned = request.client_id.is_empty().then(|| new_client_id(now, &SystemRng));
@@ -80,7 +80,7 @@ fn certificate(certified: Certified) -> Arc<Certificate> {
 
 /// Whether a connected client may stay.
 pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Result<(), Denied> {
-    let (broker, proof) = (admitted.broker, state.proof(admitted.broker));
+    let (broker, auth_type) = (admitted.broker, state.auth_type(admitted.broker));
     state.broker(broker).ok_or(Denied::NoBroker)?;
     match admitted.principal {
         // It must also connect after its deletion, to end its session.
@@ -94,13 +94,13 @@ pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Resu
         Principal::Ingest(_) => key_still_valid(state, broker, &admitted.jti)?,
         Principal::Token(_) | Principal::Password | Principal::Certificate | Principal::Login { .. } => {}
     }
-    if proof.has_certificate() {
+    if auth_type.has_certificate() {
         let Certificate { id, checked, expires } =
             admitted.certificate.as_deref().ok_or(Denied::NoCertificate)?.clone();
         let certified = Certified { client: admitted.client.clone(), id, checked, expires };
         still_certified(state, broker, &certified, now)?;
     }
-    if !proof.has_token() {
+    if !auth_type.has_token() {
         return Ok(());
     }
     let client = admitted.subject.as_ref().unwrap_or(&admitted.client);

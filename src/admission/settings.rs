@@ -16,7 +16,7 @@ pub fn settings_of(state: &State, broker: &Broker) -> Settings {
 
 /// Which messages go to the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.
 fn hook_topics(state: &State, broker: &Broker) -> Option<Arc<HookTopics>> {
-    let asks = broker.settings.on_publish.is_some() && state.level() >= Level::SEVENTH;
+    let asks = broker.settings.on_publish.is_some() && state.level() >= Level::HOOKS_AND_LOGINS;
     asks.then(|| {
         let HookRules { topics: filters, deliver_on_failure } = state.hook_rules(broker.id);
         Arc::new(HookTopics { filters, deliver_on_failure })

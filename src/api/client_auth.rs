@@ -1,13 +1,13 @@
 //! How the clients of a broker authenticate, as callers see and change it.
 
-use rookery_cluster::metadata::{ClientIdIn, Proof};
+use rookery_cluster::metadata::{AuthType, ClientIdIn};
 use rookery_cluster::pki::check_authorities;
 
 use super::error::ApiError;
 
 /// What clients must show, by the names that callers use.
-pub const AUTH_TYPES: &[(&str, Proof)] =
-    &[("TOKEN", Proof::Token), ("MTLS", Proof::Certificate), ("MTLS_AND_TOKEN", Proof::Both)];
+pub const AUTH_TYPES: &[(&str, AuthType)] =
+    &[("TOKEN", AuthType::Token), ("MTLS", AuthType::Certificate), ("MTLS_AND_TOKEN", AuthType::Both)];
 
 /// The parts of a certificate that can be the client ID, by the names that callers use.
 pub const CLIENT_ID_FROM: &[(&str, ClientIdIn)] = &[
@@ -24,7 +24,7 @@ const OWN: &str = "own";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuthChange {
     /// What they must show.
-    pub proof: Option<Proof>,
+    pub proof: Option<AuthType>,
     /// Where their certificates have the client ID.
     pub client_id: Option<ClientIdIn>,
     /// Who signs their certificates.

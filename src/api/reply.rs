@@ -12,7 +12,7 @@ use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::GroupStatus;
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::ids::{AccountId, BrokerId, ClusterId, GroupId, IncarnationNumber, NamespaceId, NodeId, TokenId};
-use rookery_cluster::metadata::{Deed, Role};
+use rookery_cluster::metadata::{AuditEvent, Role};
 
 pub use self::clients::{ClientView, ClientsView, ConnectView, StepView, TraceView};
 pub use self::hubs::{HubReply, HubToken, HubView, RefusalView};
@@ -267,7 +267,7 @@ pub struct AuditPage {
 pub struct AuditView {
     pub number: u64,
     pub at: UnixMillis,
-    pub deed: Deed,
+    pub deed: AuditEvent,
     /// `done` or `refused`.
     pub outcome: &'static str,
     /// Why it was refused.

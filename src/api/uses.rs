@@ -28,7 +28,7 @@ impl Uses {
     /// Notes that a token is used now.
     pub(super) fn note(&self, state: &State, token: TokenId, now: UnixMillis) {
         let known = state.last_used(token).is_some_and(|at| now.0 < at.0.saturating_add(STEP_MS));
-        if !known && state.level() >= Level::SIXTH {
+        if !known && state.level() >= Level::ACCESS_CONTROL {
             self.noted.lock().insert(token, now);
             self.some.notify_one();
         }

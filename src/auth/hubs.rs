@@ -67,7 +67,7 @@ pub fn outdated_access_keys(
 /// The hub or the key is gone, or the broker wants certificates.
 pub fn still_in_hub(state: &State, broker: BrokerId, key: Option<u64>) -> Result<(), Denied> {
     let hub = state.hub(broker).ok_or(Denied::NoBroker)?;
-    if state.proof(broker).has_certificate() {
+    if state.auth_type(broker).has_certificate() {
         return Err(Denied::NoCertificate);
     }
     let stays = key.map_or(hub.anonymous, |id| hub.keys.iter().any(|key| key.id == id));

@@ -33,7 +33,7 @@ const PLAIN_BYTES: usize = MAX_JTI_BYTES - CLIENT.len() - 1 - TIME_DIGITS;
 /// credentials.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
 /// The level from which on every node respects revocations of clients.
-const CLIENTS_SINCE: Level = Level::THIRD;
+const CLIENTS_SINCE: Level = Level::CLIENT_REVOCATION;
 
 /// What to revoke.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -108,7 +108,7 @@ mod tests {
         let (account, namespace, name) = (AccountId(1), NamespaceId(1), Name::parse("a").unwrap());
         let (description, settings) = (String::new(), BrokerSettings::default());
         for body in [
-            CommandBody::RaiseLevel { to: rookery_cluster::metadata::Level::SIXTH },
+            CommandBody::RaiseLevel { to: rookery_cluster::metadata::Level::ACCESS_CONTROL },
             CommandBody::CreateAccount { id: account, name: "a".into(), max_namespaces: 1 },
             CommandBody::CreateNamespace { id: namespace, account, name: name.clone(), description, max_brokers: 1 },
             CommandBody::CreateBroker { id: BROKER, namespace, name, settings, keys: vec![key(1), key(2)] },

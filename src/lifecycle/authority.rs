@@ -11,7 +11,8 @@ use rookery_cluster::join::{
 };
 use rookery_cluster::leases::driver::Lease as Leased;
 use rookery_cluster::metadata::{
-    Administer, CommandBody, Created, Deed, Door, Lease, Level, Metadata, Origin, Outcome, RefusedKind, State,
+    AdminProtocol, Administer, AuditEvent, CommandBody, Created, Lease, Level, Metadata, Origin, Outcome, RefusedKind,
+    State,
 };
 use rookery_cluster::pki::ClusterCa;
 use rookery_cluster::rng::SharedRng;
@@ -51,7 +52,7 @@ impl Authority {
             join_token: Some(request.secret_hash),
             voter_eligible: true,
         };
-        let body = if self.metadata.view().level() < Level::SIXTH { body } else { audited(request, body) };
+        let body = if self.metadata.view().level() < Level::ACCESS_CONTROL { body } else { audited(request, body) };
         match self.metadata.propose(body).await.map_err(unavailable)? {
             (_, Outcome::Created(Created::Node(node))) => Ok(node),
             (_, Outcome::Refused(refused)) => Err(match refused.kind {
@@ -78,10 +79,11 @@ impl Authority {
 /// The change together with its record for the audit log.
 fn audited(request: &JoinRequest, change: CommandBody) -> CommandBody {
     let address = Some(request.from.ip().to_canonical());
-    let origin = Origin { token: None, name: "holder of a join token".to_owned(), address, door: Door::Join };
+    let origin =
+        Origin { token: None, name: "holder of a join token".to_owned(), address, protocol: AdminProtocol::Join };
     let (action, subject) = ("join".to_owned(), request.name.clone());
-    let deed = Deed { origin, action, subject, ..Deed::default() };
-    CommandBody::Administer(Administer::Audited { deed, change: Box::new(change) })
+    let event = AuditEvent { origin, action, subject, ..AuditEvent::default() };
+    CommandBody::Administer(Administer::Audited { event, change: Box::new(change) })
 }
 
 fn unavailable(error: ProposeError) -> JoinRefusal {

@@ -70,7 +70,7 @@ impl Backups {
         };
         let state = self.metadata.view();
         let cluster = state.cluster().ok_or("the cluster is still being founded: try again in a few seconds")?.id;
-        if state.level() < Level::FOURTH {
+        if state.level() < Level::BACKUPS {
             return Err(
                 "a node runs an earlier release, or did so a few seconds ago: upgrade every node, then try again"
                     .to_owned(),
@@ -81,7 +81,7 @@ impl Backups {
                 let (entries, next) = state.entries(from);
                 let to = Sealer::new(asked.seal, &[]);
                 // As long as nodes can return to release 0.1.0, that release must be able to restore the backup.
-                let first = asked.after.is_empty() && state.level() > Level::NINTH;
+                let first = asked.after.is_empty() && state.level() >= Level::AUTHORITY_IN_BACKUPS;
                 let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
                 let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
                 let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;

@@ -94,7 +94,7 @@ fn printed(program: &str, arguments: &[String]) -> Result<String, String> {
 /// that every node has.
 pub async fn announce(node: NodeId, keys: Vec<SealingKeyId>, metadata: Metadata) {
     let mut views = metadata.watch();
-    let ready = |view: &Arc<State>| view.level() >= Level::SIXTH && view.node(node).is_some();
+    let ready = |view: &Arc<State>| view.level() >= Level::ACCESS_CONTROL && view.node(node).is_some();
     loop {
         let Ok(view) = views.wait_for(ready).await.map(|view| view.clone()) else { return };
         if view.sealing_keys(node) == keys {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::ids::{BrokerId, GroupId, NamespaceId};
-use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, OutsideChange, State};
+use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, RulesChange, State};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -117,8 +117,8 @@ impl KeySets {
             return;
         }
         let count = keys.len();
-        let change = OutsideChange::SetLoginKeys { broker, url: url.clone(), keys };
-        match self.metadata.propose(CommandBody::Outside(change)).await {
+        let change = RulesChange::SetLoginKeys { broker, url: url.clone(), keys };
+        match self.metadata.propose(CommandBody::Rules(change)).await {
             Ok((_, Outcome::Refused(why))) => tracing::warn!(%broker, %why, "the new key set of a broker is refused"),
             Ok((index, _)) => {
                 tracing::info!(%broker, keys = count, "the key set for a broker's logins has changed");

@@ -136,7 +136,7 @@ fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> 
 
 /// Tells workers and the store of retained messages what has changed since `seen`.
 fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
-    if seen.level() < Level::SEVENTH && view.level() >= Level::SEVENTH {
+    if seen.level() < Level::HOOKS_AND_LOGINS && view.level() >= Level::HOOKS_AND_LOGINS {
         // From now on, every node asks hooks.
         let hooked = view.brokers().filter(|broker| broker.settings.on_publish.is_some());
         hooked.for_each(|broker| reconfigure(services, retained, view, broker.id));

@@ -7,7 +7,7 @@
 //! end:     u32::MAX    | crc32c of the count: u32 | count of items: u64
 //! ```
 //!
-//! Numbers are little-endian.
+//! Numbers are little-endian. Entries of the metadata are in the encoding of its records.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -20,12 +20,16 @@ use crate::clock::UnixMillis;
 use crate::handle::SavedSession;
 use crate::ids::{BrokerId, ClusterId, NodeId};
 use crate::limits::{MAX_COMMAND_BYTES, MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
-use crate::metadata::Entry;
+use crate::metadata::{Entry, RELEASED_RECORD, decode_record, encode_record};
 use crate::sessions::BackupEntry;
 
 const MAGIC: [u8; 8] = *b"RKBACKUP";
 const VERSION: u32 = 1;
 const END: u32 = u32::MAX;
+/// First byte of an [`Item::Metadata`] that 0.1.0 can read. It stands in place of the record's first byte.
+const RELEASED_METADATA: u8 = 0;
+/// First byte of any other [`Item::Metadata`]. The whole record follows.
+const METADATA: u8 = 127;
 /// Largest item: a session with all that is queued for it.
 pub const MAX_ITEM_BYTES: usize = MAX_MOVED_SESSION_BYTES + MAX_GRPC_MESSAGE_BYTES;
 /// About how many bytes of items a node gives at one time; the last item may exceed it.
@@ -52,6 +56,7 @@ pub struct About {
 
 /// One thing in a backup. Append-only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "a backup is read and written in small parts")]
 pub enum Item {
     /// Of the metadata. What it refers to stands before it.
     Metadata(Entry),
@@ -90,8 +95,24 @@ pub struct Retained {
 impl Item {
     /// Its bytes in the file.
     pub fn encode(&self) -> Bytes {
-        // Writing to a growing vector has no way to fail; the types hold nothing that postcard refuses.
-        postcard::to_stdvec(self).map(Bytes::from).unwrap_or_default()
+        let Self::Metadata(entry) = self else {
+            // Writing to a growing vector has no way to fail; the types hold nothing that postcard refuses.
+            return postcard::to_stdvec(self).map(Bytes::from).unwrap_or_default();
+        };
+        match encode_record(entry).as_slice() {
+            [RELEASED_RECORD, rest @ ..] => [&[RELEASED_METADATA], rest].concat().into(),
+            record => [&[METADATA], record].concat().into(),
+        }
+    }
+
+    fn decode(body: &[u8]) -> Option<Self> {
+        let entry = |record: &[u8]| decode_record(record, "entry").ok().map(Self::Metadata);
+        match body {
+            [RELEASED_METADATA, rest @ ..] => entry(&[&[RELEASED_RECORD], rest].concat()),
+            [METADATA, record @ ..] => entry(record),
+            // Postcard would also take a longer form of the number 0, and read the entry in a wrong layout.
+            _ => parse(body, 0).ok().filter(|item| !matches!(item, Self::Metadata(_))),
+        }
     }
 }
 
@@ -251,7 +272,7 @@ impl<R: Read> Reader<R> {
         match frame(&mut self.input, self.items)? {
             Frame::Item(body) => {
                 // The checksum was right.
-                let item = parse(&body, 0).map_err(|_| BackupError::Unknown(self.about.program.clone()))?;
+                let item = Item::decode(&body).ok_or_else(|| BackupError::Unknown(self.about.program.clone()))?;
                 self.items += 1;
                 Ok(Some(item))
             }
@@ -361,6 +382,16 @@ mod tests {
         writer.put(&[99, 1, 2]).expect("is taken");
         let error = read(&writer.finish().expect("ends")).expect_err("is not known");
         assert!(error.to_string().contains("made by rookery 9.1"), "{error}");
+    }
+
+    #[test]
+    fn an_entry_keeps_a_field_that_0_1_0_did_not_have() {
+        use crate::metadata::{ApiToken, Scope};
+        let (id, hash, name, created_on) = (crate::ids::TokenId(1), [2; 32], "t".into(), UnixMillis(3));
+        let (expires, grant, last_used) = (None, None, Some(UnixMillis(4)));
+        let token = ApiToken { id, hash, name, scope: Scope::All, created_on, expires, grant, last_used };
+        let item = Item::Metadata(Entry::Token(token));
+        assert_eq!((item.encode()[0], Item::decode(&item.encode())), (METADATA, Some(item)));
     }
 
     #[test]

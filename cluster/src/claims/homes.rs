@@ -93,7 +93,7 @@ impl Claims {
     }
 
     async fn ask_shard(&self, what: Proposal, key: &ClaimKey) -> Result<Outcome, ProposeError> {
-        if self.0.meta.level() < Level::THIRD {
+        if self.0.meta.level() < Level::SESSION_HANDOVER {
             return Err(ProposeError::Unavailable);
         }
         let incarnation = self.0.lease.incarnation().ok_or(ProposeError::Unavailable)?;

@@ -1,16 +1,13 @@
 //! Applies commands to the state.
 
-use super::access::administration;
-use super::access::stored;
-use super::access::trust;
 use super::command::{Command, CommandBody as Body};
 use super::journal::Change;
 use super::nodes::Lease;
 use super::outcome::{Outcome, Refused, RefusedKind};
 use super::state::State;
 use super::{
-    access, accounts, authors, backup, brokers, cluster, keys, leaving, lists, namespaces, nodes, outside, placement,
-    pushes, revocations, tokens,
+    accounts, administration, authors, backup, brokers, cluster, former_names, keys, leaving, lists, namespaces, nodes,
+    placement, pushes, revocations, stored, tokens, trust,
 };
 use crate::clock::UnixMillis;
 use crate::ids::LogIndex;
@@ -34,7 +31,7 @@ pub fn apply(state: &mut State, index: LogIndex, command: &Command) -> Outcome {
         return outcome.clone();
     }
     let cx = Cx { index, at: command.at };
-    let author = command.body.deed().and_then(|deed| authors::of(state, deed));
+    let author = command.body.event().and_then(|event| authors::of(state, event));
     let outcome = {
         let before = state.clone();
         let answer = run(state, cx, &command.body);
@@ -82,10 +79,10 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
             run(state, cx, change)
         }
         Body::Trust(command) => trust::run(state, cx, command),
-        Body::Names(change) => access::names::run(state, cx, change),
+        Body::Names(change) => former_names::run(state, cx, change),
         Body::Stored(change) => stored::run(state, cx, change),
         Body::Administer(command) => administration::run(state, cx, command),
-        Body::Outside(change) => outside::run(state, cx, change),
+        Body::Rules(change) => brokers::rules::run(state, cx, change),
         Body::Push(change) => pushes::run(state, cx, change),
         Body::Ingest(change) => super::ingests::run(state, cx, change),
         Body::Hub(change) => super::hubs::run(state, cx, change),
@@ -113,9 +110,10 @@ fn unchanged(state: &State, change: &Body, modified_on: UnixMillis) -> Result<()
     }
 }
 
-/// The time of a change to a record that was last changed at `before`. Since [`Level::FIFTH`], it is always later.
+/// The time of a change to a record that was last changed at `before`. Since [`Level::CONDITIONAL_CHANGES`], it is
+/// always later.
 pub(super) fn time_of_change(state: &State, cx: Cx, before: UnixMillis) -> UnixMillis {
-    if state.level < Level::FIFTH { cx.at } else { cx.at.max(UnixMillis(before.0.saturating_add(1))) }
+    if state.level < Level::CONDITIONAL_CHANGES { cx.at } else { cx.at.max(UnixMillis(before.0.saturating_add(1))) }
 }
 
 /// Refuses a command whose level is not committed yet. All replicas decide alike (R17).
@@ -137,9 +135,9 @@ fn raise_level(state: &mut State, cx: Cx, to: Level) -> Answer {
         )));
     }
     if to > state.level {
-        if state.level < Level::SIXTH && to >= Level::SIXTH {
-            for broker in state.brokers.values() {
-                state.access.trust.assume_unlimited(broker);
+        if state.level < Level::ACCESS_CONTROL && to >= Level::ACCESS_CONTROL {
+            for id in state.brokers.keys().copied().collect::<Vec<_>>() {
+                brokers::in_place(state, id).into_iter().for_each(trust::assume_unlimited);
             }
         }
         state.level = to;

@@ -4,8 +4,7 @@
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::access::audit::Deed;
-use super::maps;
+use super::audit::AuditEvent;
 use super::state::State;
 use super::tokens::Scope;
 use crate::ids::{AccountId, NamespaceId};
@@ -21,7 +20,6 @@ pub(super) type Author = (AccountId, Option<NamespaceId>);
 /// author.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Authors {
-    #[serde(deserialize_with = "maps::read")]
     by_number: OrdMap<u64, Author>,
     /// The numbers of each account (`None`) and of each namespace. Not stored, but rebuilt.
     #[serde(skip)]
@@ -62,13 +60,13 @@ impl Authors {
     }
 }
 
-/// What the API token of `deed` covers. `None` for the whole cluster, and below [`Level::TENTH`].
-pub(super) fn of(state: &State, deed: &Deed) -> Option<Author> {
-    match deed.origin.token.and_then(|id| state.token(id)).map(|token| (token.scope, token.id)) {
-        _ if state.level < Level::TENTH => None,
+/// What the API token of `event` covers. `None` for the whole cluster, and below [`Level::TENANT_SHARES`].
+pub(super) fn of(state: &State, event: &AuditEvent) -> Option<Author> {
+    match event.origin.token.and_then(|id| state.token(id)).map(|token| (token.scope, token.id)) {
+        _ if state.level < Level::TENANT_SHARES => None,
         Some((Scope::All, _)) => None,
         Some((Scope::Account(account), token)) => Some((account, state.grant(token).namespace)),
         // The key of an ingest, or a token that has revoked itself.
-        None => Some((deed.account?, deed.namespace)),
+        None => Some((event.account?, event.namespace)),
     }
 }

@@ -9,23 +9,23 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::access::audit::{self, AuditRecord};
-use super::access::names::{self, FormerNamesOf};
-use super::access::roles::{self, TokenGrant, is_covered};
-use super::access::stored::{self, Grant, NewStored, StoredKind, TextHash};
-use super::access::trust::BrokerTrust;
 use super::accounts::{Account, MAX_ACCOUNTS};
 use super::apply::{Answer, Cx};
-use super::brokers::Broker;
+use super::audit::{self, AuditRecord};
+use super::brokers::rules::{self, RulesEntry};
+use super::brokers::{Broker, BrokerSettings};
+use super::former_names::{self, FormerNamesOf};
 use super::hubs::{self, Hub};
 use super::ingests::{self, IngestEntry};
 use super::journal::Change;
 use super::namespaces::Namespace;
 use super::outcome::Outcome;
-use super::outside::{self, OutsideOf};
 use super::pushes::{self, Push};
+use super::roles::{TokenGrant, is_covered};
 use super::state::State;
+use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::tokens::{self, ApiToken};
+use super::trust::{self, BrokerTrust};
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, BrokerId, IngestId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
@@ -36,13 +36,14 @@ const PART: usize = 200;
 /// Stored credentials in one part.
 const STORED: usize = 2000;
 
-/// One record. Append-only: backups and logs contain it.
+/// One record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "named after what they hold")]
 pub enum Entry {
     Account(Account),
     Namespace(Namespace),
-    /// Its private keys are encrypted with a key that is not part of the record.
+    /// Its private keys are encrypted with a key that is not part of the record. It lacks what [`Entry::Trust`] and
+    /// [`Entry::Rules`] have: the whole record may not fit into a command.
     Broker(Broker),
     /// Some of a broker's revoked credentials.
     Revoked {
@@ -69,7 +70,7 @@ pub enum Entry {
         number: u64,
         record: AuditRecord,
     },
-    Outside(OutsideOf),
+    Rules(RulesEntry),
     Push(Push),
     Ingest(IngestEntry),
     /// Comes after its broker. Its access keys are encrypted like the keys of the broker.
@@ -81,18 +82,18 @@ impl Entry {
     pub(super) fn level(&self) -> Level {
         match self {
             Self::Ingest(_) | Self::Stored { grant: Grant { kind: StoredKind::IngestKey { .. }, .. }, .. } => {
-                Level::NINTH
+                Level::INGESTS_AND_HUBS
             }
             Self::Trust(_)
             | Self::FormerNames(_)
             | Self::Stored { .. }
             | Self::GrantedToken { .. }
-            | Self::Audited { .. } => Level::SIXTH,
-            Self::Broker(broker) => broker.settings.limits.level().max(Level::FOURTH),
-            Self::Outside(_) => Level::SEVENTH,
-            Self::Push(_) => Level::EIGHTH,
-            Self::Hub(_) => Level::NINTH,
-            _ => Level::FOURTH,
+            | Self::Audited { .. } => Level::ACCESS_CONTROL,
+            Self::Broker(broker) => broker.settings.limits.level().max(Level::BACKUPS),
+            Self::Rules(_) => Level::HOOKS_AND_LOGINS,
+            Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
+            Self::Hub(_) => Level::INGESTS_AND_HUBS,
+            _ => Level::BACKUPS,
         }
     }
 }
@@ -131,19 +132,15 @@ impl State {
                 (part, Some(last.map_or(Cursor::Brokers(None), |id| Cursor::Namespaces(Some(id)))))
             }
             Cursor::Brokers(after) => {
-                let (mut part, last) = part(&self.brokers, after, |it| Entry::Broker(it.as_ref().clone()));
-                let trust = |entry: &Entry| match entry {
-                    // Nodes of earlier releases do not know such an entry.
-                    Entry::Broker(broker) if self.level >= Level::SIXTH => {
-                        self.access.trust.of_broker(broker).map(Entry::Trust)
-                    }
-                    _ => None,
-                };
-                part.extend(part.iter().filter_map(trust).collect::<Vec<_>>());
+                let (brokers, last) = part(&self.brokers, after, Arc::clone);
+                let mut part: Vec<Entry> = brokers.iter().map(|it| broker_entry(it)).collect();
+                // Nodes of earlier releases do not know such an entry.
+                if self.level >= Level::ACCESS_CONTROL {
+                    part.extend(brokers.iter().filter_map(|it| trust::entry(self, it)).map(Entry::Trust));
+                }
                 part.extend(self.former_names_of(&part));
-                part.extend(self.outside_of(&part));
-                let hub = |entry: &Entry| if let Entry::Broker(it) = entry { self.hub(it.id) } else { None };
-                part.extend(part.iter().filter_map(hub).map(|it| Entry::Hub(it.as_ref().clone())).collect::<Vec<_>>());
+                part.extend(brokers.iter().flat_map(|it| rules::entries(it)).map(Entry::Rules));
+                part.extend(brokers.iter().filter_map(|it| self.hub(it.id)).map(|it| Entry::Hub(it.as_ref().clone())));
                 (part, Some(last.map_or(Cursor::Revoked(None), |id| Cursor::Brokers(Some(id)))))
             }
             Cursor::Revoked(after) => {
@@ -151,13 +148,13 @@ impl State {
                 (part, Some(last.map_or(Cursor::Tokens(None), |last| Cursor::Revoked(Some(last)))))
             }
             Cursor::Tokens(after) => {
-                let (part, last) = part(&self.tokens, after, |it| self.token_entry(it));
+                let (part, last) = part(&self.tokens, after, |it| token_entry(it));
                 // Nodes of earlier releases do not know what follows.
-                let next = (self.level >= Level::SIXTH).then_some(Cursor::Stored(None));
+                let next = (self.level >= Level::ACCESS_CONTROL).then_some(Cursor::Stored(None));
                 (part, last.map(|id| Cursor::Tokens(Some(id))).or(next))
             }
             Cursor::Stored(after) => {
-                let (part, last) = self.access.stored.entries(after, STORED);
+                let (part, last) = self.stored.entries(after, STORED);
                 let entry = |(grant, credentials)| Entry::Stored { grant, credentials };
                 (
                     part.into_iter().map(entry).collect(),
@@ -172,15 +169,15 @@ impl State {
                 }
                 let full = part.len() == PART;
                 // Nodes of earlier releases do not know what follows.
-                let next = (self.level >= Level::EIGHTH).then_some(Cursor::Pushes(None));
+                let next = (self.level >= Level::PUSH_SUBSCRIPTIONS).then_some(Cursor::Pushes(None));
                 (part, full.then_some(Cursor::Audit(last)).or(next))
             }
             Cursor::Pushes(after) => {
-                let (part, last) = part(&self.pushes.all, after, |it| Entry::Push(it.as_ref().clone()));
-                let next = (self.level >= Level::NINTH).then_some(Cursor::Ingests(None));
+                let (part, last) = part(&self.pushes, after, |it| Entry::Push(it.as_ref().clone()));
+                let next = (self.level >= Level::INGESTS_AND_HUBS).then_some(Cursor::Ingests(None));
                 (part, last.map(|key| Cursor::Pushes(Some(key))).or(next))
             }
-            Cursor::Ingests(after) => match self.ingests.entries(after) {
+            Cursor::Ingests(after) => match ingests::entries(self, after) {
                 Some((part, id)) => (part.into_iter().map(Entry::Ingest).collect(), Some(Cursor::Ingests(Some(id)))),
                 None => (Vec::new(), None),
             },
@@ -192,25 +189,14 @@ impl State {
         let names = |entry: &Entry| match entry {
             Entry::Namespace(it) => {
                 let names = self.former_names_of_namespace(it.id).cloned().collect();
-                names::entry(names, |names| FormerNamesOf::Namespace(it.id, names))
+                former_names::entry(names, |names| FormerNamesOf::Namespace(it.id, names))
             }
-            Entry::Broker(it) => names::entry(self.former_names_of_broker(it).cloned().collect(), |names| {
+            Entry::Broker(it) => former_names::entry(self.former_names_of_broker(it).cloned().collect(), |names| {
                 FormerNamesOf::Broker(it.id, names)
             }),
             _ => None,
         };
         part.iter().filter_map(names).map(Entry::FormerNames).collect()
-    }
-
-    /// What the brokers in `part` rely on outside the cluster.
-    fn outside_of(&self, part: &[Entry]) -> Vec<Entry> {
-        let brokers = part.iter().filter_map(|entry| if let Entry::Broker(it) = entry { Some(it.id) } else { None });
-        brokers.flat_map(|id| self.outside.entries_of(id)).map(Entry::Outside).collect()
-    }
-
-    fn token_entry(&self, token: &ApiToken) -> Entry {
-        let (token, grant) = (token.clone(), self.grant(token.id));
-        if grant == TokenGrant::default() { Entry::Token(token) } else { Entry::GrantedToken { token, grant } }
     }
 
     fn revoked_after(&self, after: Option<(BrokerId, Arc<str>)>) -> (Vec<Entry>, Option<(BrokerId, Arc<str>)>) {
@@ -232,12 +218,26 @@ impl State {
     }
 }
 
+fn broker_entry(broker: &Broker) -> Entry {
+    let (client_auth, hook, login) = Default::default();
+    let settings = BrokerSettings { client_auth, hook, login, ..broker.settings.clone() };
+    Entry::Broker(Broker { settings, past_lifetime: None, ..broker.clone() })
+}
+
+fn token_entry(token: &ApiToken) -> Entry {
+    let (grant, token) = (token.grant, ApiToken { grant: None, last_used: None, ..token.clone() });
+    match grant {
+        None => Entry::Token(token),
+        Some(grant) => Entry::GrantedToken { token, grant },
+    }
+}
+
 /// The next records of a map. Also gives the key of the last one, if there may be more.
-fn part<K: Ord + Copy, V: Clone>(
+fn part<K: Ord + Copy, V: Clone, E>(
     map: &OrdMap<K, V>,
     after: Option<K>,
-    entry: impl Fn(&V) -> Entry,
-) -> (Vec<Entry>, Option<K>) {
+    entry: impl Fn(&V) -> E,
+) -> (Vec<E>, Option<K>) {
     let from = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
     let (mut entries, mut last) = (Vec::new(), None);
     for (key, value) in map.range(from).take(PART) {
@@ -257,17 +257,15 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Namespace(namespace) => take_namespace(state, cx, namespace),
             Entry::Broker(broker) => take_broker(state, cx, broker),
             Entry::Revoked { broker, jtis } => take_revoked(state, cx, *broker, jtis),
-            Entry::Trust(saved) => {
-                if let Some(broker) = state.brokers.get(&saved.broker) {
-                    state.access.trust.restore(cx.index, broker, saved);
-                }
-            }
-            Entry::FormerNames(names) => names::restore(state, names),
+            Entry::Trust(saved) => trust::restore(state, cx, saved),
+            Entry::FormerNames(names) => former_names::restore(state, names),
             Entry::Stored { grant, credentials } => stored::restore(state, cx, grant, credentials),
-            Entry::Token(token) => take_token(state, cx, token, TokenGrant::default()),
-            Entry::GrantedToken { token, grant } => take_token(state, cx, token, *grant),
+            Entry::Token(token) => take_token(state, cx, token.clone()),
+            Entry::GrantedToken { token, grant } => {
+                take_token(state, cx, ApiToken { grant: grant.if_limited(), ..token.clone() })
+            }
             Entry::Audited { number, record } => audit::restore(state, *number, record),
-            Entry::Outside(entry) => outside::restore(state, entry),
+            Entry::Rules(entry) => rules::restore(state, cx, entry),
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
@@ -305,11 +303,12 @@ fn take_broker(state: &mut State, cx: Cx, broker: &Broker) {
     for key in &broker.keys {
         state.index.kids.insert(key.kid.clone(), id);
     }
-    // Its `Entry::Trust` comes next, and says more. A backup from before `Level::SIXTH` has none.
-    if state.level >= Level::SIXTH {
-        state.access.trust.assume_unlimited(broker);
+    let mut broker = Broker { restricted_at: cx.index, ..broker.clone() };
+    // Its `Entry::Trust` comes next, and says more. A backup from before `Level::ACCESS_CONTROL` has none.
+    if state.level >= Level::ACCESS_CONTROL {
+        trust::assume_unlimited(&mut broker);
     }
-    state.brokers.insert(id, Arc::new(Broker { restricted_at: cx.index, ..broker.clone() }));
+    state.brokers.insert(id, Arc::new(broker));
     state.note(cx.index, Change::Broker { id, restricts: false });
 }
 
@@ -326,13 +325,9 @@ fn take_revoked(state: &mut State, cx: Cx, broker: BrokerId, jtis: &[(Arc<str>, 
     state.note(cx.index, Change::Broker { id: broker, restricts: true });
 }
 
-fn take_token(state: &mut State, cx: Cx, token: &ApiToken, grant: TokenGrant) {
-    if is_covered(state, token, grant)
-        && !state.tokens.contains_key(&token.id)
-        && state.tokens.len() < tokens::most(state)
-    {
-        state.tokens.insert(token.id, Arc::new(token.clone()));
-        roles::set(state, token.id, grant);
+fn take_token(state: &mut State, cx: Cx, token: ApiToken) {
+    if is_covered(state, &token) && !state.tokens.contains_key(&token.id) && state.tokens.len() < tokens::most(state) {
         state.note(cx.index, Change::Token(token.id));
+        state.tokens.insert(token.id, Arc::new(token));
     }
 }

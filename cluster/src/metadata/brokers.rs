@@ -1,11 +1,19 @@
 //! Brokers: tenants with their own hostname, keys, credentials and limits.
 
+pub(super) mod client_auth;
+pub(super) mod hook;
+pub(super) mod login;
+pub(super) mod rules;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::access::names;
+use self::client_auth::ClientAuth;
+use self::hook::HookRules;
+use self::login::Login;
 use super::apply::{Answer, Cx, time_of_change};
+use super::former_names;
 use super::journal::Change;
 use super::keys::{self, Key, KeyState, NewKey};
 use super::limits::{BrokerLimits, Preset};
@@ -24,14 +32,6 @@ pub const MAX_URL_BYTES: usize = 2048;
 /// Longest validity of a broker's credentials, seconds (100 years). Keeps every `exp` far from overflow.
 const MAX_EXPIRATION_S: u64 = 100 * 366 * 24 * 3600;
 
-/// How clients authenticate.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AuthType {
-    /// With a signed JSON Web Token as the password.
-    #[default]
-    Token,
-}
-
 /// What happens to client IDs during a network partition (P3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClaimMode {
@@ -47,8 +47,8 @@ pub enum ClaimMode {
 pub struct BrokerSettings {
     /// A text for people.
     pub description: String,
-    /// How clients authenticate.
-    pub auth_type: AuthType,
+    /// How clients authenticate. `None`: with tokens, and nothing else was ever set.
+    pub client_auth: Option<Arc<ClientAuth>>,
     /// Longest validity of a credential, seconds. `None`: unlimited.
     pub expiration: Option<u64>,
     /// URL of the on-publish hook (P11).
@@ -59,6 +59,10 @@ pub struct BrokerSettings {
     pub limits: BrokerLimits,
     /// What happens to client IDs during a network partition.
     pub claim_mode: ClaimMode,
+    /// For which messages the hook is asked, and what happens when it fails.
+    pub hook: HookRules,
+    /// Where clients can log in besides the cluster.
+    pub login: Option<Arc<Login>>,
 }
 
 /// Changes of a broker. Fields that are `None` stay as they are.
@@ -100,12 +104,22 @@ pub struct Broker {
     /// Log index of the last change that may forbid what was allowed before (revocation, limit, hook, key). Whatever
     /// was checked against an older view must be checked again (P2).
     pub restricted_at: LogIndex,
+    /// The longest lifetime of credentials that the active key may have signed, seconds, if the expiration was changed
+    /// since that key is active, or may have been. `Some(None)`: unlimited.
+    pub past_lifetime: Option<Option<u64>>,
 }
 
 impl Broker {
     /// The key that signs credentials.
     pub fn active_key(&self) -> Option<&Key> {
         self.keys.iter().find(|key| key.state == KeyState::Active)
+    }
+
+    /// The longest lifetime of credentials that the active key signed, seconds; `None`: unlimited. Credentials that
+    /// were issued without an expiry, whatever the broker says, are left out.
+    pub fn longest_lifetime(&self) -> Option<u64> {
+        let now = self.settings.expiration?;
+        self.past_lifetime.unwrap_or(Some(now)).map(|past| past.max(now))
     }
 
     /// The key with this ID, in any state.
@@ -124,12 +138,16 @@ pub(super) fn create(
     keys: &[NewKey],
 ) -> Answer {
     check(settings)?;
+    // Not in `check`: after a restore or a lost key, rules that fail these checks must not block other changes.
+    settings.hook.check()?;
+    settings.client_auth.iter().try_for_each(|auth| auth.check())?;
+    settings.login.iter().try_for_each(|login| login.rules.check())?;
     let home = namespaces::existing(state, namespace)?;
     let place = (namespace, name.clone());
     if state.brokers.contains_key(&id) || state.index.brokers.contains_key(&place) {
         return Err(Refused::exists(format!("broker {name} already exists in namespace {}", home.name)));
     }
-    names::check_broker(state, &place, None)?;
+    former_names::check_broker(state, &place, None)?;
     if state.brokers_of(namespace).count() >= home.max_brokers as usize {
         let max = home.max_brokers;
         return Err(Refused::limit(format!("namespace {} has {max} brokers, the most it may hold", home.name)));
@@ -140,7 +158,8 @@ pub(super) fn create(
     }
     let (name, settings, restricted_at) = (name.clone(), settings.clone(), cx.index);
     let (created_on, modified_on) = (cx.at, cx.at);
-    let broker = Broker { id, namespace, name, settings, keys, created_on, modified_on, restricted_at };
+    let broker =
+        Broker { id, namespace, name, settings, keys, created_on, modified_on, restricted_at, past_lifetime: None };
     state.index.brokers.insert(place, id);
     state.brokers.insert(id, Arc::new(broker));
     state.note(cx.index, Change::Broker { id, restricts: false });
@@ -165,7 +184,7 @@ pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatc
 }
 
 /// Stores a changed broker, if its settings are valid.
-fn replace(state: &mut State, cx: Cx, broker: Broker) -> Answer {
+fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
     let id = broker.id;
     let old = existing(state, id)?.clone();
     check(&broker.settings)?;
@@ -174,17 +193,17 @@ fn replace(state: &mut State, cx: Cx, broker: Broker) -> Answer {
         return Err(Refused::exists(format!("broker {} already exists in the namespace", to.1)));
     }
     if from != to {
-        names::check_rename(state, id, &to)?;
+        former_names::check_rename(state, id, &to)?;
     }
     let (was, is) = (&old.settings, &broker.settings);
     let restricts =
         from != to || (&was.limits, &was.on_publish, was.claim_mode) != (&is.limits, &is.on_publish, is.claim_mode);
-    if state.level >= Level::SIXTH && was.expiration != is.expiration {
-        state.access.trust.note_expiration(&old);
+    if state.level >= Level::ACCESS_CONTROL && was.expiration != is.expiration {
+        broker.past_lifetime = Some(old.longest_lifetime());
     }
     state.index.brokers.remove(&from);
     if from != to {
-        names::renamed(state, id, from, &to);
+        former_names::renamed(state, id, from, &to);
     }
     state.index.brokers.insert(to, id);
     store(state, cx, broker, restricts);
@@ -194,14 +213,12 @@ fn replace(state: &mut State, cx: Cx, broker: Broker) -> Answer {
 pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     let broker = existing(state, id)?.clone();
     for key in &broker.keys {
-        state.index.kids.remove(&key.kid);
+        keys::forget(state, &key.kid);
     }
     state.index.brokers.remove(&(broker.namespace, broker.name.clone()));
-    state.access.names.forget_broker(broker.namespace, id);
+    state.former_names.forget_broker(broker.namespace, id);
     state.revocations.remove(&id);
-    state.access.trust.forget_broker(&broker);
-    state.access.stored.forget(id);
-    state.outside.forget(id);
+    state.stored.forget(id);
     super::pushes::forget(state, id);
     super::ingests::forget(state, id);
     state.hubs.forget(id);
@@ -248,6 +265,11 @@ pub(super) fn store(state: &mut State, cx: Cx, mut broker: Broker, restricts: bo
     }
     state.brokers.insert(id, Arc::new(broker));
     state.note(cx.index, Change::Broker { id, restricts });
+}
+
+/// A broker, for a change that keeps its `modified_on` and of which readers need not be told.
+pub(super) fn in_place(state: &mut State, id: BrokerId) -> Option<&mut Broker> {
+    state.brokers.get_mut(&id).map(Arc::make_mut)
 }
 
 pub(super) fn existing(state: &State, id: BrokerId) -> Result<&Arc<Broker>, Refused> {

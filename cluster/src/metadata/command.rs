@@ -1,33 +1,31 @@
 //! The commands of the metadata group, and their encoding.
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::access::administration::Administer;
-use super::access::names::NameChange;
-use super::access::stored::StoredChange;
-use super::access::trust::TrustCommand;
+use super::administration::Administer;
 use super::backup::Entry;
+use super::brokers::rules::RulesChange;
 use super::brokers::{BrokerPatch, BrokerSettings};
+use super::encoding::{self, Release, decode_record};
+use super::former_names::NameChange;
 use super::hubs::HubChange;
 use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
 use super::names::Name;
 use super::nodes::NodeCard;
-use super::outside::OutsideChange;
 use super::pushes::PushChange;
+use super::released;
+use super::stored::StoredChange;
 use super::tokens::Scope;
+use super::trust::TrustCommand;
 use crate::clock::UnixMillis;
 use crate::consensus::UnknownCommand;
 use crate::ids::{
     AccountId, BrokerId, ClusterId, GroupId, Incarnation, IncarnationNumber, NamespaceId, NodeId, RequestId, TokenId,
 };
 use crate::level::Level;
-
-/// First byte of an encoded command.
-const VERSION: u8 = 1;
 
 /// A command in its envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,8 +38,7 @@ pub struct Command {
     pub body: CommandBody,
 }
 
-/// A change of the metadata. Append-only: the position and the fields of a variant never change. A test pins the bytes
-/// of each.
+/// A change of the metadata. New variants and fields come last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum CommandBody {
@@ -211,7 +208,8 @@ pub enum CommandBody {
         entries: Vec<Entry>,
     },
     /// Carries out `change` if the namespace or broker that it changes or deletes was last changed at `modified_on`.
-    /// Since [`Level::FIFTH`], each change of a record gives it a later time, so the time identifies the change.
+    /// Since [`Level::CONDITIONAL_CHANGES`], each change of a record gives it a later time, so the time identifies the
+    /// change.
     IfUnchanged {
         modified_on: UnixMillis,
         change: Box<CommandBody>,
@@ -223,8 +221,8 @@ pub enum CommandBody {
     Stored(StoredChange),
     /// A command about administrators.
     Administer(Administer),
-    /// A change of the servers outside the cluster on which a broker relies.
-    Outside(OutsideChange),
+    /// Changes the rules of a broker's hook or logins.
+    Rules(RulesChange),
     /// Creates, changes or deletes a push subscription.
     Push(PushChange),
     /// Creates, changes or deletes an ingest.
@@ -237,21 +235,37 @@ impl CommandBody {
     /// The level that must be committed before this command may be applied (R17).
     pub fn level(&self) -> Level {
         match self {
-            Self::Restore { entries } => entries.iter().map(Entry::level).fold(Level::FOURTH, Level::max),
-            Self::IfUnchanged { change, .. } => change.level().max(Level::FIFTH),
-            Self::Administer(Administer::Audited { change, .. }) => change.level().max(Level::SIXTH),
+            Self::Restore { entries } => entries.iter().map(Entry::level).fold(Level::BACKUPS, Level::max),
+            Self::IfUnchanged { change, .. } => change.level().max(Level::CONDITIONAL_CHANGES),
+            Self::Administer(Administer::Audited { change, .. }) => change.level().max(Level::ACCESS_CONTROL),
             Self::CreateBroker { settings, .. } => settings.limits.level(),
             Self::UpdateBroker { patch, .. } => patch.level(),
             Self::ChangeBroker { patch, limits, .. } => patch.level().max(BrokerLimits::level_of(limits)),
-            Self::Trust(_) => Level::SIXTH,
-            Self::Names(_) => Level::SIXTH,
-            Self::Stored(_) => Level::SIXTH,
-            Self::Administer(_) => Level::SIXTH,
-            Self::Outside(_) => Level::SEVENTH,
-            Self::Push(_) => Level::EIGHTH,
-            Self::Ingest(_) => Level::NINTH,
-            Self::Hub(_) => Level::NINTH,
+            Self::Trust(_) => Level::ACCESS_CONTROL,
+            Self::Names(_) => Level::ACCESS_CONTROL,
+            Self::Stored(_) => Level::ACCESS_CONTROL,
+            Self::Administer(_) => Level::ACCESS_CONTROL,
+            Self::Rules(_) => Level::HOOKS_AND_LOGINS,
+            Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
+            Self::Ingest(_) => Level::INGESTS_AND_HUBS,
+            Self::Hub(_) => Level::INGESTS_AND_HUBS,
             _ => Level::FIRST,
+        }
+    }
+
+    /// The first release that knows the limits which this command names, if 0.1.0 does not. They are texts here, so the
+    /// encoding does not see them as fields.
+    fn release_of_limits(&self) -> Option<Release> {
+        const LIMITS: (&str, &str) = (released::LIMITS, "");
+        match self {
+            Self::IfUnchanged { change, .. } | Self::Administer(Administer::Audited { change, .. }) => {
+                change.release_of_limits()
+            }
+            Self::ChangeBroker { limits, .. } => {
+                let added = limits.iter().filter(|(key, _)| !released::members(LIMITS).contains(&key.as_str()));
+                added.map(|(key, _)| released::since(LIMITS, key)).max()
+            }
+            _ => None,
         }
     }
 }
@@ -259,13 +273,19 @@ impl CommandBody {
 impl Command {
     /// Encodes it for the log.
     pub fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![VERSION]).expect("writing to a vector cannot fail").into()
+        self.encode_needing().0
+    }
+
+    /// Also returns the first release that can carry it out, if 0.1.0 cannot.
+    pub(super) fn encode_needing(&self) -> (Bytes, Option<Release>) {
+        let (bytes, needs) = encoding::encode_needing(self, self.body.release_of_limits());
+        (bytes.into(), needs)
     }
 
     /// Decodes a command of the log. An unknown command is an error and stops this replica. If it skipped the command,
     /// the replicas' states would differ (R17).
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
-        let command: Command = decode_versioned(bytes, VERSION, "metadata command")?;
+        let command: Command = decode_record(bytes, "metadata command")?;
         match command.body {
             CommandBody::RaiseLevel { to } if to > Level::LATEST => Err(UnknownCommand(format!(
                 "the cluster uses level {to}, but this version of Rookery supports {} at most; install a newer one",
@@ -273,27 +293,5 @@ impl Command {
             ))),
             _ => Ok(command),
         }
-    }
-}
-
-/// The version byte.
-pub(super) fn version_of(bytes: &[u8]) -> Option<u8> {
-    bytes.first().copied()
-}
-
-/// Decodes a version byte and a postcard value. Excess bytes are an error.
-pub(super) fn decode_versioned<T: DeserializeOwned>(
-    bytes: &[u8],
-    version: u8,
-    what: &str,
-) -> Result<T, UnknownCommand> {
-    let Some((first, rest)) = bytes.split_first() else { return Err(UnknownCommand(format!("empty {what}"))) };
-    if *first != version {
-        return Err(UnknownCommand(format!("{what} of version {first}")));
-    }
-    match postcard::take_from_bytes(rest) {
-        Ok((value, [])) => Ok(value),
-        Ok((_, tail)) => Err(UnknownCommand(format!("{what} with {} bytes too many", tail.len()))),
-        Err(error) => Err(UnknownCommand(format!("{what}: {error}"))),
     }
 }

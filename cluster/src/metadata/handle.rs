@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::apply::permitted;
 use super::command::{Command, CommandBody};
+use super::nodes::all_run;
 use super::outcome::Outcome;
 use super::replicated::MetadataMachine;
 use super::state::State;
@@ -78,18 +79,22 @@ impl Metadata {
     /// `request`. After [`ProposeError::Unknown`] the command may have been written: call this again with the same
     /// `request`.
     ///
-    /// A command of a level that is not committed yet is refused here. Nodes of an earlier release cannot read it, so in
-    /// the log it would stop them (R17).
+    /// A command is refused here if its level is not committed yet, or if a node's release lacks one of its fields.
+    /// That node could not read the command, and would stop at it (R17).
     pub async fn propose_as(&self, request: RequestId, body: CommandBody) -> Result<(LogIndex, Outcome), ProposeError> {
-        let needed = body.level();
-        if needed > self.view().level() {
+        let level = body.level();
+        let (bytes, release) = Command { request_id: request, at: self.clock.wall(), body }.encode_needing();
+        let check = |state: &State| {
+            permitted(state.level(), level)?;
+            release.map_or(Ok(()), |release| all_run(state, release))
+        };
+        if check(&self.view()).is_err() {
             // This node may lag behind.
             let state = self.read().await?;
-            if let Err(refused) = permitted(state.level(), needed) {
+            if let Err(refused) = check(&state) {
                 return Ok((state.applied(), Outcome::Refused(refused)));
             }
         }
-        let bytes = Command { request_id: request, at: self.clock.wall(), body }.encode();
         if bytes.len() > MAX_COMMAND_BYTES {
             return Err(ProposeError::TooLarge);
         }

@@ -1,6 +1,4 @@
-//! Hubs: brokers that also serve the clients of Azure Web PubSub. [`Level::NINTH`] added them.
-//!
-//! [`Level::NINTH`]: crate::level::Level::NINTH
+//! Hubs: brokers that also serve the clients of Azure Web PubSub.
 
 use std::sync::Arc;
 
@@ -11,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use super::apply::{Answer, Cx};
 use super::brokers::{self, BrokerSettings, MAX_URL_BYTES};
 use super::keys::NewKey;
-use super::maps;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
 use super::state::State;
@@ -61,7 +58,7 @@ pub struct HubHandler {
     pub system_events: Vec<String>,
 }
 
-/// A change of hubs. Append-only, like [`CommandBody`](super::CommandBody). A hub is deleted with its broker.
+/// A change of hubs. A hub is deleted with its broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum HubChange {
@@ -98,10 +95,8 @@ pub enum HubChange {
     },
 }
 
-/// A snapshot has it since version 6.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Hubs {
-    #[serde(deserialize_with = "maps::read")]
     pub(super) all: OrdMap<BrokerId, Arc<Hub>>,
     /// By name in lower case. Not stored.
     #[serde(skip)]

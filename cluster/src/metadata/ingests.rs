@@ -1,6 +1,4 @@
-//! Ingests: where the nodes deliver what clients send with an ingest's keys. Since [`Level::NINTH`].
-//!
-//! [`Level::NINTH`]: crate::level::Level::NINTH
+//! Ingests: where the nodes deliver what clients send with an ingest's keys.
 
 mod records;
 
@@ -8,21 +6,19 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::records::{
     Bucket, BucketAccess, Destination, Ingest, IngestPatch, IngestSettings, IngestView, KeyScope, KeyScopes, Outputs,
     SEAL_AGE_MS, SEAL_BYTES, ViewVersion,
 };
-use super::access::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers;
-use super::maps;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
 use super::shares::{SharedLimit, at_level};
 use super::state::State;
+use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use crate::ids::{BrokerId, IngestId};
 
 /// Most ingests of one account.
@@ -48,7 +44,7 @@ pub struct NewIngestKey {
     pub stored: NewStored,
 }
 
-/// A change of ingests. Append-only, like [`CommandBody`](super::CommandBody).
+/// A change of ingests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum IngestChange {
@@ -97,28 +93,19 @@ pub enum IngestEntry {
     View(IngestId, IngestView),
 }
 
-/// A snapshot has it since version 6.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Ingests {
-    #[serde(deserialize_with = "maps::read")]
-    all: OrdMap<IngestId, Arc<Ingest>>,
-}
-
-impl Ingests {
-    /// The entries of the next ingest after `after`, and its ID.
-    pub(super) fn entries(&self, after: Option<IngestId>) -> Option<(Vec<IngestEntry>, IngestId)> {
-        let from = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let (id, ingest) = self.all.range(from).next()?;
-        let record = IngestEntry::Record(Box::new(Ingest { views: Vec::new(), ..Ingest::clone(ingest) }));
-        let views = ingest.views.iter().map(|view| IngestEntry::View(*id, view.clone()));
-        Some(([record].into_iter().chain(views).collect(), *id))
-    }
+/// The backup entries of the next ingest after `after`, and its ID.
+pub(super) fn entries(state: &State, after: Option<IngestId>) -> Option<(Vec<IngestEntry>, IngestId)> {
+    let from = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+    let (id, ingest) = state.ingests.range(from).next()?;
+    let record = IngestEntry::Record(Box::new(Ingest { views: Vec::new(), ..Ingest::clone(ingest) }));
+    let views = ingest.views.iter().map(|view| IngestEntry::View(*id, view.clone()));
+    Some(([record].into_iter().chain(views).collect(), *id))
 }
 
 impl State {
     /// All ingests.
     pub fn ingests(&self) -> impl Iterator<Item = &Arc<Ingest>> {
-        self.ingests.all.values()
+        self.ingests.values()
     }
 
     /// The ingests of a broker.
@@ -128,7 +115,7 @@ impl State {
 
     /// The ingest with this ID.
     pub fn ingest(&self, id: IngestId) -> Option<&Arc<Ingest>> {
-        self.ingests.all.get(&id)
+        self.ingests.get(&id)
     }
 
     /// The ingest with this name.
@@ -149,10 +136,10 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
                 Ingest { id, broker, name, settings: *settings, views, removed_views, created_on, modified_on };
             check_room(state, &ingest)?;
             let held = state.ingests().map(|other| (state.namespace_holder(other.broker), 1));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.ingests.all.len(), held)?;
+            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.ingests.len(), held)?;
             ingest.settings.check()?;
             add_key(state, &ingest, key)?;
-            state.ingests.all.insert(id, Arc::new(ingest));
+            state.ingests.insert(id, Arc::new(ingest));
             Ok(Outcome::Done)
         }
         IngestChange::Update { id, patch } => edit(state, cx, id, |ingest| {
@@ -163,7 +150,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
             let ingest = existing(state, id)?;
             let hashes: Vec<TextHash> = state.keys_of_ingest(ingest.id, None).map(|(hash, _)| *hash).collect();
             stored::delete(state, cx, ingest.broker, &hashes, &[], true)?;
-            state.ingests.all.remove(&id);
+            state.ingests.remove(&id);
             Ok(Outcome::Done)
         }
         IngestChange::AddKey { id, key } => {
@@ -186,11 +173,11 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &IngestChange) -> Answer {
 pub(super) fn restore(state: &mut State, entry: &IngestEntry) {
     match entry {
         IngestEntry::Record(ingest) if check_room(state, ingest).is_ok() => {
-            state.ingests.all.insert(ingest.id, Arc::new(Ingest::clone(ingest)));
+            state.ingests.insert(ingest.id, Arc::new(Ingest::clone(ingest)));
         }
         IngestEntry::Record(_) => {}
         IngestEntry::View(id, view) => {
-            if let Some(ingest) = state.ingests.all.get_mut(id) {
+            if let Some(ingest) = state.ingests.get_mut(id) {
                 // Refuses only if the restore is repeated after the view was changed.
                 let _ = set_view(Arc::make_mut(ingest), view.clone());
             }
@@ -201,7 +188,7 @@ pub(super) fn restore(state: &mut State, entry: &IngestEntry) {
 /// The broker is deleted.
 pub(super) fn forget(state: &mut State, broker: BrokerId) {
     for id in state.ingests_of(broker).map(|ingest| ingest.id).collect::<Vec<_>>() {
-        state.ingests.all.remove(&id);
+        state.ingests.remove(&id);
     }
 }
 
@@ -213,7 +200,7 @@ fn edit(state: &mut State, cx: Cx, id: IngestId, change: impl FnOnce(&mut Ingest
     let mut ingest = Arc::unwrap_or_clone(existing(state, id)?);
     change(&mut ingest)?;
     ingest.modified_on = time_of_change(state, cx, ingest.modified_on);
-    state.ingests.all.insert(id, Arc::new(ingest));
+    state.ingests.insert(id, Arc::new(ingest));
     Ok(Outcome::Done)
 }
 
@@ -233,7 +220,7 @@ fn check_room(state: &State, ingest: &Ingest) -> Result<(), Refused> {
     let of_account = state.ingests().filter(|other| account(other.broker) == account(ingest.broker)).count();
     for (owner, count, most) in [
         ("an account", of_account, at_level(state, MAX_INGESTS_OF_ACCOUNT)),
-        ("the cluster", state.ingests.all.len(), MAX_INGESTS),
+        ("the cluster", state.ingests.len(), MAX_INGESTS),
     ] {
         if count >= most {
             return Err(Refused::limit(format!("{owner} has at most {most} ingests: delete one first")));

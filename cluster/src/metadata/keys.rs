@@ -133,8 +133,7 @@ pub(super) fn remove(state: &mut State, cx: Cx, broker: BrokerId, kid: &Kid) -> 
         return Err(Refused::precondition(format!("key {kid} is in use; rotate the keys first")));
     }
     broker.keys.retain(|key| key.kid != *kid);
-    state.index.kids.remove(kid);
-    state.access.trust.forget_key(kid);
+    forget(state, kid);
     brokers::store(state, cx, broker, true);
     Ok(Outcome::Done)
 }
@@ -144,9 +143,9 @@ pub(super) fn replace(state: &mut State, cx: Cx, broker: BrokerId, new: &[NewKey
     let mut broker = brokers::existing(state, broker)?.as_ref().clone();
     let keys = first(state, cx, new)?;
     for old in &broker.keys {
-        state.index.kids.remove(&old.kid);
+        forget(state, &old.kid);
     }
-    state.access.trust.forget_keys(&broker);
+    broker.past_lifetime = None;
     for key in &keys {
         state.index.kids.insert(key.kid.clone(), broker.id);
     }
@@ -154,6 +153,12 @@ pub(super) fn replace(state: &mut State, cx: Cx, broker: BrokerId, new: &[NewKey
     broker.keys = keys;
     brokers::store(state, cx, broker, true);
     Ok(Outcome::Created(Created::Key(kid)))
+}
+
+/// The key is removed from its broker.
+pub(super) fn forget(state: &mut State, kid: &Kid) {
+    state.index.kids.remove(kid);
+    state.retiring.remove(kid);
 }
 
 fn accept(state: &State, cx: Cx, new: &NewKey, key_state: KeyState) -> Result<Key, Refused> {

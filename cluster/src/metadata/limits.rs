@@ -1,10 +1,10 @@
 //! What a broker allows its clients. Bounds of the whole system are in `crate::limits`.
 
-mod record;
+mod by_name;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::record::LimitEntry;
+pub use self::by_name::LimitEntry;
 use super::namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES};
 use super::outcome::Refused;
 use crate::level::Level;
@@ -59,91 +59,83 @@ impl Preset {
     }
 }
 
-record::record! {
+by_name::limits! {
     /// What a broker allows. docs/reference/limits.md says what 0 means for each limit, and what a client sees of
     /// it.
-    #[derive(Clone, Debug, PartialEq, Eq)]
-    first {
+    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct BrokerLimits {
         /// Largest packet that a client may send, bytes, including headers (MQTT 5: Maximum Packet Size). At most
         /// `limits::MAX_PACKET_BYTES`. Larger: DISCONNECT 0x95.
-        packet_bytes: u32,
+        pub packet_bytes: u32,
         /// Longest client ID, bytes; at most [`MAX_CLIENT_ID_BYTES`]. IDs of the form that the service generates are
         /// always allowed. Longer: CONNACK 0x85.
-        client_id_bytes: u16,
+        pub client_id_bytes: u16,
         /// Longest user name, bytes. Longer: CONNACK 0x86.
-        username_bytes: u16,
+        pub username_bytes: u16,
         /// Longest topic name or filter, bytes. Longer: 0x90 or 0x8F.
-        topic_bytes: u16,
+        pub topic_bytes: u16,
         /// Most slashes in a topic name or filter. More: 0x90 or 0x8F.
-        topic_slashes: u16,
+        pub topic_slashes: u16,
         /// Most unacknowledged QoS 1 and 2 publishes from a client (MQTT 5: Receive Maximum). Not 0.
-        receive_maximum: u16,
+        pub receive_maximum: u16,
         /// Most unacknowledged QoS 1 and 2 publishes to a client, even if the client's Receive Maximum is higher. Not
         /// 0.
-        inflight_maximum: u16,
+        pub inflight_maximum: u16,
         /// Highest topic alias that a client may use (MQTT 5: Topic Alias Maximum). 0: none.
-        topic_alias_maximum: u16,
+        pub topic_alias_maximum: u16,
         /// Shortest Keep Alive of an MQTT 5 client, seconds. Server Keep Alive raises a shorter one. 0: no minimum.
-        keep_alive_min_s: u16,
+        pub keep_alive_min_s: u16,
         /// Longest Keep Alive of an MQTT 5 client, seconds. Server Keep Alive lowers a longer one, and replaces 0
         /// ("never"). 0: no maximum.
-        keep_alive_max_s: u16,
+        pub keep_alive_max_s: u16,
         /// Longest Session Expiry Interval, seconds. CONNACK lowers a longer one.
-        session_expiry_max_s: u32,
+        pub session_expiry_max_s: u32,
         /// Packets that a client may send per second. More: DISCONNECT 0x96.
-        packets_per_s: u32,
+        pub packets_per_s: u32,
         /// Bytes that a client may send per second. The socket is read no faster.
-        bytes_per_s: u32,
+        pub bytes_per_s: u32,
         /// QoS 1 and 2 messages that may wait for one session. Further ones are dropped and counted. Not 0.
-        queue_messages: u32,
+        pub queue_messages: u32,
         /// Bytes of these messages. Not 0.
-        queue_bytes: u64,
+        pub queue_bytes: u64,
         /// Subscriptions of one client. More: 0x97 in SUBACK.
-        subscriptions_per_client: u32,
+        pub subscriptions_per_client: u32,
         /// Subscribers that one topic filter may have in the whole cluster. More: 0x97 in SUBACK.
-        subscribers_per_filter: u32,
+        pub subscribers_per_filter: u32,
         /// Connections that the broker may have on one node. More: CONNACK 0x97.
-        connections_per_node: u32,
+        pub connections_per_node: u32,
         /// Retained messages of the broker; never more than `limits::RETAINED_MESSAGES`. More: 0x97.
-        retained_messages: u32,
+        pub retained_messages: u32,
         /// Bytes of retained messages of the broker; never more than `limits::RETAINED_BYTES`. More: 0x97.
-        retained_bytes: u64,
+        pub retained_bytes: u64,
         /// Messages that a client may publish per second. More: 0x97; at QoS 0 the message is dropped.
-        publishes_per_s: u32,
-    }
-    1 added Added {
+        pub publishes_per_s: u32,
         /// Highest QoS of publishes and subscriptions, 0 to 2. A publish with a higher one: DISCONNECT 0x9B.
-        max_qos: u8 = 2,
+        pub max_qos: u8,
         /// Whether clients may publish retained messages. If not: DISCONNECT 0x9A.
-        retain: bool = true,
+        pub retain: bool,
         /// Whether filters may have wildcards. If not: DISCONNECT 0x90.
-        wildcards: bool = true,
+        pub wildcards: bool,
         /// Whether clients may use shared subscriptions. If not: DISCONNECT 0x9E.
-        shared_subscriptions: bool = true,
+        pub shared_subscriptions: bool,
         /// Whether subscriptions may have identifiers. If not: DISCONNECT 0xA1.
-        subscription_ids: bool = true,
+        pub subscription_ids: bool,
         /// Whether user properties of publishes are forwarded.
-        user_properties: bool = true,
+        pub user_properties: bool,
         /// Whether wills are published. If not, they are ignored.
-        wills: bool = true,
+        pub wills: bool,
         /// Whether the user name must be the client ID. If so, another one: CONNACK 0x86.
-        username_is_client_id: bool = false,
-    }
-    2 shared Shared {
+        pub username_is_client_id: bool,
         /// How a member of a shared subscription is chosen.
-        shared_strategy: ShareStrategy = ShareStrategy::Local,
-    }
-    3 kept Kept {
+        pub shared_strategy: ShareStrategy,
         /// Sessions of the broker that outlive their connections, in the whole cluster; never more than
         /// `limits::SESSIONS`. Each shard enforces its share. More: CONNACK 0x97.
-        sessions: u32 = 0,
+        pub sessions: u32,
         /// Bytes of the filters of these sessions, each with 32 more; never more than `limits::SESSION_FILTER_BYTES`.
         /// Each shard enforces its share. More: 0x97 in SUBACK.
-        session_filter_bytes: u64 = 0,
-    }
-    4 watched Watched {
+        pub session_filter_bytes: u64,
         /// Whether the beginning and the end of each connection are published below `$events/`.
-        client_events: bool = false,
+        pub client_events: bool,
     }
 }
 
@@ -167,12 +159,12 @@ impl BrokerLimits {
 
     /// The level from which nodes can read these limits.
     pub(super) fn level(&self) -> Level {
-        if self.client_events { Level::NINTH } else { Level::FIRST }
+        if self.client_events { Level::CLIENT_EVENTS } else { Level::FIRST }
     }
 
     /// The level from which nodes know the limits that `changes` names.
     pub(super) fn level_of(changes: &[(String, u64)]) -> Level {
-        if changes.iter().any(|(key, _)| key == "client_events") { Level::NINTH } else { Level::FIRST }
+        if changes.iter().any(|(key, _)| key == "client_events") { Level::CLIENT_EVENTS } else { Level::FIRST }
     }
 
     fn standard() -> Self {
@@ -291,68 +283,6 @@ mod tests {
         assert!(bad(|l| l.queue_bytes = 0));
         assert!(bad(|l| l.max_qos = 3));
         assert!(bad(|l| (l.keep_alive_min_s, l.keep_alive_max_s) = (20, 10)));
-    }
-
-    fn hex(limits: &BrokerLimits) -> String {
-        postcard::to_allocvec(limits).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-
-    /// A record in the first version's format.
-    const FIRST: &str = "80f4032020ffff030880028002400a901c80f5240a00904e80808008e807e80700a08d068080808001";
-
-    #[test]
-    fn a_record_without_the_added_limits_is_read_and_written_as_ever() {
-        let first: Vec<u8> =
-            (0..FIRST.len()).step_by(2).map(|at| u8::from_str_radix(&FIRST[at..at + 2], 16).unwrap()).collect();
-        let mut bytes = first;
-        bytes.push(0);
-        let old: BrokerLimits = postcard::from_bytes(&bytes).unwrap();
-        let expected = BrokerLimits {
-            packet_bytes: 64_000,
-            client_id_bytes: 32,
-            username_bytes: 32,
-            topic_slashes: 8,
-            keep_alive_min_s: 10,
-            packets_per_s: 10,
-            subscribers_per_filter: 1000,
-            sessions: 0,
-            session_filter_bytes: 0,
-            ..BrokerLimits::standard()
-        };
-        assert_eq!(old, expected);
-        assert_eq!(hex(&old), format!("{FIRST}00"));
-    }
-
-    #[test]
-    fn a_record_with_added_limits_keeps_them_all() {
-        let beta = BrokerLimits { sessions: 0, session_filter_bytes: 0, ..BrokerLimits::beta() };
-        assert_eq!(
-            hex(&beta),
-            "000180f4031720e8fb030880028002400a901c80f5240a00904e80808008e807e80700a08d068080808001000000000000000001"
-        );
-        let bytes = postcard::to_allocvec(&(7_u8, &beta, 9_u8)).unwrap();
-        assert_eq!(postcard::from_bytes(&bytes), Ok((7_u8, beta, 9_u8)));
-        let mut other_version = postcard::to_allocvec(&BrokerLimits::beta()).unwrap();
-        other_version[1] = 5;
-        assert!(postcard::from_bytes::<BrokerLimits>(&other_version).is_err());
-        assert!(postcard::from_bytes::<BrokerLimits>(&other_version[..20]).is_err());
-    }
-
-    #[test]
-    fn a_record_is_written_in_the_oldest_version_that_can_say_it() {
-        let old = BrokerLimits { sessions: 0, session_filter_bytes: 0, ..BrokerLimits::beta() };
-        let old = BrokerLimits { shared_strategy: ShareStrategy::HashTopic, ..old };
-        let beta = BrokerLimits { sessions: 300, session_filter_bytes: 2, ..old.clone() };
-        assert_eq!(
-            hex(&old),
-            "000280f4031720e8fb030880028002400a901c80f5240a00904e80808008e807e80700a08d06808080800100000000000000000103"
-        );
-        assert_eq!(
-            hex(&beta),
-            "000380f4031720e8fb030880028002400a901c80f5240a00904e80808008e807e80700a08d06808080800100000000000000000103ac0202"
-        );
-        let bytes = postcard::to_allocvec(&(7_u8, &beta, 9_u8)).unwrap();
-        assert_eq!(postcard::from_bytes(&bytes), Ok((7_u8, beta, 9_u8)));
     }
 
     #[test]

@@ -145,7 +145,7 @@ fn rows(state: &State, list: List, id: u128) -> Vec<(Within, Position)> {
         List::Tokens => {
             let token = state.token(TokenId(id))?;
             let account = if let Scope::Account(account) = token.scope { Some(account) } else { None };
-            Some((all(account, state.grant(token.id).namespace), Position::named(&token.name, id)))
+            Some((all(account, token.namespace()), Position::named(&token.name, id)))
         }
         List::Hubs => {
             let hub = state.hub(BrokerId(id))?;

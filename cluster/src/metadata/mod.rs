@@ -4,16 +4,21 @@
 //! Only [`apply`] changes a [`State`]. IDs, times, key material and random bytes come with the [`Command`], so that
 //! every replica reaches the same state. Readers hold an `Arc<State>`, which is cheap to clone and never changes (P1).
 //!
+//! `encoding` says how records are stored and how they get new fields. `released` has the layouts of earlier releases.
+//!
 //! [`handle`] is the driver: the [`Metadata`] handle over `consensus::Consensus`.
 
-mod access;
 mod accounts;
+mod administration;
 mod apply;
+mod audit;
 mod authors;
 mod backup;
 mod brokers;
 mod cluster;
 mod command;
+mod encoding;
+mod former_names;
 pub mod handle;
 mod hubs;
 mod ingests;
@@ -22,40 +27,41 @@ mod keys;
 mod leaving;
 mod limits;
 mod lists;
-mod maps;
 mod names;
 mod namespaces;
 mod nodes;
 mod outcome;
-mod outside;
 mod placement;
 mod pushes;
+mod released;
 mod replicated;
 mod requests;
 mod revocations;
+mod roles;
 mod shares;
 mod snapshot;
 mod state;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod trust;
 
 pub use crate::level::Level;
-pub use access::administration::Administer;
-pub use access::audit::{AuditRecord, Deed, Door, Ended, MAX_AUDIT_RECORDS, MAX_AUDIT_TEXT, Origin};
-pub use access::clients::{ClientAuth, ClientAuthPatch, ClientAuthority, ClientIdIn, Proof};
-pub use access::names::{FormerNamesOf, MAX_FORMER_NAMES, NameChange};
-pub use access::roles::{Role, TokenGrant};
-pub use access::stored::{
-    Grant, MAX_STORED, MAX_STORED_OF_BROKER, NewStored, StoredChange, StoredCredential, StoredKind, TextHash,
-};
-pub use access::trust::{BrokerTrust, MAX_KEYS_AT_ONCE, Passed, Retiring, SealingKeyId, TrustCommand};
 pub use accounts::{Account, MAX_ACCOUNTS};
+pub use administration::Administer;
 pub use apply::apply;
+pub use audit::{AdminProtocol, AuditEvent, AuditRecord, Ended, MAX_AUDIT_RECORDS, MAX_AUDIT_TEXT, Origin};
 pub use backup::{Cursor, Entry};
-pub use brokers::{AuthType, Broker, BrokerPatch, BrokerSettings, ClaimMode, MAX_DESCRIPTION_BYTES, MAX_URL_BYTES};
+pub use brokers::client_auth::{AuthType, ClientAuth, ClientAuthPatch, ClientAuthority, ClientIdIn};
+pub use brokers::hook::{HookRules, MAX_HOOK_TOPICS};
+pub use brokers::login::{Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_LOGIN_KEYS, TokenRules};
+pub use brokers::rules::{RulesChange, RulesEntry};
+pub use brokers::{Broker, BrokerPatch, BrokerSettings, ClaimMode, MAX_DESCRIPTION_BYTES, MAX_URL_BYTES};
 pub use cluster::{Cluster, JoinToken, MAX_JOIN_TOKENS};
 pub use command::{Command, CommandBody};
+pub use encoding::{RELEASED_RECORD, decode_record, encode_record};
+pub use former_names::{FormerNamesOf, MAX_FORMER_NAMES, NameChange};
 pub use handle::{Metadata, machine};
 pub use hubs::{AccessKey, Hub, HubChange, HubHandler, MAX_HUB_HANDLERS};
 pub use ingests::{
@@ -71,9 +77,6 @@ pub use names::{BadName, Name};
 pub use namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES, Namespace};
 pub use nodes::{Addresses, Lease, MAX_NODES, NodeCard, NodeRecord};
 pub use outcome::{Created, Outcome, Refused, RefusedKind};
-pub use outside::hooks::{HookRules, MAX_HOOK_TOPICS};
-pub use outside::logins::{Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_LOGIN_KEYS, TokenRules};
-pub use outside::{OutsideChange, OutsideOf};
 pub use placement::{MAX_SHARDS, slot_of};
 pub use pushes::{
     MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
@@ -81,5 +84,10 @@ pub use pushes::{
 };
 pub use replicated::MetadataMachine;
 pub use revocations::MAX_JTI_BYTES;
+pub use roles::{Role, TokenGrant};
 pub use state::State;
+pub use stored::{
+    Grant, MAX_STORED, MAX_STORED_OF_BROKER, NewStored, StoredChange, StoredCredential, StoredKind, TextHash,
+};
 pub use tokens::{ApiToken, MAX_API_TOKENS, Scope};
+pub use trust::{BrokerTrust, MAX_KEYS_AT_ONCE, Passed, Retiring, SealingKeyId, TrustCommand};

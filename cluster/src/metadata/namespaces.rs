@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::access::names;
-use super::access::roles;
 use super::accounts;
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers::check_description;
 use super::command::CommandBody as Body;
+use super::former_names;
 use super::journal::Change;
 use super::names::Name;
 use super::outcome::{Created, Outcome, Refused};
+use super::roles;
 use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, NamespaceId};
@@ -64,7 +64,7 @@ fn create(state: &mut State, cx: Cx, new: Namespace) -> Answer {
     if state.namespaces.contains_key(&new.id) || state.index.namespaces.contains_key(&new.name) {
         return Err(Refused::exists(format!("namespace {} already exists", new.name)));
     }
-    names::check_namespace(state, &new.name, None)?;
+    former_names::check_namespace(state, &new.name, None)?;
     let max = account.max_namespaces;
     if state.namespaces_of(new.account).count() >= max as usize {
         return Err(Refused::limit(format!("the account has {max} namespaces, the most it may hold")));
@@ -96,7 +96,7 @@ fn delete(state: &mut State, cx: Cx, id: NamespaceId) -> Answer {
     }
     state.namespaces.remove(&id);
     state.index.namespaces.remove(&name);
-    state.access.names.forget_namespace(id);
+    state.former_names.forget_namespace(id);
     roles::remove_tokens_of(state, cx, id);
     state.note(cx.index, Change::Namespace(id));
     Ok(Outcome::Done)

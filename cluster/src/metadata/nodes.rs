@@ -7,12 +7,12 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::accounts::check_label;
-use super::apply::{Answer, Cx};
+use super::apply::{Answer, Cx, permitted};
 use super::cluster::{check_join_token, use_join_token};
 use super::command::CommandBody as Body;
+use super::encoding::Release;
 use super::journal::Change;
 use super::leaving;
-use super::maps;
 use super::outcome::{Created, Outcome, Refused};
 use super::state::State;
 use crate::clock::UnixMillis;
@@ -111,7 +111,6 @@ impl NodeRecord {
 /// All nodes. An ID is never used again.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Nodes {
-    #[serde(deserialize_with = "maps::read")]
     pub(super) records: OrdMap<NodeId, Arc<NodeRecord>>,
     /// The highest ID that was ever given.
     last: NodeId,
@@ -305,6 +304,20 @@ fn store(state: &mut State, cx: Cx, record: NodeRecord) {
 
 pub(super) fn existing(state: &State, id: NodeId) -> Result<&Arc<NodeRecord>, Refused> {
     state.node(id).ok_or_else(|| Refused::not_found(format!("there is no node {id}")))
+}
+
+/// Refuses a command that only `release` and later ones can read, while some node may run an earlier one. Nodes that
+/// are down count as well: they will return with their old binary.
+pub(super) fn all_run(state: &State, release: Release) -> Result<(), Refused> {
+    let is_earlier =
+        |node: &&Arc<NodeRecord>| node.lease != Lease::Never && Release::parse(&node.card.version) < release;
+    match state.nodes().find(is_earlier) {
+        Some(node) => Err(Refused::precondition(format!(
+            "this needs Rookery {release} on every node, but node {} runs {}; upgrade it first",
+            node.name, node.card.version
+        ))),
+        None => permitted(state.level, Level::TAGGED_RECORDS),
+    }
 }
 
 fn key_is_free(state: &State, key_hash: &[u8; 32]) -> Result<(), Refused> {

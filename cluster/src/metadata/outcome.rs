@@ -3,14 +3,12 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::encoding::{decode_record, encode_record};
 use super::keys::Kid;
 use crate::consensus::UnknownCommand;
 use crate::ids::{AccountId, BrokerId, NamespaceId, NodeId, TokenId};
 
-/// First byte of an encoded outcome.
-const VERSION: u8 = 1;
-
-/// The outcome of a command. A repeated request gets the same one. Append-only.
+/// The outcome of a command. A repeated request gets the same one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Done, or there was nothing to change.
@@ -21,7 +19,7 @@ pub enum Outcome {
     Refused(Refused),
 }
 
-/// The ID of a new record. Append-only.
+/// The ID of a new record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Created {
     /// An account.
@@ -48,7 +46,7 @@ pub struct Refused {
     pub message: String,
 }
 
-/// Kinds of refusal. Append-only.
+/// Kinds of refusal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RefusedKind {
     /// What the command names does not exist.
@@ -61,7 +59,7 @@ pub enum RefusedKind {
     LimitReached,
     /// No state would allow it.
     Invalid,
-    /// The record was changed since the caller read it. Since [`crate::level::Level::FIFTH`].
+    /// The record was changed since the caller read it. Since [`crate::level::Level::CONDITIONAL_CHANGES`].
     Changed,
 }
 
@@ -77,13 +75,12 @@ impl Outcome {
 
     /// Encodes it for the proposer.
     pub fn encode(&self) -> Bytes {
-        let bytes = postcard::to_extend(self, vec![VERSION]).expect("writing to a vector cannot fail");
-        bytes.into()
+        encode_record(self).into()
     }
 
     /// Decodes the answer of the metadata group.
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
-        super::command::decode_versioned(bytes, VERSION, "metadata outcome")
+        decode_record(bytes, "metadata outcome")
     }
 }
 

@@ -1,17 +1,13 @@
-//! Push subscriptions: the part of the metadata that [`Level::EIGHTH`] added.
-//!
-//! [`Level::EIGHTH`]: crate::level::Level::EIGHTH
+//! Push subscriptions.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx, time_of_change};
 use super::brokers::{self, Broker, MAX_URL_BYTES};
 use super::limits::BrokerLimits;
-use super::maps;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
 use super::shares::{SharedLimit, at_level};
@@ -78,20 +74,13 @@ pub struct PushPatch {
     pub paused: Option<bool>,
 }
 
-/// A change of push subscriptions. Append-only, like [`CommandBody`](super::CommandBody).
+/// A change of push subscriptions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum PushChange {
     Create { id: PushId, broker: BrokerId, name: Name, filter: String, target: PushTarget },
     Update { broker: BrokerId, name: Name, patch: PushPatch },
     Delete { broker: BrokerId, name: Name },
-}
-
-/// A snapshot has it after [`Outside`](super::outside::Outside) since version 5.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Pushes {
-    #[serde(deserialize_with = "maps::read")]
-    pub(super) all: OrdMap<(BrokerId, PushId), Arc<Push>>,
 }
 
 impl Push {
@@ -110,17 +99,17 @@ pub fn is_push_client_id(id: &str) -> bool {
 impl State {
     /// All push subscriptions.
     pub fn pushes(&self) -> impl Iterator<Item = &Arc<Push>> {
-        self.pushes.all.values()
+        self.pushes.values()
     }
 
     /// The push subscriptions of a broker, sorted by ID.
     pub fn pushes_of(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<Push>> {
-        self.pushes.all.range((broker, PushId(0))..=(broker, PushId(u128::MAX))).map(|(_, push)| push)
+        self.pushes.range((broker, PushId(0))..=(broker, PushId(u128::MAX))).map(|(_, push)| push)
     }
 
     /// The push subscription with this ID.
     pub fn push(&self, broker: BrokerId, id: PushId) -> Option<&Arc<Push>> {
-        self.pushes.all.get(&(broker, id))
+        self.pushes.get(&(broker, id))
     }
 
     /// The push subscription with this name.
@@ -139,7 +128,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
             let push = Push { id, broker, name, filter, target, paused: false, created_on: cx.at, modified_on: cx.at };
             let limits = &check_room(state, &push)?.settings.limits;
             let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
-            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.all.len(), held)?;
+            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.len(), held)?;
             check_filter(&push.filter, limits)?;
             check_target(state, &push, limits)?;
             store(state, push);
@@ -156,7 +145,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
         }
         PushChange::Delete { broker, name } => {
             let id = state.find_push(broker, &name)?.id;
-            state.pushes.all.remove(&(broker, id));
+            state.pushes.remove(&(broker, id));
         }
     }
     Ok(Outcome::Done)
@@ -172,12 +161,12 @@ pub(super) fn restore(state: &mut State, push: &Push) {
 /// The broker is deleted.
 pub(super) fn forget(state: &mut State, broker: BrokerId) {
     for id in state.pushes_of(broker).map(|push| push.id).collect::<Vec<_>>() {
-        state.pushes.all.remove(&(broker, id));
+        state.pushes.remove(&(broker, id));
     }
 }
 
 fn store(state: &mut State, push: Push) {
-    state.pushes.all.insert((push.broker, push.id), Arc::new(push));
+    state.pushes.insert((push.broker, push.id), Arc::new(push));
 }
 
 impl PushPatch {
@@ -207,7 +196,7 @@ fn check_room<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Broker>, Refu
             state.pushes().filter(|other| account(other.broker) == own).count(),
             at_level(state, MAX_PUSHES_OF_ACCOUNT),
         ),
-        ("the cluster", state.pushes.all.len(), MAX_PUSHES),
+        ("the cluster", state.pushes.len(), MAX_PUSHES),
     ] {
         if count >= most {
             return Err(Refused::limit(format!("{owner} has at most {most} push subscriptions: delete one first")));

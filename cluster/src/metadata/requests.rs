@@ -5,7 +5,6 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::authors::{Author, Authors};
-use super::maps;
 use super::outcome::Outcome;
 use crate::ids::RequestId;
 use crate::limits::REQUEST_MEMORY;
@@ -15,13 +14,9 @@ const OF_NAMESPACE: usize = REQUEST_MEMORY / 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Requests {
-    #[serde(deserialize_with = "maps::read")]
     outcomes: OrdMap<RequestId, Outcome>,
-    #[serde(deserialize_with = "maps::read")]
     order: OrdMap<u64, RequestId>,
     next: u64,
-    /// A snapshot has them at its end.
-    #[serde(skip)]
     pub(super) authors: Authors,
 }
 

@@ -1,5 +1,6 @@
-//! Limits on records that all tenants of an account or of the cluster have together. Since [`Level::TENTH`], they are
-//! shared by the rule of [`Ledger`], and they are twice as high, so that a namespace that is alone has as much as before.
+//! Limits on records that all tenants of an account or of the cluster have together. Since [`Level::TENANT_SHARES`],
+//! they are shared by the rule of [`Ledger`], and they are twice as high, so that a namespace that is alone has as much
+//! as before.
 
 use super::outcome::Refused;
 use super::state::State;
@@ -15,8 +16,9 @@ pub(super) struct SharedLimit {
 }
 
 impl SharedLimit {
-    /// Refuses `more` records for `holder` if it has its share. `total` is the number of all records, and `held` says who
-    /// has them. A restore does not ask: whether a record is within its share depends on the order of their creation.
+    /// Refuses `more` records for `holder` if it has its share. `total` is the number of all records, and `held` says
+    /// who has them. A restore does not ask: whether a record is within its share depends on the order of their
+    /// creation.
     pub fn check_share(
         &self,
         state: &State,
@@ -25,7 +27,7 @@ impl SharedLimit {
         held: impl Iterator<Item = (Holder, usize)>,
     ) -> Result<(), Refused> {
         // Up to half of a limit, nobody can be above their share.
-        if state.level < Level::TENTH || total + more <= self.account.min(self.cluster) / 2 {
+        if state.level < Level::TENANT_SHARES || total + more <= self.account.min(self.cluster) / 2 {
             return Ok(());
         }
         let mut ledger =
@@ -41,7 +43,7 @@ impl SharedLimit {
     }
 }
 
-/// A limit that [`Level::TENTH`] has doubled to `most`, as it holds in `state`.
+/// A limit that [`Level::TENANT_SHARES`] has doubled to `most`, as it holds in `state`.
 pub(super) fn at_level(state: &State, most: usize) -> usize {
-    if state.level < Level::TENTH { most / 2 } else { most }
+    if state.level < Level::TENANT_SHARES { most / 2 } else { most }
 }

@@ -6,70 +6,62 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::access::Access;
 use super::accounts::Account;
+use super::audit::AuditLog;
 use super::brokers::Broker;
 use super::cluster::{Cluster, JoinToken};
+use super::former_names::FormerNames;
 use super::hubs::Hubs;
-use super::ingests::Ingests;
+use super::ingests::Ingest;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
 use super::lists::{self, Lists};
-use super::maps;
 use super::names::Name;
 use super::namespaces::Namespace;
 use super::nodes::{NodeRecord, Nodes};
 use super::outcome::Outcome;
-use super::outside::Outside;
 use super::placement::Placement;
-use super::pushes::Pushes;
+use super::pushes::Push;
 use super::requests::Requests;
+use super::stored::Stored;
 use super::tokens::ApiToken;
+use super::trust::{Retiring, SealingKeyId};
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, BrokerId, GroupId, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId, TokenId};
+use crate::ids::{
+    AccountId, BrokerId, GroupId, IncarnationNumber, IngestId, LogIndex, NamespaceId, NodeId, PushId, RequestId,
+    TokenId,
+};
 use crate::level::Level;
 use crate::quota::Holder;
 
 /// All metadata as of one log index. Cloning costs a few reference counts. Maps are ordered, so that iteration and
 /// snapshots give the same bytes on every replica.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct State {
     pub(super) level: Level,
     /// Index of the last command. Unlike `applied`, it is the same on all replicas, whatever other entries the log has.
     pub(super) last_command: LogIndex,
     pub(super) cluster: Option<Arc<Cluster>>,
-    #[serde(deserialize_with = "maps::read")]
     pub(super) join_tokens: OrdMap<[u8; 32], JoinToken>,
-    #[serde(deserialize_with = "maps::read")]
     pub(super) accounts: OrdMap<AccountId, Arc<Account>>,
-    #[serde(deserialize_with = "maps::read")]
     pub(super) namespaces: OrdMap<NamespaceId, Arc<Namespace>>,
-    #[serde(deserialize_with = "maps::read")]
     pub(super) brokers: OrdMap<BrokerId, Arc<Broker>>,
-    #[serde(deserialize_with = "maps::read_nested")]
     pub(super) revocations: OrdMap<BrokerId, OrdMap<Arc<str>, UnixMillis>>,
-    #[serde(deserialize_with = "maps::read")]
     pub(super) tokens: OrdMap<TokenId, Arc<ApiToken>>,
     pub(super) nodes: Nodes,
     pub(super) placement: Placement,
     pub(super) requests: Requests,
-    /// Nodes that are being removed. The last field that is stored here: version 2 of the snapshot ends with it.
-    #[serde(deserialize_with = "maps::read")]
+    /// Nodes that are being removed.
     pub(super) leaving: OrdMap<NodeId, BTreeSet<GroupId>>,
-    /// Stored after this struct.
-    #[serde(skip)]
-    pub(super) access: Access,
-    /// Stored after `access`.
-    #[serde(skip)]
-    pub(super) outside: Outside,
-    /// Stored after `outside`.
-    #[serde(skip)]
-    pub(super) pushes: Pushes,
-    /// Stored after `pushes`.
-    #[serde(skip)]
-    pub(super) ingests: Ingests,
-    /// Stored after `ingests`.
-    #[serde(skip)]
+    /// Retired signing keys that will be removed.
+    pub(super) retiring: OrdMap<Kid, Retiring>,
+    /// The keys with which each node can decrypt stored secrets.
+    pub(super) sealing_keys: OrdMap<NodeId, Arc<[SealingKeyId]>>,
+    pub(super) former_names: FormerNames,
+    pub(super) stored: Stored,
+    pub(super) audit: AuditLog,
+    pub(super) pushes: OrdMap<(BrokerId, PushId), Arc<Push>>,
+    pub(super) ingests: OrdMap<IngestId, Arc<Ingest>>,
     pub(super) hubs: Hubs,
     #[serde(skip)]
     pub(super) index: Index,
@@ -87,34 +79,6 @@ pub(super) struct Index {
     pub(super) kids: OrdMap<Kid, BrokerId>,
     pub(super) lists: Lists,
     pub(super) live: Arc<BTreeMap<NodeId, IncarnationNumber>>,
-}
-
-impl Default for State {
-    fn default() -> Self {
-        Self {
-            level: Level::FIRST,
-            last_command: LogIndex(0),
-            cluster: None,
-            join_tokens: OrdMap::new(),
-            accounts: OrdMap::new(),
-            namespaces: OrdMap::new(),
-            brokers: OrdMap::new(),
-            revocations: OrdMap::new(),
-            tokens: OrdMap::new(),
-            nodes: Nodes::default(),
-            placement: Placement::default(),
-            requests: Requests::default(),
-            leaving: OrdMap::new(),
-            access: Access::default(),
-            outside: Outside::default(),
-            pushes: Pushes::default(),
-            ingests: Ingests::default(),
-            hubs: Hubs::default(),
-            index: Index::default(),
-            journal: Journal::default(),
-            applied: LogIndex(0),
-        }
-    }
 }
 
 impl State {
@@ -167,7 +131,7 @@ impl State {
     pub fn find_namespace(&self, name: &str) -> Option<&Arc<Namespace>> {
         let name = Name::parse(name).ok()?;
         let id = self.index.namespaces.get(&name).copied();
-        self.namespaces.get(&id.or_else(|| self.access.names.namespace(&name))?)
+        self.namespaces.get(&id.or_else(|| self.former_names.namespace(&name))?)
     }
 
     /// All brokers, sorted by ID.
@@ -206,7 +170,7 @@ impl State {
     pub fn find_broker(&self, namespace: &str, broker: &str) -> Option<&Arc<Broker>> {
         let place = (self.find_namespace(namespace)?.id, Name::parse(broker).ok()?);
         let id = self.index.brokers.get(&place).copied();
-        self.brokers.get(&id.or_else(|| self.access.names.broker(&place))?)
+        self.brokers.get(&id.or_else(|| self.former_names.broker(&place))?)
     }
 
     /// The broker that a signing key belongs to.
@@ -263,7 +227,7 @@ impl State {
         self.index = index;
         self.hubs.rebuild();
         lists::follow(self, &State::default());
-        self.access.administration.audit.authors.rebuild();
+        self.audit.authors.rebuild();
         self.requests.authors.rebuild();
         self.refresh_live();
         self.applied = self.last_command;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::access::administration;
 use super::accounts::{self, check_label};
 use super::apply::{Answer, Cx};
 use super::command::CommandBody as Body;
 use super::journal::Change;
 use super::outcome::{Created, Outcome, Refused};
+use super::roles::TokenGrant;
 use super::shares::SharedLimit;
 use super::state::State;
 use crate::clock::UnixMillis;
@@ -19,7 +19,7 @@ use crate::ids::{AccountId, NamespaceId, TokenId};
 use crate::level::Level;
 use crate::quota::Holder;
 
-/// Most API tokens that cover the whole cluster. Below [`Level::TENTH`], all others count too.
+/// Most API tokens that cover the whole cluster. Below [`Level::TENANT_SHARES`], all others count too.
 pub const MAX_API_TOKENS: usize = 10_000;
 /// The API tokens that cover an account or a namespace. They count apart, so an operator can always create one.
 pub(super) const OF_TENANTS: SharedLimit = SharedLimit { what: "API tokens", account: usize::MAX, cluster: 20_000 };
@@ -58,6 +58,17 @@ pub struct ApiToken {
     pub created_on: UnixMillis,
     /// When it becomes invalid. `None`: never.
     pub expires: Option<UnixMillis>,
+    /// How much of its scope it may use. `None`: all of it.
+    pub grant: Option<TokenGrant>,
+    /// When it was last used, some minutes more or less. `None`: never, or long ago by an earlier release.
+    pub last_used: Option<UnixMillis>,
+}
+
+impl ApiToken {
+    /// The namespace that it covers, if it covers only one.
+    pub(super) fn namespace(&self) -> Option<NamespaceId> {
+        self.grant?.namespace
+    }
 }
 
 impl fmt::Debug for ApiToken {
@@ -71,15 +82,14 @@ pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
         Body::CreateToken { id, hash, name, scope, expires } => {
             let (name, created_on) = (name.clone(), cx.at);
             let (id, hash, scope, expires) = (*id, *hash, *scope, *expires);
-            create(state, cx, ApiToken { id, hash, name, scope, created_on, expires }, None)
+            create(state, cx, ApiToken { id, hash, name, scope, created_on, expires, grant: None, last_used: None })
         }
         Body::RevokeToken { id } => revoke(state, cx, *id),
         _ => Err(Refused::invalid("not a command about API tokens")),
     }
 }
 
-/// `namespace`: the only one that the token covers.
-pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, namespace: Option<NamespaceId>) -> Answer {
+pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
     check_label("a token's name", &token.name)?;
     if let Scope::Account(account) = token.scope {
         accounts::existing(state, account)?;
@@ -87,7 +97,7 @@ pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, namespace: Opti
     if state.tokens.contains_key(&token.id) {
         return Err(Refused::exists(format!("API token {} already exists", token.id)));
     }
-    check_room(state, token.scope, namespace)?;
+    check_room(state, token.scope, token.namespace())?;
     let id = token.id;
     state.tokens.insert(id, Arc::new(token));
     state.note(cx.index, Change::Token(id));
@@ -99,9 +109,9 @@ fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Re
         Scope::All => None,
         Scope::Account(id) => Some(namespace.map_or(Holder::account(id), |it| Holder::namespace(id, it))),
     };
-    let (total, is_shared) = (state.tokens.len(), state.level >= Level::TENTH);
+    let (total, is_shared) = (state.tokens.len(), state.level >= Level::TENANT_SHARES);
     if let Some(own) = holder(scope, namespace).filter(|_| is_shared) {
-        let held = state.tokens().filter_map(|it| Some((holder(it.scope, state.grant(it.id).namespace)?, 1)));
+        let held = state.tokens().filter_map(|it| Some((holder(it.scope, it.namespace())?, 1)));
         return OF_TENANTS.check_share(state, (own, 1), total, held);
     }
     let counted = || state.tokens().filter(|it| !is_shared || it.scope == Scope::All).count();
@@ -113,7 +123,7 @@ fn check_room(state: &State, scope: Scope, namespace: Option<NamespaceId>) -> Re
 
 /// Most API tokens of all scopes together.
 pub(super) fn most(state: &State) -> usize {
-    MAX_API_TOKENS + if state.level < Level::TENTH { 0 } else { OF_TENANTS.cluster }
+    MAX_API_TOKENS + if state.level < Level::TENANT_SHARES { 0 } else { OF_TENANTS.cluster }
 }
 
 fn revoke(state: &mut State, cx: Cx, id: TokenId) -> Answer {
@@ -124,9 +134,7 @@ fn revoke(state: &mut State, cx: Cx, id: TokenId) -> Answer {
     Ok(Outcome::Done)
 }
 
-/// Removes an API token, and everything that is known of it.
 pub(super) fn remove(state: &mut State, cx: Cx, id: TokenId) {
     state.tokens.remove(&id);
-    administration::forget(state, id);
     state.note(cx.index, Change::Token(id));
 }

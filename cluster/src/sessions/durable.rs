@@ -153,7 +153,7 @@ impl ShardState {
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
     fn lost(&self, key: &ClaimKey, incarnation: Incarnation, expiry: u32) -> Leave {
         let mut home = self.sessions.get(key).and_then(|session| session.home);
-        if self.level >= Level::THIRD {
+        if self.level >= Level::SESSION_HANDOVER {
             // A home that is alive may still have the queue, because it has not handed it over. Otherwise the ended
             // incarnation had it, and may have left it on its disk.
             let served_there = Home { incarnation, worker: WorkerId(0) };

@@ -85,7 +85,7 @@ fn a_takeover_ends_one_connection_before_the_next_begins() {
 #[test]
 fn a_connection_that_never_served_has_no_events_and_leaves_nothing() {
     let mut shard = Shard::default();
-    shard.apply(Command::Level { to: Level::NINTH });
+    shard.apply(Command::Level { to: Level::CLIENT_EVENTS });
     shard.all([A, B, C].map(|incarnation| (incarnation, claim(key(), NONCE))));
     shard.all([(C, Proposal::Abandon { key: key(), nonce: NONCE }), (A, release(1))]);
     assert_eq!(shard.events(), []);

@@ -91,7 +91,7 @@ fn nobody_takes_a_session_from_a_connection() {
 #[test]
 fn what_a_node_had_before_the_session_was_served_elsewhere_counts_no_more() {
     let mut state = kept();
-    state.apply(Command::Level { to: crate::level::Level::THIRD }, &mut Vec::new());
+    state.apply(Command::Level { to: crate::level::Level::SESSION_HANDOVER }, &mut Vec::new());
     state.apply(Command::Expire { incarnation: A }, &mut Vec::new());
     claim(&mut state, B, 1);
     state.apply(Command::Expire { incarnation: B }, &mut Vec::new());

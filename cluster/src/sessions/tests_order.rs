@@ -75,7 +75,7 @@ fn waits(incarnation: Incarnation) -> Outcome {
 
 #[test]
 fn who_takes_over_serves_after_the_will_of_the_connection_that_it_replaced() {
-    let mut shard = Shard::at(Level::SECOND);
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
     assert_eq!(shard.claim(A, true, 0).0, granted(1));
     assert_eq!(shard.claim(B, true, 0).0, waits(A));
     assert_eq!(shard.release(A, 1, LOST), []);
@@ -88,7 +88,7 @@ fn who_takes_over_serves_after_the_will_of_the_connection_that_it_replaced() {
 
 #[test]
 fn a_client_that_comes_back_serves_after_the_will_of_its_lost_connection() {
-    let mut shard = Shard::at(Level::SECOND);
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
     shard.claim(A, true, 0);
     shard.release(A, 1, LOST);
     assert_eq!(shard.claim(A, true, 0).0, waits(A));
@@ -97,7 +97,7 @@ fn a_client_that_comes_back_serves_after_the_will_of_its_lost_connection() {
 
 #[test]
 fn a_client_whose_node_died_serves_after_its_will() {
-    let mut shard = Shard::at(Level::SECOND);
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
     shard.claim(A, true, 0);
     shard.claim(B, true, 0);
     shard.0.apply(Command::Expire { incarnation: A }, &mut shard.1);
@@ -109,7 +109,7 @@ fn a_client_whose_node_died_serves_after_its_will() {
 
 #[test]
 fn a_new_session_serves_after_the_will_that_waited_for_its_delay_in_the_old_one() {
-    let mut shard = Shard::at(Level::SECOND);
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
     shard.claim(A, false, 30);
     let leave = Leave { keep: Some(Keep { expiry: Some(60), home: None }), fire_will: true };
     shard.release(A, 1, leave);
@@ -119,7 +119,7 @@ fn a_new_session_serves_after_the_will_that_waited_for_its_delay_in_the_old_one(
 
 #[test]
 fn who_waits_for_a_will_is_replaced_by_a_newer_connection() {
-    let mut shard = Shard::at(Level::SECOND);
+    let mut shard = Shard::at(Level::ORDERED_WILLS);
     shard.claim(A, true, 0);
     shard.release(A, 1, LOST);
     shard.claim(B, true, 0);

@@ -85,7 +85,7 @@ impl ShardState {
         let (key, epoch) = name;
         self.recount(key.broker, |tally| tally.wills -= 1);
         let Some(held) = self.records.get(&key).map(|record| record.held) else { return };
-        if self.level >= Level::SECOND && epoch < held.epoch && !self.waits_for_wills(&key, held.epoch) {
+        if self.level >= Level::ORDERED_WILLS && epoch < held.epoch && !self.waits_for_wills(&key, held.epoch) {
             let (to, session) = (held.claim.by, self.granted_session(&key, held.claim.by));
             out.push(Effect::Grant { key, to, epoch: held.epoch, session });
         }
@@ -96,7 +96,7 @@ impl ShardState {
     /// retained messages.
     pub(super) fn waits_for_wills(&self, key: &ClaimKey, epoch: Epoch) -> bool {
         let earlier = (key.clone(), Epoch(0))..(key.clone(), epoch);
-        self.level >= Level::SECOND && !self.firing.is_empty() && self.firing.range(earlier).next().is_some()
+        self.level >= Level::ORDERED_WILLS && !self.firing.is_empty() && self.firing.range(earlier).next().is_some()
     }
 
     /// Shard time at which the next timer is due.

@@ -6,7 +6,7 @@
 //! | `INGEST-NODE-EPOCH-NUMBER.sealed-REVISION` | frames, to be converted with the views of that revision |
 //! | `INGEST-NODE-EPOCH-NUMBER.damaged` | a sealed segment with a wrong checksum, kept for the operator |
 //! | `INGEST-NODE-EPOCH-NUMBER.kept` | a copy that may have more frames than NODE has delivered, kept for the operator |
-//! | `INGEST.plan-REVISION` | the byte 1, and the ingest's record in postcard. REVISION is its `modified_on` |
+//! | `INGEST.plan-REVISION` | the ingest's record, as the metadata encodes it. REVISION is its `modified_on` |
 //!
 //! With its plans, a log can be delivered after the ingest was changed or deleted.
 
@@ -20,13 +20,10 @@ use bytes::Bytes;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::disk::{self, DiskFile, SharedDisk, read_all};
 use rookery_cluster::ids::{IngestId, NodeId};
-use rookery_cluster::metadata::Ingest;
+use rookery_cluster::metadata::{Ingest, decode_record, encode_record};
 use rookery_proto::ingest::SegmentName;
 
 use crate::frame;
-
-/// First byte of a plan.
-const PLAN_VERSION: u8 = 1;
 
 /// Identifies a segment in the whole cluster. The order is that of their delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -124,16 +121,13 @@ impl Files {
         self.disk.create_dir_all(&self.folder)?;
         self.folder.parent().map_or(Ok(()), |data| self.disk.sync_dir(data))?;
         let partial = self.folder.join(format!("{}.partial", ingest.id));
-        let plan = postcard::to_extend(ingest, vec![PLAN_VERSION]).map_err(io::Error::other)?;
+        let plan = encode_record(ingest);
         let (file, path) = (self.disk.create(&partial)?, self.plan_path(ingest.id, ingest.modified_on));
         disk::replace(&*self.disk, &*file, &partial, &path, &[&plan])
     }
 
     pub fn read_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<Ingest> {
-        match read_all(&*self.disk.open(&self.plan_path(id, revision))?)?.split_first() {
-            Some((&PLAN_VERSION, record)) => postcard::from_bytes(record).map_err(io::Error::other),
-            _ => Err(io::Error::other("it has an unknown version")),
-        }
+        decode_record(&read_all(&*self.disk.open(&self.plan_path(id, revision))?)?, "plan").map_err(io::Error::other)
     }
 
     pub fn remove_plan(&self, id: IngestId, revision: UnixMillis) -> io::Result<()> {

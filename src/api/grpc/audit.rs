@@ -30,7 +30,7 @@ fn message(view: AuditView) -> AuditRecord {
         who: origin.name,
         token: origin.token.map(|id| id.to_string()).unwrap_or_default(),
         address: origin.address.map(|address| address.to_string()).unwrap_or_default(),
-        door: origin.door.name().to_owned(),
+        door: origin.protocol.name().to_owned(),
         action: view.deed.action,
         subject: view.deed.subject,
         details: view.deed.details,

@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
-use rookery_cluster::metadata::{Door, KeyScope};
+use rookery_cluster::metadata::{AdminProtocol, KeyScope};
 use rookery_ingest::frame::MAX_BODY_BYTES;
 use rookery_ingest::log::Refused;
 use rookery_ingest::status::status;
@@ -178,7 +178,7 @@ async fn set_view(service: &Service, parts: &Parts, body: Body) -> Result<Value,
 /// Runs an action on the ingest of the request's key.
 async fn run(service: &Service, parts: &Parts, action: IngestAction) -> Result<Value, Refusal> {
     let (shown, address) = (key(parts)?, text(&parts.headers, ADDRESS).and_then(address));
-    let call = Call { token: Some(shown), address, door: Door::Rest, ..Call::default() };
+    let call = Call { token: Some(shown), address, door: AdminProtocol::Rest, ..Call::default() };
     let reply = service.run(call, service.on_own_ingest(shown, action)?).await?;
     let Reply::Ingest(IngestReply::One { record, nodes, .. }) = reply else { return Ok(json!({})) };
     let mut answer = if nodes.is_empty() { json!({}) } else { status(record.name.as_str(), &nodes) };

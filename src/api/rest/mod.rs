@@ -26,7 +26,7 @@ use futures_util::StreamExt as _;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::RequestId;
 use rookery_cluster::limits::MAX_REVOCATIONS;
-use rookery_cluster::metadata::Door;
+use rookery_cluster::metadata::AdminProtocol;
 
 use super::bearer::{ADDRESS, address, bearer};
 use super::error::{ApiError, ApiErrorKind};
@@ -131,7 +131,7 @@ async fn answer(service: &Service, parts: &Parts, body: Body) -> Result<Response
         account: given.account()?,
         modified_on: if_match(route, &parts.headers)?,
         address: text(&parts.headers, ADDRESS).and_then(address),
-        door: Door::Rest,
+        door: AdminProtocol::Rest,
         page: envelope::page(&given),
     };
     let action = (route.action)(&given)?;

@@ -178,7 +178,7 @@ const AUDIT: &[Member<AuditView>] = &[
         r.deed.origin.token.map(|id| id.to_string()).into()
     }),
     member("address", Kind::Optional, "", |r| r.deed.origin.address.map(|address| address.to_string()).into()),
-    member("door", Kind::Text, "How they reached the cluster.", |r| r.deed.origin.door.name().into()),
+    member("door", Kind::Text, "How they reached the cluster.", |r| r.deed.origin.protocol.name().into()),
     member("action", Kind::Text, "", |r| r.deed.action.as_str().into()),
     member("subject", Kind::Text, "The name of what it is about.", |r| r.deed.subject.as_str().into()),
     member("details", Kind::Text, "", |r| r.deed.details.as_str().into()),

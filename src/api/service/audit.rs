@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::NamespaceId;
-use rookery_cluster::metadata::{Administer, AuditRecord, CommandBody, Created, Deed, Ended, Scope};
+use rookery_cluster::metadata::{Administer, AuditEvent, AuditRecord, CommandBody, Created, Ended, Scope};
 use rookery_cluster::rate::Rate;
 
 use super::{Caller, Service};
@@ -24,21 +24,21 @@ const REMEMBERED_TENANTS: usize = 1024;
 #[derive(Default)]
 pub(super) struct Trail {
     /// `None` if the call changes nothing, or if a node does not know the audit log yet.
-    pub(super) deed: Option<Deed>,
+    pub(super) deed: Option<AuditEvent>,
     /// Whether it was proposed.
     told: AtomicBool,
 }
 
 impl Trail {
-    pub(super) fn new(deed: Option<Deed>) -> Self {
-        Self { deed: deed.map(Deed::cut), told: AtomicBool::new(false) }
+    pub(super) fn new(deed: Option<AuditEvent>) -> Self {
+        Self { deed: deed.map(AuditEvent::cut), told: AtomicBool::new(false) }
     }
 
     /// The change, together with its record.
     pub(super) fn with(&self, change: CommandBody) -> CommandBody {
         self.mark_told();
         match self.deed.clone() {
-            Some(deed) => CommandBody::Administer(Administer::Audited { deed, change: Box::new(change) }),
+            Some(deed) => CommandBody::Administer(Administer::Audited { event: deed, change: Box::new(change) }),
             None => change,
         }
     }
@@ -81,7 +81,7 @@ impl Service {
         self.check_again(caller)?;
         caller.trail.mark_told();
         let Some(deed) = caller.trail.deed.clone() else { return Ok(()) };
-        let note = Administer::Note { deed: Deed { details, ..deed }.cut(), ended: Ended::Done };
+        let note = Administer::Note { event: AuditEvent { details, ..deed }.cut(), ended: Ended::Done };
         let written = self.0.metadata.propose(CommandBody::Administer(note)).await;
         written.map(drop).map_err(|error| self.explained(error))
     }
@@ -103,7 +103,7 @@ impl Service {
         if missing > 0 {
             deed.details = format!("{missing} refused calls before this one are not in the log; {}", deed.details);
         }
-        let note = Administer::Note { deed: deed.cut(), ended: Ended::refused(error.message.clone()) };
+        let note = Administer::Note { event: deed.cut(), ended: Ended::refused(error.message.clone()) };
         // The caller is refused in any case.
         let _ = self.0.metadata.propose(CommandBody::Administer(note)).await;
     }
@@ -134,14 +134,14 @@ impl Caller<'_> {
     fn may_read(self, record: &AuditRecord) -> bool {
         match (self.scope, self.grant.namespace) {
             (Scope::All, None) => true,
-            (Scope::Account(own), None) => record.deed.account == Some(own),
-            (_, own) => record.deed.namespace == own,
+            (Scope::Account(own), None) => record.event.account == Some(own),
+            (_, own) => record.event.namespace == own,
         }
     }
 }
 
 fn view(number: u64, record: &AuditRecord) -> AuditView {
-    let AuditRecord { at, deed, ended } = record.clone();
+    let AuditRecord { at, event: deed, ended } = record.clone();
     let (outcome, reason, created) = match ended {
         Ended::Done => ("done", String::new(), None),
         Ended::Created(created) => ("done", String::new(), Some(id(&created))),

@@ -33,7 +33,7 @@ impl Identity {
             Some(token) => (Some(token.id), token.name.clone()),
             None => (None, self.key.as_ref().map_or(OWNER.to_owned(), |id| format!("ingest key {id}"))),
         };
-        Origin { token, name, address: call.address, door: call.door }
+        Origin { token, name, address: call.address, protocol: call.door }
     }
 }
 

@@ -178,7 +178,7 @@ fn view(endpoint: &BrokerEndpoint, state: &State, namespace: &Namespace, broker:
         preset: broker.settings.preset.name(),
         limits: texts(&broker.settings.limits),
         keys: keys_of(state, broker),
-        auth_type: name_of(auth.proof, AUTH_TYPES),
+        auth_type: name_of(auth.auth_type, AUTH_TYPES),
         client_id_from: name_of(auth.client_id, CLIENT_ID_FROM),
         client_ca: auth.authority.map(|authority| authority.certificates),
         on_publish: broker.settings.on_publish.clone(),

@@ -2,7 +2,7 @@
 
 use rookery_cluster::ids::{BrokerId, LogIndex, RequestId};
 use rookery_cluster::metadata::{
-    Broker, ClientAuthPatch, ClientAuthority, CommandBody, Level, Outcome, Proof, State, TrustCommand,
+    AuthType, Broker, ClientAuthPatch, ClientAuthority, CommandBody, Level, Outcome, State, TrustCommand,
 };
 
 use super::request::derived;
@@ -15,7 +15,7 @@ use crate::auth::{Credential, Order, TopicAcl, issue, issue_certificates, new_au
 
 /// Refuses a change of how clients authenticate if a node would not respect it. To be asked before anything is written.
 pub(super) fn check_change(state: &State, change: &AuthChange) -> Result<(), ApiError> {
-    if change.is_empty() || state.level() >= Level::SIXTH {
+    if change.is_empty() || state.level() >= Level::ACCESS_CONTROL {
         return Ok(());
     }
     Err(ApiError::new(
@@ -46,9 +46,10 @@ impl Service {
                 Some(ClientAuthority { certificates, ..ClientAuthority::default() })
             }
         };
-        let lacks = change.proof.is_some_and(Proof::has_certificate) && authority.is_none();
+        let lacks = change.proof.is_some_and(AuthType::has_certificate) && authority.is_none();
         let first_authority = if lacks { Some(self.own_authority(&state, broker)?) } else { None };
-        let patch = ClientAuthPatch { proof: change.proof, client_id: change.client_id, authority, first_authority };
+        let patch =
+            ClientAuthPatch { auth_type: change.proof, client_id: change.client_id, authority, first_authority };
         // The request of the caller stands for the change of the other settings.
         let request = caller.request.map(|request| derived(&[b"client auth", &request.0.to_be_bytes()]));
         self.patch_auth(id, patch, request).await
@@ -92,7 +93,7 @@ impl Service {
         let broker = caller.broker(state, broker)?.1;
         let request = match wanted {
             Wanted::Certificate(request) => request,
-            Wanted::Enough if !state.proof(broker.id).has_token() => None,
+            Wanted::Enough if !state.auth_type(broker.id).has_token() => None,
             Wanted::Enough | Wanted::Token => {
                 return self.hand_out(caller, issue(state, &self.0.sealer, broker.id, order, now, rng)?).await;
             }

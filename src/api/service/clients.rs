@@ -107,7 +107,7 @@ impl Service {
     /// Begins or continues a trace on all live nodes.
     async fn trace(&self, caller: Caller<'_>, wanted: Traced) -> Result<Reply, ApiError> {
         let state = caller.state;
-        if state.level() < Level::SEVENTH {
+        if state.level() < Level::HOOKS_AND_LOGINS {
             let why = "tracing needs a newer version of Rookery on every node: upgrade all nodes first";
             return Err(ApiError::new(ApiErrorKind::Precondition, why));
         }

@@ -42,7 +42,7 @@ impl Service {
     /// Only the first part of a backup is in the audit log. So positions are encrypted: nobody can begin with another part.
     async fn backup(&self, state: &State, asked: BackupAsked) -> Result<Reply, ApiError> {
         let purpose = [POSITION, &asked.seal].concat();
-        let sealed = state.level() >= Level::SIXTH;
+        let sealed = state.level() >= Level::ACCESS_CONTROL;
         let after = if sealed && !asked.after.is_empty() {
             let opened = self.0.sealer.unseal(&purpose, &asked.after);
             opened

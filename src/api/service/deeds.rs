@@ -2,7 +2,7 @@
 //! of hooks and push subscriptions, and the tokens of clients.
 
 use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId};
-use rookery_cluster::metadata::{BrokerLimits, Deed, Level, LoginFrom, Origin, Preset, Scope, State};
+use rookery_cluster::metadata::{AuditEvent, BrokerLimits, Level, LoginFrom, Origin, Preset, Scope, State};
 
 use super::Caller;
 use crate::api::action::{AccountAction, Action, BrokerRef, ClientsAction, HubAction, NamesAction, PushAction, Target};
@@ -41,10 +41,10 @@ impl Action {
 
 impl Caller<'_> {
     /// What the audit log must say if the caller does this. `None`: nothing, or a node does not know the log yet.
-    pub(super) fn deed(self, origin: Origin, action: &Action) -> Option<Deed> {
-        let action_name = action.audited().filter(|_| self.state.level() >= Level::SIXTH)?;
+    pub(super) fn deed(self, origin: Origin, action: &Action) -> Option<AuditEvent> {
+        let action_name = action.audited().filter(|_| self.state.level() >= Level::ACCESS_CONTROL)?;
         let About { subject, details, account, namespace } = self.about(action);
-        Some(Deed { origin, action: action_name.to_owned(), subject, details, account, namespace })
+        Some(AuditEvent { origin, action: action_name.to_owned(), subject, details, account, namespace })
     }
 
     fn about(self, action: &Action) -> About {

@@ -1,7 +1,7 @@
 //! Changes the rules of on-publish hooks.
 
 use rookery_cluster::ids::{BrokerId, LogIndex};
-use rookery_cluster::metadata::{CommandBody, HookRules, Level, OutsideChange, State};
+use rookery_cluster::metadata::{CommandBody, HookRules, Level, RulesChange, State};
 
 use super::request::derived;
 use super::{Caller, Service};
@@ -13,7 +13,7 @@ pub(super) fn check_hook(state: &State, change: &HookChange) -> Result<(), ApiEr
     if change.is_empty() {
         return Ok(());
     }
-    if state.level() < Level::SEVENTH {
+    if state.level() < Level::HOOKS_AND_LOGINS {
         let why = "a hook can have rules only when every node of the cluster runs this release";
         return Err(ApiError::new(ApiErrorKind::Precondition, why));
     }
@@ -34,7 +34,7 @@ impl Service {
             return Ok(index);
         }
         let rules = change.of(self.see(index).await?.hook_rules(id));
-        let body = CommandBody::Outside(OutsideChange::SetHookRules { broker: id, rules });
+        let body = CommandBody::Rules(RulesChange::SetHookRules { broker: id, rules });
         // The request of the caller stands for the change of the settings.
         let request = caller.request.map(|request| derived(&[b"hook", &request.0.to_be_bytes()]));
         self.write_more(body, request).await

@@ -63,7 +63,7 @@ impl Service {
             let keys = vec![generate_key(&sealer, rng), generate_key(&sealer, rng)];
             return Ok(CommandBody::Trust(Trust::Replace { broker: id, keys }));
         };
-        let seconds = match (overlap, state.longest_lifetime(broker)) {
+        let seconds = match (overlap, broker.longest_lifetime()) {
             (Some(Lifetime::Never), _) => None,
             (Some(Lifetime::Seconds(seconds)), _) => Some(seconds),
             (None, Some(longest)) => Some(longest.saturating_add(MARGIN_S)),
@@ -90,7 +90,7 @@ impl Service {
         let mut changed = 0;
         loop {
             let state = self.read().await?;
-            if state.level() < Level::SIXTH {
+            if state.level() < Level::ACCESS_CONTROL {
                 return Err(ApiError::new(
                     ApiErrorKind::Precondition,
                     "the key can be changed only when every node of the cluster runs this release",
@@ -159,7 +159,7 @@ mod tests {
         };
         let (account, namespace, named) = (AccountId(1), NamespaceId(1), |text: &str| Name::parse(text).unwrap());
         let (name, description) = (named("ns"), String::new());
-        done(&mut state, CommandBody::RaiseLevel { to: Level::SIXTH });
+        done(&mut state, CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
         done(&mut state, CommandBody::CreateAccount { id: account, name: "a".into(), max_namespaces: 1 });
         let max_brokers = BROKERS;
         done(&mut state, CommandBody::CreateNamespace { id: namespace, account, name, description, max_brokers });

@@ -1,6 +1,6 @@
 //! Actions on where the clients of a broker can log in besides the cluster.
 
-use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginRules, OutsideChange, State};
+use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginRules, RulesChange, State};
 
 use super::{Caller, Service, broker_gone};
 use crate::api::action::BrokerRef;
@@ -31,7 +31,7 @@ impl Service {
         }
         let command = |state: &State| {
             let broker = caller.broker(state, target)?.1.id;
-            Ok(CommandBody::Outside(OutsideChange::SetLogin { broker, rules }))
+            Ok(CommandBody::Rules(RulesChange::SetLogin { broker, rules }))
         };
         let (index, _) = self.write(caller, command).await?;
         self.everywhere(index).await?;

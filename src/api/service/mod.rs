@@ -41,7 +41,8 @@ use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, RequestId};
 use rookery_cluster::metadata::{
-    Administer, Broker, CommandBody, Created, Door, Level, Metadata, Namespace, Role, Scope, State, TokenGrant, Within,
+    AdminProtocol, Administer, Broker, CommandBody, Created, Level, Metadata, Namespace, Role, Scope, State,
+    TokenGrant, Within,
 };
 use rookery_cluster::rng::SharedRng;
 
@@ -126,7 +127,7 @@ pub struct Call<'a> {
     /// The address from which the caller connected.
     pub address: Option<IpAddr>,
     /// How the call came.
-    pub door: Door,
+    pub door: AdminProtocol,
     /// The part of the list, if the action is a list.
     pub page: Page<'a>,
 }
@@ -361,7 +362,7 @@ impl Caller<'_> {
     fn guarded(self, command: CommandBody) -> Result<CommandBody, ApiError> {
         match self.modified_on {
             None => Ok(command),
-            Some(_) if self.state.level() < Level::FIFTH => Err(ApiError::new(
+            Some(_) if self.state.level() < Level::CONDITIONAL_CHANGES => Err(ApiError::new(
                 ApiErrorKind::Precondition,
                 "a change can depend on what was read before only when every node of the cluster runs this release",
             )),

@@ -50,7 +50,7 @@ pub(super) fn rename(
     patch: &mut BrokerPatch,
 ) -> Result<(), ApiError> {
     patch.name = name.filter(|name| broker_by_id(state, id).is_ok_and(|(_, broker)| broker.name != *name));
-    if patch.name.is_some() && state.level() < Level::SIXTH {
+    if patch.name.is_some() && state.level() < Level::ACCESS_CONTROL {
         let why = "a broker can be renamed only when every node of the cluster runs this release";
         return Err(ApiError::new(ApiErrorKind::Precondition, why));
     }

@@ -165,7 +165,7 @@ async fn nobody_takes_a_backup_without_its_first_part() {
 async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
     use rookery_cluster::metadata::{AuditRecord, Ended, Entry};
     let world = World::at_latest_level().await;
-    let record = AuditRecord { at: <_>::default(), deed: <_>::default(), ended: Ended::Done };
+    let record = AuditRecord { at: <_>::default(), event: <_>::default(), ended: Ended::Done };
     let entries = [5, 6, 9].map(|number| Entry::Audited { number, record: record.clone() }).to_vec();
     world.metadata.propose(CommandBody::Restore { entries }).await.unwrap().1.into_result().unwrap();
     for (after, limit, next, dropped) in [(0, 0, 9, 6), (0, 2, 6, 4), (6, 0, 9, 2), (9, 0, 9, 0)] {

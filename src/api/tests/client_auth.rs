@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rookery_cluster::clock::Clock;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::Proof;
+use rookery_cluster::metadata::AuthType;
 use rookery_cluster::pki::{ClientCa, KeyAndRequest, NamedIn, NewClient};
 use rookery_proto::admin::Credential;
 use rustls::pki_types::CertificateDer;
@@ -54,11 +54,11 @@ impl World {
 #[tokio::test]
 async fn a_broker_moves_from_tokens_to_certificates_of_its_own_authority() {
     let world = World::at_latest_level().await;
-    let proof = || world.metadata.view().proof(world.metadata.view().find_broker("demo", "hello").unwrap().id);
+    let proof = || world.metadata.view().auth_type(world.metadata.view().find_broker("demo", "hello").unwrap().id);
     // Certificates can be issued before the broker wants them.
     let [one, two] = [world.certificate("dev-7", "").await.unwrap(), world.certificate("dev-7", "").await.unwrap()];
     assert!(one.token.contains("PRIVATE KEY") && one.expires_on.is_some(), "the broker's expiration is an hour");
-    assert_eq!(proof(), Proof::Token);
+    assert_eq!(proof(), AuthType::Token);
     let updated = world.update_auth("mtls", "", "").await.unwrap();
     assert_eq!((updated.auth_type.as_str(), updated.client_id_from.as_str()), ("MTLS", "CN"));
     assert!(updated.client_ca.contains("BEGIN CERTIFICATE") && !updated.client_ca.contains("PRIVATE"));

@@ -312,7 +312,14 @@ async fn names_change_and_the_old_ones_work_until_they_are_given_up() {
     let (status, early) = world.rest(rename("hallo")).await;
     assert_eq!((status, &early["errors"][0]["code"]), (409, &json!(1012)), "old nodes would free the old name");
     assert_eq!(world.done(rename("hello")).await["description"], "d", "the name that it has");
-    world.metadata.propose(CommandBody::RaiseLevel { to: Level::SIXTH }).await.unwrap().1.into_result().unwrap();
+    world
+        .metadata
+        .propose(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL })
+        .await
+        .unwrap()
+        .1
+        .into_result()
+        .unwrap();
     let renamed = world.done(rename("hallo")).await;
     assert_eq!((&renamed["name"], &renamed["former_names"]), (&json!("hallo"), &json!(["hello"])));
     assert_eq!(renamed["endpoint"], "mqtts://hallo.demo.example.com:8883");

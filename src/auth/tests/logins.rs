@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
-use rookery_cluster::metadata::{Level, LoginFrom, LoginKey, LoginRules, OutsideChange, TokenRules};
+use rookery_cluster::metadata::{Level, LoginFrom, LoginKey, LoginRules, RulesChange, TokenRules};
 use serde_json::{Value, json};
 
 use super::*;
@@ -71,10 +71,10 @@ fn rules(keys: &str) -> TokenRules {
 
 impl World {
     fn set_login(&mut self, from: LoginFrom) {
-        self.apply(CommandBody::RaiseLevel { to: Level::SEVENTH });
+        self.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
         let (publish, subscribe) = (vec!["up/${clientid}".to_owned()], vec!["down/#".to_owned()]);
         let rules = Some(LoginRules { from, publish, subscribe });
-        self.apply(CommandBody::Outside(OutsideChange::SetLogin { broker: A, rules }));
+        self.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules }));
     }
 
     fn asked<'a>(&'a self, client_id: &'a str, password: &'a str) -> LoginRequest<'a> {
@@ -160,7 +160,7 @@ fn a_login_ends_with_its_key_and_its_rules_and_can_be_revoked() {
     let over_http = |world: &World| still_admits(&world.state, &over_http(&known), NOW);
     let set_keys = |keys: &[LoginKey]| {
         let (url, keys) = (url.clone().unwrap(), keys.to_vec());
-        CommandBody::Outside(OutsideChange::SetLoginKeys { broker: A, url, keys })
+        CommandBody::Rules(RulesChange::SetLoginKeys { broker: A, url, keys })
     };
     world.apply(set_keys(&keys.keys[..2]));
     assert_eq!(known.still_admitted(&world.state, NOW), Ok(()), "another key is gone");
@@ -185,7 +185,7 @@ fn a_login_ends_with_its_key_and_its_rules_and_can_be_revoked() {
     world.apply(CommandBody::Unrevoke { broker: A, jtis: client });
     assert_eq!(known.still_admitted(&world.state, NOW), Ok(()));
 
-    world.apply(CommandBody::Outside(OutsideChange::SetLogin { broker: A, rules: None }));
+    world.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules: None }));
     assert_eq!(known.still_admitted(&world.state, NOW), Err(Denied::UnknownKey));
 }
 

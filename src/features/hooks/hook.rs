@@ -51,7 +51,7 @@ pub enum End {
 /// The URL of the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.
 pub fn url_of(state: &State, broker: BrokerId) -> Option<&str> {
     let url = state.broker(broker)?.settings.on_publish.as_deref();
-    url.filter(|_| state.level() >= Level::SEVENTH)
+    url.filter(|_| state.level() >= Level::HOOKS_AND_LOGINS)
 }
 
 /// What a worker is told: the token of each message, and what the hook decided.

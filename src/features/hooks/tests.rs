@@ -10,7 +10,7 @@ use rookery_broker::core::Verdict;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
 use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId};
 use rookery_cluster::metadata::{
-    BrokerPatch, BrokerSettings, Command, CommandBody, HookRules, Level, Name, Outcome, OutsideChange, apply,
+    BrokerPatch, BrokerSettings, Command, CommandBody, HookRules, Level, Name, Outcome, RulesChange, apply,
 };
 use rookery_cluster::rng::SystemRng;
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ impl World {
         let hooks = Hooks::start(parts.clone(), &Handle::current());
         let mut world = Self { state, index: 0, web, parts, hooks, worker: Arc::default() };
         let name = |text: &str| Name::parse(text).unwrap();
-        world.apply(CommandBody::RaiseLevel { to: Level::SEVENTH });
+        world.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
         let account = AccountId(1);
         world.apply(CommandBody::CreateAccount { id: account, name: "one".into(), max_namespaces: 2 });
         for (number, text) in [(1, "ns"), (2, "other")] {
@@ -195,7 +195,7 @@ async fn each_kind_of_answer_decides_and_the_broker_says_what_a_failure_means() 
     let mut world = World::new();
     for deliver_on_failure in [false, true] {
         let rules = HookRules { topics: Vec::new(), deliver_on_failure };
-        world.apply(CommandBody::Outside(OutsideChange::SetHookRules { broker: A, rules }));
+        world.apply(CommandBody::Rules(RulesChange::SetHookRules { broker: A, rules }));
         let failed = if deliver_on_failure { Verdict::Publish(None) } else { Verdict::Fail };
         for (answers, first, second) in [
             ("echo", Verdict::Publish(None), Verdict::Publish(None)),

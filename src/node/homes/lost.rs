@@ -28,7 +28,7 @@ const _: () = assert!(SETTLE_WITHIN.as_millis() < PUBLISH_TIMEOUT.as_millis());
 /// Takes over such sessions for as long as this node serves. Its workers accept publishes after the first round.
 pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
     let settled = async {
-        if services.metadata.view().level() < Level::THIRD {
+        if services.metadata.view().level() < Level::SESSION_HANDOVER {
             return;
         }
         services.sessions.catch_up(shards_here(&services)).await;
@@ -60,7 +60,7 @@ fn shards_here(services: &NodeServices) -> Vec<GroupId> {
 
 /// Takes over up to [`AT_ONCE`] sessions. Returns how many it tried.
 async fn take_in_some(services: &Arc<NodeServices>) -> usize {
-    if services.metadata.view().level() < Level::THIRD {
+    if services.metadata.view().level() < Level::SESSION_HANDOVER {
         return 0;
     }
     let found = services.sessions.homeless(AT_ONCE);

@@ -49,7 +49,7 @@ pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: Reason
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::CloseAll { reason }));
     let _ = tokio::time::timeout(REPORTED_WITHIN, reported(services)).await;
     let state = services.metadata.view();
-    let Some(incarnation) = services.incarnation().filter(|_| state.level() >= Level::THIRD) else { return };
+    let Some(incarnation) = services.incarnation().filter(|_| state.level() >= Level::SESSION_HANDOVER) else { return };
     let others: Vec<NodeId> = state.live_set().keys().copied().filter(|node| *node != incarnation.node).collect();
     if others.is_empty() || kept(services).await.is_empty() {
         return;

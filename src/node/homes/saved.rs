@@ -32,7 +32,7 @@ impl SessionSaver {
 
     /// Starts a file in the data folder `data`.
     pub fn begin(services: &NodeServices, data: &Path) -> Self {
-        let known = services.metadata.view().level() >= Level::THIRD;
+        let known = services.metadata.view().level() >= Level::SESSION_HANDOVER;
         let Some(incarnation) = services.incarnation().filter(|_| known) else { return Self(None) };
         let by = SavedBy { incarnation, at: services.clock.wall() };
         match Saving::begin(disk(), data, by) {

@@ -74,7 +74,7 @@ pub struct Outputs {
     pub views: bool,
 }
 
-/// Where the objects of an ingest go. Append-only.
+/// Where the objects of an ingest go.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Destination {
     /// This absolute path on each node.
@@ -98,7 +98,7 @@ pub struct Bucket {
     pub access: BucketAccess,
 }
 
-/// Whose credentials sign the requests to a bucket. Append-only.
+/// Whose credentials sign the requests to a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BucketAccess {
     /// Each node's own: from its environment, a profile or its role.

@@ -12,7 +12,7 @@ fn token(id: u128, scope: Scope, grant: TokenGrant) -> CommandBody {
 
 fn upgraded() -> Log {
     let mut log = Log::with_broker();
-    log.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     log
 }
 
@@ -22,7 +22,7 @@ fn a_token_without_a_grant_may_do_everything_in_its_scope() {
     let (id, hash, scope) = (TokenId(7), [5; 32], Scope::All);
     log.created(CommandBody::CreateToken { id, hash, name: "t".into(), scope, expires: None });
     assert_eq!(log.refused(token(8, scope, VIEWER)), RefusedKind::Precondition, "a node may not know roles yet");
-    log.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     log.created(token(8, scope, VIEWER));
     let read = State::from_snapshot(&log.state.snapshot()).expect("a snapshot");
     assert_eq!((read.grant(id), read.grant(TokenId(8))), (TokenGrant { role: Role::Admin, namespace: None }, VIEWER));
@@ -58,9 +58,9 @@ fn a_restored_token_may_do_no_more_than_before() {
         next = after;
     }
     let mut new = Log::default();
-    new.done(CommandBody::RaiseLevel { to: Level::FIFTH });
+    new.done(CommandBody::RaiseLevel { to: Level::CONDITIONAL_CHANGES });
     assert_eq!(new.refused(CommandBody::Restore { entries: entries.clone() }), RefusedKind::Precondition);
-    new.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    new.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     let orphans = entries.iter().filter(|entry| !matches!(entry, Entry::Namespace(_))).cloned().collect();
     new.done(CommandBody::Restore { entries: orphans });
     assert_eq!(new.state.tokens().map(|token| token.id).collect::<Vec<_>>(), [TokenId(7)], "the other covers nothing");
@@ -68,12 +68,12 @@ fn a_restored_token_may_do_no_more_than_before() {
     assert_eq!((new.state.grant(TokenId(7)), new.state.grant(TokenId(8))), (VIEWER, grant));
 }
 
-fn deed(subject: &str) -> Deed {
-    Deed { action: "delete broker".into(), subject: subject.into(), ..Deed::default() }
+fn event(subject: &str) -> AuditEvent {
+    AuditEvent { action: "delete broker".into(), subject: subject.into(), ..AuditEvent::default() }
 }
 
 fn audited(change: CommandBody) -> CommandBody {
-    CommandBody::Administer(Administer::Audited { deed: deed("b"), change: Box::new(change) })
+    CommandBody::Administer(Administer::Audited { event: event("b"), change: Box::new(change) })
 }
 
 fn numbers(state: &State) -> Vec<u64> {
@@ -85,7 +85,7 @@ fn a_change_and_its_record_are_one_command() {
     let mut log = Log::with_broker();
     let delete = || audited(CommandBody::DeleteBroker { id: BROKER });
     assert_eq!(log.refused(delete()), RefusedKind::Precondition, "a node may not know the audit log yet");
-    log.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     log.done(delete());
     assert_eq!(log.refused(delete()), RefusedKind::NotFound);
     log.created(audited(create_broker(2, 1, "c")));
@@ -99,9 +99,9 @@ fn a_change_and_its_record_are_one_command() {
 #[test]
 fn the_log_has_a_bound_and_drops_the_oldest() {
     let mut log = upgraded();
-    let note = |text: &str| CommandBody::Administer(Administer::Note { deed: deed(text), ended: Ended::Done });
+    let note = |text: &str| CommandBody::Administer(Administer::Note { event: event(text), ended: Ended::Done });
     log.done(note(&"é".repeat(MAX_AUDIT_TEXT)));
-    let subject = log.state.audit_after(0).next().expect("a record").1.deed.subject.clone();
+    let subject = log.state.audit_after(0).next().expect("a record").1.event.subject.clone();
     assert!(subject.len() <= MAX_AUDIT_TEXT && subject.ends_with("é..."), "{subject}");
     for _ in 0..MAX_AUDIT_RECORDS + 4 {
         log.done(note("b"));
@@ -118,7 +118,7 @@ fn a_restored_cluster_goes_on_with_the_log() {
     let mut log = upgraded();
     (0..450).for_each(|_| _ = log.refused(audited(CommandBody::DeleteBroker { id: BrokerId(9) })));
     let mut new = Log::default();
-    new.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    new.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     for _ in 0..2 {
         let mut next = Some(Cursor::START);
         while let Some(from) = next {

@@ -43,10 +43,10 @@ fn a_new_cluster_has_all_of_the_backup() {
     assert!(parts.len() > 5, "one part is too small for all accounts");
 
     let mut new = restored(&parts);
-    // `restricted_at` may differ: no connection of the old cluster exists here.
+    // `restricted_at` may differ: no connection of the old cluster exists here. The next test is about `past_lifetime`.
     let same = |state: &State| {
         let mut broker = state.broker(BROKER).unwrap().as_ref().clone();
-        broker.restricted_at = LogIndex(0);
+        (broker.restricted_at, broker.past_lifetime) = (LogIndex(0), None);
         (broker, state.accounts().cloned().collect::<Vec<_>>(), state.revocations(BROKER).count())
     };
     assert_eq!(same(&new.state), same(&log.state));
@@ -67,7 +67,7 @@ fn a_backup_from_before_level_6_does_not_say_how_long_credentials_are_valid() {
         let patch = BrokerPatch { expiration: Some(Some(seconds)), ..Default::default() };
         CommandBody::UpdateBroker { id: BROKER, patch }
     };
-    let longest = |log: &Log| log.state.longest_lifetime(log.state.broker(BROKER).unwrap());
+    let longest = |log: &Log| log.state.broker(BROKER).unwrap().longest_lifetime();
     let mut old = Log::with_broker();
     old.done(expiration(60));
     let mut new = restored(&parts(&old.state));

@@ -178,6 +178,42 @@ async fn a_command_that_nodes_may_not_know_is_not_written_to_the_log() {
     let (_, outcome) = metadata.propose(restore()).await.unwrap();
     assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     assert_eq!(fake.seen.lock().unwrap().len(), 1);
-    metadata.propose(CommandBody::RaiseLevel { to: Level::FOURTH }).await.unwrap();
+    metadata.propose(CommandBody::RaiseLevel { to: Level::BACKUPS }).await.unwrap();
     assert_eq!(metadata.propose(restore()).await.unwrap().1, Outcome::Done);
+}
+
+#[tokio::test]
+async fn a_field_that_a_node_may_not_know_is_not_written_to_the_log() {
+    let (metadata, fake) = metadata(vec![]);
+    let start = |number, version: &str| {
+        let card = NodeCard { version: version.into(), ..NodeCard::default() };
+        CommandBody::RegisterIncarnation { node: NodeId(1), incarnation: IncarnationNumber(number), card }
+    };
+    let run = async |body| metadata.propose(body).await.unwrap().1.into_result();
+    for body in [create_account(1), create_namespace(1, "ns"), add_node(1), add_node(2), start(1, "0.1.0")] {
+        run(body).await.unwrap();
+    }
+    let hook = HookRules { topics: vec!["a".into()], deliver_on_failure: false };
+    let settings = BrokerSettings { hook: hook.clone(), ..BrokerSettings::default() };
+    let keys = vec![new_key(1), new_key(2)];
+    let with_field = CommandBody::CreateBroker { id: BROKER, namespace: NAMESPACE, name: name("b"), settings, keys };
+    let limits = vec![("of_a_later_release".to_owned(), 1)];
+    let change = Box::new(CommandBody::ChangeBroker { id: BROKER, patch: BrokerPatch::default(), limits });
+    let with_limit = CommandBody::Administer(Administer::Audited { event: AuditEvent::default(), change });
+    let refusal = async |body: &CommandBody| {
+        let written = fake.seen.lock().unwrap().len();
+        let message = run(body.clone()).await.unwrap_err().message;
+        assert_eq!(fake.seen.lock().unwrap().len(), written, "{message}");
+        message
+    };
+
+    run(CommandBody::RaiseLevel { to: Level(9) }).await.unwrap();
+    let expected = "this needs Rookery 0.2.0 on every node, but node node1 runs 0.1.0; upgrade it first";
+    assert_eq!(refusal(&with_field).await, expected);
+    assert!(refusal(&with_limit).await.contains("node node1 runs 0.1.0"));
+    run(start(2, "0.2.0")).await.unwrap();
+    assert!(refusal(&with_field).await.contains("needs level 10"), "a node of 0.1.0 could still join");
+    run(CommandBody::RaiseLevel { to: Level::TAGGED_RECORDS }).await.unwrap();
+    run(with_field).await.unwrap();
+    assert_eq!(metadata.view().hook_rules(BROKER), hook);
 }

@@ -20,7 +20,7 @@ fn create(id: u128, text: &str) -> CommandBody {
 fn with_hub() -> Log {
     let mut log = Log::with_broker();
     assert_eq!(log.refused(create(2, "My_Chat")), RefusedKind::Precondition, "an older node may be in the cluster");
-    log.done(CommandBody::RaiseLevel { to: Level::NINTH });
+    log.done(CommandBody::RaiseLevel { to: Level::INGESTS_AND_HUBS });
     log.created(create(2, "My_Chat"));
     log
 }
@@ -33,7 +33,7 @@ fn a_hub_is_found_by_its_name_after_a_snapshot_and_a_backup_and_goes_with_its_br
     assert_eq!(found(&log.state).len(), 1);
     assert_eq!(found(&State::from_snapshot(&log.state.snapshot()).unwrap()), found(&log.state));
     let mut restored = Log::default();
-    restored.done(CommandBody::RaiseLevel { to: Level::NINTH });
+    restored.done(CommandBody::RaiseLevel { to: Level::INGESTS_AND_HUBS });
     restored.done(CommandBody::Restore { entries: backup(&log.state) });
     assert_eq!(found(&restored.state), found(&log.state));
     log.done(CommandBody::DeleteBroker { id: BrokerId(2) });

@@ -20,7 +20,7 @@ fn view(text: &str, number: u32, digest: u8) -> CommandBody {
 fn with_ingest() -> Log {
     let mut log = Log::with_broker();
     assert_eq!(log.refused(create(7, "readings")), RefusedKind::Precondition);
-    log.done(CommandBody::RaiseLevel { to: Level::NINTH });
+    log.done(CommandBody::RaiseLevel { to: Level::INGESTS_AND_HUBS });
     log.done(create(7, "readings"));
     log
 }
@@ -56,7 +56,7 @@ fn snapshots_and_backups_have_ingests() {
     let mut log = with_ingest();
     log.done(view("a", 1, 1));
     let mut restored = Log::default();
-    restored.done(CommandBody::RaiseLevel { to: Level::NINTH });
+    restored.done(CommandBody::RaiseLevel { to: Level::INGESTS_AND_HUBS });
     let mut next = Some(Cursor::START);
     while let Some(cursor) = next {
         let entries;

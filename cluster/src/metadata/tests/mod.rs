@@ -3,13 +3,15 @@
 mod access;
 mod backup;
 mod handle;
+mod history;
 mod hubs;
 mod ingests;
 mod names;
 mod nodes;
-mod outside;
 mod props;
 mod pushes;
+mod released;
+mod rules;
 mod shares;
 mod stored;
 mod tenants;
@@ -65,6 +67,11 @@ impl Log {
 const ACCOUNT: AccountId = AccountId(1);
 const NAMESPACE: NamespaceId = NamespaceId(1);
 const BROKER: BrokerId = BrokerId(1);
+
+/// A value as 0.1.0 encodes it.
+fn released_bytes(value: &impl serde::Serialize) -> Vec<u8> {
+    encode_record(value).strip_prefix(&[RELEASED_RECORD]).expect("0.1.0 knows all of it").to_vec()
+}
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()

@@ -23,7 +23,7 @@ fn free_namespace(id: u128, old: &str) -> Body {
 
 fn at_level_six() -> Log {
     let mut log = Log::with_broker();
-    log.done(Body::RaiseLevel { to: Level::SIXTH });
+    log.done(Body::RaiseLevel { to: Level::ACCESS_CONTROL });
     log
 }
 
@@ -106,10 +106,10 @@ fn a_backup_has_former_names() {
     log.done(rename_broker(1, "c"));
     log.done(rename_namespace(1, "shop"));
     let (mut new, mut next) = (Log::default(), Some(Cursor::START));
-    new.done(Body::RaiseLevel { to: Level::FIFTH });
+    new.done(Body::RaiseLevel { to: Level::CONDITIONAL_CHANGES });
     let names = log.state.entries(Cursor::Brokers(None)).0.pop().unwrap();
     assert_eq!(new.refused(Body::Restore { entries: vec![names] }), Precondition, "nodes of level 5 do not know it");
-    new.done(Body::RaiseLevel { to: Level::SIXTH });
+    new.done(Body::RaiseLevel { to: Level::ACCESS_CONTROL });
     while let Some(from) = next {
         let (entries, after) = log.state.entries(from);
         new.done(Body::Restore { entries });

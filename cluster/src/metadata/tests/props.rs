@@ -14,7 +14,7 @@ fn body() -> impl Strategy<Value = Body> {
         id.clone().prop_map(|id| Body::DeleteAccount { id: AccountId(id) }),
         (id.clone(), label.clone()).prop_map(|(id, label)| create_namespace(id, label)),
         id.clone().prop_map(|id| Body::DeleteNamespace { id: NamespaceId(id) }),
-        Just(Body::RaiseLevel { to: Level::SIXTH }),
+        prop::sample::select(vec![Level::ACCESS_CONTROL, Level::LATEST]).prop_map(|to| Body::RaiseLevel { to }),
         (id.clone(), label.clone(), 0..3_u8).prop_map(|(id, label, kind)| {
             let name = name(label);
             Body::Names(match kind {
@@ -130,8 +130,8 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_a_command_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
-        let bytes = [&[1], &bytes[..]].concat();
+    fn any_bytes_are_a_command_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..64), tagged: bool) {
+        let bytes = [if tagged { &[2, 0, 0, 0, 7][..] } else { &[1] }, &bytes[..]].concat();
         if let Ok(command) = Command::decode(&bytes) {
             apply(&mut State::default(), LogIndex(1), &command);
         }

@@ -5,7 +5,7 @@ use crate::ids::PushId;
 
 fn upgraded() -> Log {
     let mut log = Log::with_broker();
-    log.done(CommandBody::RaiseLevel { to: Level::EIGHTH });
+    log.done(CommandBody::RaiseLevel { to: Level::PUSH_SUBSCRIPTIONS });
     log
 }
 
@@ -34,7 +34,10 @@ fn delete() -> CommandBody {
 pub(super) fn backup(state: &State) -> Vec<Entry> {
     let (mut all, mut next) = (Vec::new(), Some(Cursor::START));
     while let Some(from) = next {
-        assert!(state.level() >= Level::EIGHTH || !matches!(from, Cursor::Pushes(_)), "older nodes cannot read it");
+        assert!(
+            state.level() >= Level::PUSH_SUBSCRIPTIONS || !matches!(from, Cursor::Pushes(_)),
+            "older nodes cannot read it"
+        );
         let entries;
         (entries, next) = state.entries(from);
         all.extend(entries);
@@ -45,17 +48,17 @@ pub(super) fn backup(state: &State) -> Vec<Entry> {
 #[test]
 fn nodes_that_do_not_know_them_get_nothing_about_them() {
     let mut log = Log::with_broker();
-    log.done(CommandBody::RaiseLevel { to: Level::SEVENTH });
+    log.done(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
     assert_eq!(log.refused(create(1, "a", None)), RefusedKind::Precondition);
     backup(&log.state);
     let mut newer = upgraded();
     newer.done(create(1, "a", None));
-    assert_eq!(CommandBody::Restore { entries: backup(&newer.state) }.level(), Level::EIGHTH);
+    assert_eq!(CommandBody::Restore { entries: backup(&newer.state) }.level(), Level::PUSH_SUBSCRIPTIONS);
 }
 
 #[test]
 fn their_bytes_never_change() {
-    let bytes = |body: CommandBody| postcard::to_stdvec(&body).unwrap();
+    let bytes = |body: CommandBody| released_bytes(&body);
     let variant = bytes(delete())[0];
     assert_eq!(variant, 37);
     assert_eq!(bytes(create(1, "a", Some("d")))[1..], [0, 1, 1, 2, b'p', b'1', 1, b'a', 1, b'u', 1, 1, b'd', 2]);
@@ -65,7 +68,7 @@ fn their_bytes_never_change() {
     let (id, name, filter, at) = (PushId(7), name("p"), "a".to_owned(), UnixMillis(9));
     let push =
         Push { id, broker: BROKER, name, filter, target: target(None), paused: true, created_on: at, modified_on: at };
-    assert_eq!(postcard::to_stdvec(&Entry::Push(push)).unwrap(), [11, 7, 1, 1, b'p', 1, b'a', 1, b'u', 0, 2, 1, 9, 9]);
+    assert_eq!(released_bytes(&Entry::Push(push)), [11, 7, 1, 1, b'p', 1, b'a', 1, b'u', 0, 2, 1, 9, 9]);
 }
 
 #[test]
@@ -132,7 +135,7 @@ fn there_are_limits_and_snapshots_and_backups_hold_all_within_them() {
     let all = |state: &State| state.pushes().cloned().collect::<Vec<_>>();
     assert_eq!(all(&State::from_snapshot(&log.state.snapshot()).unwrap()), all(&log.state));
     let mut restored = Log::default();
-    restored.done(CommandBody::RaiseLevel { to: Level::EIGHTH });
+    restored.done(CommandBody::RaiseLevel { to: Level::PUSH_SUBSCRIPTIONS });
     restored.done(CommandBody::Restore { entries: backup(&log.state) });
     assert_eq!(all(&restored.state), all(&log.state));
 }

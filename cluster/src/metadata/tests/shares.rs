@@ -54,10 +54,10 @@ fn credential(n: u128) -> NewStored {
 
 #[test]
 fn a_namespace_cannot_use_up_the_api_tokens() {
-    let (mut log, account) = (two_namespaces(Level::NINTH), Scope::Account(ACCOUNT));
+    let (mut log, account) = (two_namespaces(Level::INGESTS_AND_HUBS), Scope::Account(ACCOUNT));
     assert_eq!(fill(&mut log, |n| token(n, account, Some(1))), 10_000);
     assert_eq!(log.refused(token(20_000, Scope::All, None)), RefusedKind::LimitReached, "as old entries were applied");
-    log.done(CommandBody::RaiseLevel { to: Level::TENTH });
+    log.done(CommandBody::RaiseLevel { to: Level::TENANT_SHARES });
     assert_eq!(log.refused(token(20_000, account, Some(1))), RefusedKind::LimitReached);
     log.created(token(20_001, account, Some(NEIGHBOUR)));
     log.created(token(20_002, account, None));
@@ -72,7 +72,7 @@ fn a_namespace_cannot_use_up_the_push_subscriptions() {
         let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
         CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
     };
-    for (level, left) in [(Level::NINTH, 0), (Level::TENTH, 32)] {
+    for (level, left) in [(Level::INGESTS_AND_HUBS, 0), (Level::TENANT_SHARES, 32)] {
         let mut log = two_namespaces(level);
         assert_eq!(fill(&mut log, |n| push(1 + n % 20, n)), 256);
         assert_eq!(fill(&mut log, |n| push(NEIGHBOUR, n)), left);
@@ -89,7 +89,7 @@ fn a_namespace_cannot_use_up_the_ingests() {
         let (id, broker, name) = (IngestId(n as u64), BrokerId(broker), name(&format!("i{n}")));
         CommandBody::Ingest(IngestChange::Create { id, broker, name, settings, key })
     };
-    for (level, left) in [(Level::NINTH, 0), (Level::TENTH, 16)] {
+    for (level, left) in [(Level::INGESTS_AND_HUBS, 0), (Level::TENANT_SHARES, 16)] {
         let mut log = two_namespaces(level);
         assert_eq!(fill(&mut log, |n| ingest(1, 100 + n)), 32);
         // With lower IDs, so that they are restored first. Then the others are above their share.
@@ -105,7 +105,7 @@ fn a_namespace_cannot_use_up_the_passwords() {
         let grant = Grant { broker, kind, expires: None, publish: Vec::new(), subscribe: Vec::new() };
         CommandBody::Stored(StoredChange::Issue { grant, credentials: numbers.map(credential).collect() })
     };
-    let mut log = two_namespaces(Level::TENTH);
+    let mut log = two_namespaces(Level::TENANT_SHARES);
     log.done(issue(1, 0..10));
     // Storing that many would take too long.
     let Outcome::Refused(why) = log.apply(issue(2, 10..MAX_STORED as u128 / 2 + 1)) else {
@@ -116,7 +116,7 @@ fn a_namespace_cannot_use_up_the_passwords() {
 
 #[test]
 fn a_tenant_replaces_its_own_audit_records() {
-    let (mut log, account) = (two_namespaces(Level::TENTH), Scope::Account(ACCOUNT));
+    let (mut log, account) = (two_namespaces(Level::TENANT_SHARES), Scope::Account(ACCOUNT));
     let [operator, busy, neighbour, owner] = [1, 2, 3, 4];
     log.created(token(operator, Scope::All, None));
     log.created(token(busy, account, Some(1)));
@@ -125,12 +125,12 @@ fn a_tenant_replaces_its_own_audit_records() {
     // All records are about the busy namespace.
     let write = |log: &mut Log, token, count| {
         let origin = Origin { token: Some(TokenId(token)), ..Origin::default() };
-        let deed = Deed { origin, account: Some(ACCOUNT), namespace: Some(NAMESPACE), ..Deed::default() };
-        let note = CommandBody::Administer(Administer::Note { deed, ended: Ended::Done });
+        let event = AuditEvent { origin, account: Some(ACCOUNT), namespace: Some(NAMESPACE), ..AuditEvent::default() };
+        let note = CommandBody::Administer(Administer::Note { event, ended: Ended::Done });
         (0..count).for_each(|_| log.done(note.clone()));
     };
     let kept = |state: &State| {
-        let by = |token| state.audit_after(0).filter(|(_, it)| it.deed.origin.token == Some(TokenId(token))).count();
+        let by = |token| state.audit_after(0).filter(|(_, it)| it.event.origin.token == Some(TokenId(token))).count();
         [operator, busy, neighbour, owner].map(by)
     };
     write(&mut log, operator, 1);
@@ -147,11 +147,11 @@ fn a_tenant_replaces_its_own_audit_records() {
 
 #[test]
 fn a_tenant_cannot_push_out_the_requests_of_others() {
-    let mut log = two_namespaces(Level::TENTH);
+    let mut log = two_namespaces(Level::TENANT_SHARES);
     log.created(token(1, Scope::Account(ACCOUNT), Some(1)));
     let origin = Origin { token: Some(TokenId(1)), ..Origin::default() };
-    let deed = Deed { origin, ..Deed::default() };
-    let note = CommandBody::Administer(Administer::Note { deed, ended: Ended::Done });
+    let event = AuditEvent { origin, ..AuditEvent::default() };
+    let note = CommandBody::Administer(Administer::Note { event, ended: Ended::Done });
     let [others, own] = [log.index, log.index + 1].map(|index| RequestId(index.into()));
     log.done(note.clone());
     log.state = State::from_snapshot(&log.state.snapshot()).unwrap();

@@ -24,7 +24,7 @@ fn issue(broker: u128, credentials: Vec<NewStored>) -> CommandBody {
 fn upgraded() -> Log {
     let mut log = Log::with_broker();
     log.created(create_broker(2, 1, "c"));
-    log.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     log
 }
 
@@ -38,7 +38,7 @@ fn the_bytes_of_new_ones_never_change() {
     let change = StoredChange::Issue { grant: grant(1), credentials: credentials(1, 1) };
     let hash = "9e3779b107070707070707070707070707070707070707070707070707070707";
     let pinned = format!("00010000010e75702f247b636c69656e7469647d0001{hash}056465762d3101");
-    let bytes: String = postcard::to_stdvec(&change).unwrap().iter().map(|byte| format!("{byte:02x}")).collect();
+    let bytes: String = released_bytes(&change).iter().map(|byte| format!("{byte:02x}")).collect();
     assert_eq!(bytes, pinned);
 }
 
@@ -104,7 +104,7 @@ fn a_snapshot_and_a_backup_have_them() {
     assert!(read.stored_of(BROKER, None).eq(log.state.stored_of(BROKER, None)));
 
     let (mut new, mut next) = (Log::default(), Some(Cursor::START));
-    new.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    new.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     while let Some(from) = next {
         let (entries, after) = log.state.entries(from);
         for entry in entries {

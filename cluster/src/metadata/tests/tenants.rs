@@ -299,7 +299,7 @@ fn a_change_can_depend_on_what_was_read() {
     let read = |log: &Log| log.state.broker(BROKER).unwrap().modified_on;
     let first = read(&log);
     assert_eq!(log.refused(guarded(first, describe("early"))), Precondition, "it needs a later level");
-    log.done(Body::RaiseLevel { to: Level::FIFTH });
+    log.done(Body::RaiseLevel { to: Level::CONDITIONAL_CHANGES });
     log.done(guarded(first, describe("one")));
     assert_eq!(log.refused(guarded(first, describe("two"))), Changed);
     // The clock of the proposer may be behind, or be read twice in a millisecond.

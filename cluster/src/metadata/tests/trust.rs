@@ -11,7 +11,7 @@ use crate::metadata::CommandBody as Body;
 fn authority(certificates: &str) -> ClientAuthPatch {
     let (certificates, sealed_key) = (certificates.to_owned(), Bytes::from_static(b"k"));
     let first_authority = Some(ClientAuthority { certificates, sealed_key });
-    ClientAuthPatch { proof: Some(Proof::Certificate), first_authority, ..Default::default() }
+    ClientAuthPatch { auth_type: Some(AuthType::Certificate), first_authority, ..Default::default() }
 }
 
 /// One command of each kind.
@@ -50,7 +50,7 @@ fn upgraded() -> Log {
     let mut log = Log::with_broker();
     let rotate = TrustCommand::Rotate { broker: BROKER, next: new_key(9), overlap: None };
     assert_eq!(log.refused(Body::Trust(rotate)), RefusedKind::Precondition, "a node may not know the command");
-    log.done(Body::RaiseLevel { to: Level::SIXTH });
+    log.done(Body::RaiseLevel { to: Level::ACCESS_CONTROL });
     log
 }
 
@@ -105,7 +105,7 @@ fn an_emergency_leaves_none_of_the_old_keys() {
 #[test]
 fn the_longest_lifetime_is_that_of_any_credential_of_the_key() {
     let mut log = upgraded();
-    let longest = |log: &Log| log.state.longest_lifetime(log.state.broker(BROKER).unwrap());
+    let longest = |log: &Log| log.state.broker(BROKER).unwrap().longest_lifetime();
     let set = |log: &mut Log, expiration| {
         let patch = BrokerPatch { expiration: Some(expiration), ..Default::default() };
         log.done(Body::UpdateBroker { id: BROKER, patch });
@@ -132,8 +132,8 @@ fn credentials_from_before_level_6_may_be_valid_without_end() {
     log.created(other);
     let patch = BrokerPatch { expiration: Some(Some(60)), ..Default::default() };
     log.done(Body::UpdateBroker { id: BROKER, patch });
-    log.done(Body::RaiseLevel { to: Level::SIXTH });
-    let longest = |log: &Log, id| log.state.longest_lifetime(log.state.broker(id).unwrap());
+    log.done(Body::RaiseLevel { to: Level::ACCESS_CONTROL });
+    let longest = |log: &Log, id| log.state.broker(id).unwrap().longest_lifetime();
     assert_eq!(longest(&log, BROKER), None, "nothing recorded that the broker had no limit before");
     assert_eq!(longest(&log, BrokerId(2)), Some(60), "this broker was never changed");
     rotate(&mut log, 9, None);
@@ -148,7 +148,7 @@ fn secrets_are_encrypted_only_with_a_key_that_every_node_has() {
         log.created(add_node(n));
     }
     let mut register = |node| {
-        let card = NodeCard { level: Level::SIXTH, ..Default::default() };
+        let card = NodeCard { level: Level::ACCESS_CONTROL, ..Default::default() };
         let (node, incarnation) = (NodeId(node), IncarnationNumber(1));
         log.done(Body::RegisterIncarnation { node, incarnation, card });
     };
@@ -179,14 +179,14 @@ fn a_broker_wants_certificates_only_if_somebody_signs_them() {
         (auth.authority.clone().unwrap().certificates, auth.since)
     };
     assert_eq!(
-        log.refused(set(ClientAuthPatch { proof: Some(Proof::Both), ..Default::default() })),
+        log.refused(set(ClientAuthPatch { auth_type: Some(AuthType::Both), ..Default::default() })),
         RefusedKind::Precondition
     );
-    log.done(set(ClientAuthPatch { proof: None, ..authority("a") }));
-    assert_eq!(log.state.proof(BROKER), Proof::Token);
+    log.done(set(ClientAuthPatch { auth_type: None, ..authority("a") }));
+    assert_eq!(log.state.auth_type(BROKER), AuthType::Token);
     log.done(set(authority("b")));
     let (first, since) = certificates(&log);
-    assert_eq!((log.state.proof(BROKER), first.as_str()), (Proof::Certificate, "a"));
+    assert_eq!((log.state.auth_type(BROKER), first.as_str()), (AuthType::Certificate, "a"));
     let authority = authority("c").first_authority;
     log.done(set(ClientAuthPatch { authority, ..Default::default() }));
     let (second, later) = certificates(&log);
@@ -245,11 +245,11 @@ fn a_backup_has_what_verifies_clients() {
     while let Some(from) = next {
         let (entries, after) = log.state.entries(from);
         let restore = Body::Restore { entries };
-        if new.state.level() < Level::SIXTH && restore.level() == Level::SIXTH {
-            new.done(Body::RaiseLevel { to: Level::FIFTH });
+        if new.state.level() < Level::ACCESS_CONTROL && restore.level() == Level::ACCESS_CONTROL {
+            new.done(Body::RaiseLevel { to: Level::CONDITIONAL_CHANGES });
             assert_eq!(new.refused(restore.clone()), RefusedKind::Precondition);
         }
-        new.done(Body::RaiseLevel { to: Level::SIXTH });
+        new.done(Body::RaiseLevel { to: Level::ACCESS_CONTROL });
         new.done(restore);
         next = after;
     }

@@ -64,21 +64,21 @@ fn one_of_each_about_administrators() -> Vec<Administer> {
     let (id, hash, name, scope) = (TokenId(7), [5; 32], "t".to_owned(), Scope::Account(AccountId(1)));
     let grant = TokenGrant { role: Role::Viewer, namespace: Some(NamespaceId(2)) };
     let address = Some([127, 0, 0, 1].into());
-    let origin = Origin { token: Some(id), name: "t".into(), address, door: Door::Rest };
+    let origin = Origin { token: Some(id), name: "t".into(), address, protocol: AdminProtocol::Rest };
     let (action, subject, details) = ("a".into(), "s".into(), "d".into());
-    let deed = Deed { origin, action, subject, details, account: Some(AccountId(1)), namespace: None };
+    let event = AuditEvent { origin, action, subject, details, account: Some(AccountId(1)), namespace: None };
     vec![
         Administer::CreateToken { id, hash, name, scope, expires: None, grant },
-        Administer::Audited { deed: deed.clone(), change: Box::new(Body::DeleteBroker { id: BrokerId(3) }) },
-        Administer::Note { deed, ended: Ended::Refused("no".into()) },
+        Administer::Audited { event: event.clone(), change: Box::new(Body::DeleteBroker { id: BrokerId(3) }) },
+        Administer::Note { event, ended: Ended::Refused("no".into()) },
         Administer::Used { tokens: vec![(id, UnixMillis(600))] },
     ]
 }
 
 #[test]
 fn the_bytes_of_commands_about_administrators_never_change() {
-    let deed = "0107017401007f00000101016101730164010100";
-    let pinned = [format!("01{deed}0a03"), format!("02{deed}02026e6f"), "030107d804".to_owned()];
+    let event = "0107017401007f00000101016101730164010100";
+    let pinned = [format!("01{event}0a03"), format!("02{event}02026e6f"), "030107d804".to_owned()];
     for (command, pinned) in one_of_each_about_administrators().into_iter().skip(1).zip(pinned) {
         let command = envelope(Body::Administer(command));
         assert_eq!(hex(&command.encode()), format!("01ac02e80723{pinned}"));
@@ -87,7 +87,7 @@ fn the_bytes_of_commands_about_administrators_never_change() {
 }
 
 /// The preset when the bytes were pinned: a record of the first version.
-fn first_beta_limits() -> BrokerLimits {
+pub(super) fn first_beta_limits() -> BrokerLimits {
     BrokerLimits {
         packet_bytes: 64_000,
         client_id_bytes: 32,
@@ -180,7 +180,7 @@ fn the_bytes_of_a_snapshot_never_change() {
     ];
     for mut body in bodies {
         if let Body::RegisterIncarnation { card, .. } = &mut body {
-            card.level = Level::FOURTH;
+            card.level = Level::BACKUPS;
         }
         let outcome = log.apply(body.clone());
         assert!(!matches!(outcome, Outcome::Refused(_)), "{body:?}: {outcome:?}");
@@ -203,7 +203,7 @@ fn a_snapshot_of_another_kind_is_not_restored() {
 #[test]
 fn nodes_can_read_the_snapshot_until_the_cluster_is_at_a_level_that_they_do_not_know() {
     let mut log = Log::with_broker();
-    for (level, version) in [(Level::FIFTH, 2), (Level::SIXTH, 3), (Level::SEVENTH, 4), (Level::EIGHTH, 5)] {
+    for (level, version) in [(Level(1), 2), (Level(5), 2), (Level(6), 6), (Level(9), 6), (Level(10), 8)] {
         log.done(Body::RaiseLevel { to: level });
         let snapshot = log.state.snapshot();
         assert_eq!(snapshot[0], version);

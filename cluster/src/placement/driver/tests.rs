@@ -150,8 +150,8 @@ async fn the_level_rises_once_every_node_supports_it() {
     metadata.watch().wait_for(|v| !v.replicas(GroupId(16)).is_empty()).await.unwrap();
     tokio::time::sleep(2 * LOOK_EVERY).await;
     assert_eq!(metadata.view().level(), Level::FIRST, "node 2 supports only the first level");
-    register(IncarnationNumber(3), Level::SECOND).await.unwrap();
-    metadata.watch().wait_for(|v| v.level() == Level::SECOND).await.unwrap();
+    register(IncarnationNumber(3), Level::ORDERED_WILLS).await.unwrap();
+    metadata.watch().wait_for(|v| v.level() == Level::ORDERED_WILLS).await.unwrap();
 }
 
 /// One of four nodes leaves. The plan may want a new member to lead the groups that it leads.

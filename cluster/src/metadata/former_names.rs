@@ -6,17 +6,16 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::apply::{Answer, Cx, time_of_change};
+use super::brokers::{self, Broker};
+use super::journal::Change;
+use super::names::Name;
+use super::namespaces::{self, Namespace};
+use super::outcome::{Outcome, Refused};
+use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, NamespaceId};
 use crate::level::Level;
-use crate::metadata::apply::{Answer, Cx, time_of_change};
-use crate::metadata::brokers::{self, Broker};
-use crate::metadata::journal::Change;
-use crate::metadata::maps;
-use crate::metadata::names::Name;
-use crate::metadata::namespaces::{self, Namespace};
-use crate::metadata::outcome::{Outcome, Refused};
-use crate::metadata::state::State;
 
 /// Most former names of one namespace or broker.
 pub const MAX_FORMER_NAMES: usize = 10;
@@ -26,14 +25,12 @@ type Place = (NamespaceId, Name);
 
 /// All former names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::metadata) struct FormerNames {
-    #[serde(deserialize_with = "maps::read")]
+pub(super) struct FormerNames {
     namespaces: OrdMap<Name, NamespaceId>,
-    #[serde(deserialize_with = "maps::read")]
     brokers: OrdMap<Place, BrokerId>,
 }
 
-/// A change of names. Append-only, like [`CommandBody`](crate::metadata::CommandBody).
+/// A change of names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum NameChange {
@@ -95,16 +92,16 @@ impl FormerNames {
 impl State {
     /// The former names of a namespace, which still work.
     pub fn former_names_of_namespace(&self, id: NamespaceId) -> impl Iterator<Item = &Name> {
-        self.access.names.of_namespace(id)
+        self.former_names.of_namespace(id)
     }
 
     /// The former names of a broker, which still work.
     pub fn former_names_of_broker(&self, broker: &Broker) -> impl Iterator<Item = &Name> {
-        self.access.names.of_broker(broker.namespace, broker.id)
+        self.former_names.of_broker(broker.namespace, broker.id)
     }
 
     /// When the record that `change` concerns was last changed.
-    pub(in crate::metadata) fn name_last_changed(&self, change: &NameChange) -> Result<UnixMillis, Refused> {
+    pub(super) fn name_last_changed(&self, change: &NameChange) -> Result<UnixMillis, Refused> {
         match change {
             NameChange::RenameNamespace { id, .. } | NameChange::FreeNamespaceName { id, .. } => {
                 Ok(namespaces::existing(self, *id)?.modified_on)
@@ -114,25 +111,25 @@ impl State {
     }
 }
 
-pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &NameChange) -> Answer {
+pub(super) fn run(state: &mut State, cx: Cx, change: &NameChange) -> Answer {
     match change {
         NameChange::RenameNamespace { id, name } => rename_namespace(state, cx, *id, name),
         NameChange::FreeNamespaceName { id, name } => {
             let namespace = namespaces::existing(state, *id)?.clone();
-            if state.access.names.namespace(name) != Some(*id) {
+            if state.former_names.namespace(name) != Some(*id) {
                 return Err(no_such_name("namespace", &namespace.name, name));
             }
-            state.access.names.namespaces.remove(name);
+            state.former_names.namespaces.remove(name);
             store(state, cx, namespace.as_ref().clone());
             Ok(Outcome::Done)
         }
         NameChange::FreeBrokerName { id, name } => {
             let broker = brokers::existing(state, *id)?.clone();
             let place = (broker.namespace, name.clone());
-            if state.access.names.broker(&place) != Some(*id) {
+            if state.former_names.broker(&place) != Some(*id) {
                 return Err(no_such_name("broker", &broker.name, name));
             }
-            state.access.names.brokers.remove(&place);
+            state.former_names.brokers.remove(&place);
             brokers::store(state, cx, broker.as_ref().clone(), false);
             Ok(Outcome::Done)
         }
@@ -148,12 +145,12 @@ fn rename_namespace(state: &mut State, cx: Cx, id: NamespaceId, name: &Name) -> 
         return Err(Refused::exists(format!("namespace {name} already exists")));
     }
     check_namespace(state, name, Some(id))?;
-    check_room(state.access.names.of_namespace(id), name)?;
+    check_room(state.former_names.of_namespace(id), name)?;
     let old = std::mem::replace(&mut namespace.name, name.clone());
     state.index.namespaces.remove(&old);
     state.index.namespaces.insert(name.clone(), id);
-    state.access.names.namespaces.remove(name);
-    state.access.names.namespaces.insert(old, id);
+    state.former_names.namespaces.remove(name);
+    state.former_names.namespaces.insert(old, id);
     store(state, cx, namespace);
     Ok(Outcome::Done)
 }
@@ -171,12 +168,8 @@ fn no_such_name(what: &str, of: &Name, name: &Name) -> Refused {
 }
 
 /// Refuses a name that another namespace than `own` once had, and has not given up.
-pub(in crate::metadata) fn check_namespace(
-    state: &State,
-    name: &Name,
-    own: Option<NamespaceId>,
-) -> Result<(), Refused> {
-    let holder = state.access.names.namespace(name).filter(|holder| Some(*holder) != own);
+pub(super) fn check_namespace(state: &State, name: &Name, own: Option<NamespaceId>) -> Result<(), Refused> {
+    let holder = state.former_names.namespace(name).filter(|holder| Some(*holder) != own);
     match holder {
         None => Ok(()),
         // The namespace may belong to another account, so the message does not say its present name.
@@ -188,8 +181,8 @@ pub(in crate::metadata) fn check_namespace(
 }
 
 /// The same for a broker.
-pub(in crate::metadata) fn check_broker(state: &State, place: &Place, own: Option<BrokerId>) -> Result<(), Refused> {
-    let holder = state.access.names.broker(place).filter(|holder| Some(*holder) != own);
+pub(super) fn check_broker(state: &State, place: &Place, own: Option<BrokerId>) -> Result<(), Refused> {
+    let holder = state.former_names.broker(place).filter(|holder| Some(*holder) != own);
     holder.and_then(|id| state.broker(id)).map_or(Ok(()), |holder| {
         let (holder, name) = (&holder.name, &place.1);
         Err(Refused::exists(format!(
@@ -212,37 +205,34 @@ fn check_room<'a>(mut names: impl Iterator<Item = &'a Name>, name: &Name) -> Res
     }
 }
 
-/// Checks a rename of the broker `id`. Before [`Level::SIXTH`], a broker's former name is free at once.
-pub(in crate::metadata) fn check_rename(state: &State, id: BrokerId, to: &Place) -> Result<(), Refused> {
+/// Checks a rename of the broker `id`. Before [`Level::ACCESS_CONTROL`], a broker's former name is free at once.
+pub(super) fn check_rename(state: &State, id: BrokerId, to: &Place) -> Result<(), Refused> {
     check_broker(state, to, Some(id))?;
-    check_room(state.access.names.of_broker(to.0, id), &to.1)
+    check_room(state.former_names.of_broker(to.0, id), &to.1)
 }
 
 /// The broker `id` was renamed.
-pub(in crate::metadata) fn renamed(state: &mut State, id: BrokerId, from: Place, to: &Place) {
-    if state.level >= Level::SIXTH {
-        state.access.names.brokers.remove(to);
-        state.access.names.brokers.insert(from, id);
+pub(super) fn renamed(state: &mut State, id: BrokerId, from: Place, to: &Place) {
+    if state.level >= Level::ACCESS_CONTROL {
+        state.former_names.brokers.remove(to);
+        state.former_names.brokers.insert(from, id);
     }
 }
 
 /// The former names of a record, for a backup. `None` if it has none.
-pub(in crate::metadata) fn entry(
-    names: Vec<Name>,
-    of: impl FnOnce(Vec<Name>) -> FormerNamesOf,
-) -> Option<FormerNamesOf> {
+pub(super) fn entry(names: Vec<Name>, of: impl FnOnce(Vec<Name>) -> FormerNamesOf) -> Option<FormerNamesOf> {
     (!names.is_empty()).then(|| of(names))
 }
 
 /// Takes the names from a backup, except those that something else has now.
-pub(in crate::metadata) fn restore(state: &mut State, entry: &FormerNamesOf) {
+pub(super) fn restore(state: &mut State, entry: &FormerNamesOf) {
     match entry {
         FormerNamesOf::Namespace(id, names) if state.namespaces.contains_key(id) => {
             let free = |name: &&Name| {
                 !state.index.namespaces.contains_key(*name) && check_namespace(state, name, None).is_ok()
             };
             let names: Vec<Name> = names.iter().filter(free).take(MAX_FORMER_NAMES).cloned().collect();
-            state.access.names.namespaces.extend(names.into_iter().map(|name| (name, *id)));
+            state.former_names.namespaces.extend(names.into_iter().map(|name| (name, *id)));
         }
         FormerNamesOf::Broker(id, names) => {
             let Some(namespace) = state.broker(*id).map(|broker| broker.namespace) else { return };
@@ -250,7 +240,7 @@ pub(in crate::metadata) fn restore(state: &mut State, entry: &FormerNamesOf) {
             let free =
                 |place: &Place| !state.index.brokers.contains_key(place) && check_broker(state, place, None).is_ok();
             let places: Vec<Place> = places.filter(free).take(MAX_FORMER_NAMES).collect();
-            state.access.names.brokers.extend(places.into_iter().map(|place| (place, *id)));
+            state.former_names.brokers.extend(places.into_iter().map(|place| (place, *id)));
         }
         FormerNamesOf::Namespace(..) => {}
     }

@@ -98,13 +98,13 @@ pub struct LoginRules {
 pub struct Login {
     /// The rules.
     pub rules: LoginRules,
-    /// Log index of the last change. It makes earlier logins void, but for a change of the keys alone: then those are void
-    /// whose key is gone.
+    /// Log index of the last change. It makes earlier logins void, but for a change of the keys alone: then those are
+    /// void whose key is gone.
     pub since: LogIndex,
 }
 
 impl LoginRules {
-    fn check(&self) -> Result<(), Refused> {
+    pub(super) fn check(&self) -> Result<(), Refused> {
         let invalid = |text: String| Err(Refused::invalid(text));
         let url = match &self.from {
             LoginFrom::Url(url) => Some(url),
@@ -158,34 +158,29 @@ fn check_keys(keys: &[LoginKey]) -> Result<(), Refused> {
 impl State {
     /// Where the clients of a broker can log in besides the cluster.
     pub fn login(&self, broker: BrokerId) -> Option<&Arc<Login>> {
-        self.outside.logins.get(&broker)
+        self.broker(broker)?.settings.login.as_ref()
     }
 
     /// The same of all brokers.
     pub fn logins(&self) -> impl Iterator<Item = (BrokerId, &Arc<Login>)> {
-        self.outside.logins.iter().map(|(broker, login)| (*broker, login))
+        self.brokers().filter_map(|broker| Some((broker.id, broker.settings.login.as_ref()?)))
     }
 }
 
 pub(super) fn set(state: &mut State, cx: Cx, id: BrokerId, rules: Option<&LoginRules>) -> Answer {
-    let broker = brokers::existing(state, id)?.as_ref().clone();
+    let mut broker = brokers::existing(state, id)?.as_ref().clone();
     if state.login(id).map(|login| &login.rules) == rules {
         return Ok(Outcome::Done);
     }
-    match rules {
-        None => state.outside.logins.remove(&id),
-        Some(rules) => {
-            rules.check()?;
-            state.outside.logins.insert(id, Arc::new(Login { rules: rules.clone(), since: cx.index }))
-        }
-    };
+    rules.map_or(Ok(()), LoginRules::check)?;
+    broker.settings.login = rules.map(|rules| Arc::new(Login { rules: rules.clone(), since: cx.index }));
     brokers::store(state, cx, broker, true);
     Ok(Outcome::Done)
 }
 
 /// Replaces the keys, if the broker still has them from `url`.
 pub(super) fn set_keys(state: &mut State, cx: Cx, id: BrokerId, url: &str, keys: &[LoginKey]) -> Answer {
-    let broker = brokers::existing(state, id)?.as_ref().clone();
+    let mut broker = brokers::existing(state, id)?.as_ref().clone();
     check_keys(keys)?;
     let Some(login) = state.login(id) else { return Ok(Outcome::Done) };
     let mut login = login.as_ref().clone();
@@ -193,18 +188,10 @@ pub(super) fn set_keys(state: &mut State, cx: Cx, id: BrokerId, url: &str, keys:
         LoginFrom::Tokens(rules) if rules.url.as_deref() == Some(url) && rules.keys != keys => {
             let lost = rules.keys.iter().any(|key| !keys.contains(key));
             rules.keys = keys.to_vec();
-            state.outside.logins.insert(id, Arc::new(login));
+            broker.settings.login = Some(Arc::new(login));
             brokers::store(state, cx, broker, lost);
         }
         _ => {}
     }
     Ok(Outcome::Done)
-}
-
-/// Adds the rules of a backup.
-pub(super) fn restore(state: &mut State, broker: BrokerId, rules: &LoginRules) {
-    if state.brokers.contains_key(&broker) {
-        let login = || Arc::new(Login { rules: rules.clone(), since: state.last_command });
-        state.outside.logins.entry(broker).or_insert_with(login);
-    }
 }

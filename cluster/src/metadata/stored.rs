@@ -12,14 +12,14 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::super::apply::{Answer, Cx};
-use super::super::brokers;
-use super::super::ingests::KeyScopes;
-use super::super::journal::Change;
-use super::super::limits::MAX_CLIENT_ID_BYTES;
-use super::super::outcome::{Outcome, Refused};
-use super::super::shares::{SharedLimit, at_level};
-use super::super::state::State;
+use super::apply::{Answer, Cx};
+use super::brokers;
+use super::ingests::KeyScopes;
+use super::journal::Change;
+use super::limits::MAX_CLIENT_ID_BYTES;
+use super::outcome::{Outcome, Refused};
+use super::shares::{SharedLimit, at_level};
+use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, IngestId};
 
@@ -36,12 +36,13 @@ const PER_ENTRY: usize = 32;
 /// SHA-256 of a credential's text.
 pub type TextHash = [u8; 32];
 
-/// The kind of a stored credential. Append-only.
+/// The kind of a stored credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum StoredKind {
     /// A device sends it as its MQTT password.
     Password,
-    /// Any number of devices and programs send it, as their MQTT password or over HTTP. Since `Level::NINTH`.
+    /// Any number of devices and programs send it, as their MQTT password or over HTTP. Since
+    /// `Level::INGESTS_AND_HUBS`.
     IngestKey {
         /// The ingest that it belongs to.
         ingest: IngestId,
@@ -87,7 +88,7 @@ pub struct StoredCredential {
     pub grant: Arc<Grant>,
 }
 
-/// A change of the stored credentials. Append-only.
+/// A change of the stored credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredChange {
     /// Stores new credentials. Those whose hash is known stay as they are.
@@ -113,7 +114,7 @@ pub enum StoredChange {
 /// All stored credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Groups", into = "Groups")]
-pub(in crate::metadata) struct Stored {
+pub(super) struct Stored {
     all: OrdMap<TextHash, StoredCredential>,
     /// The hashes of each broker's credentials. Not stored, but rebuilt when a snapshot is read.
     by_broker: OrdMap<BrokerId, OrdSet<TextHash>>,
@@ -249,7 +250,7 @@ impl Stored {
     }
 
     /// Deletes all credentials of a deleted broker. The work does not grow with those of other brokers.
-    pub(in crate::metadata) fn forget(&mut self, broker: BrokerId) {
+    pub(super) fn forget(&mut self, broker: BrokerId) {
         for hash in self.by_broker.remove(&broker).unwrap_or_default() {
             self.discard(&hash);
         }
@@ -257,7 +258,7 @@ impl Stored {
 
     /// At most `most` credentials after `after` as entries of a backup, and the hash of the last one if there may be
     /// more.
-    pub(in crate::metadata) fn entries(
+    pub(super) fn entries(
         &self,
         after: Option<TextHash>,
         most: usize,
@@ -280,12 +281,12 @@ impl Stored {
 impl State {
     /// The stored credential whose text has this hash.
     pub fn stored(&self, hash: &TextHash) -> Option<&StoredCredential> {
-        self.access.stored.all.get(hash)
+        self.stored.all.get(hash)
     }
 
     /// The stored credentials of all brokers after the hash `after`, in the order of the hashes.
     pub fn stored_after(&self, after: Option<&TextHash>) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
-        self.access.stored.after(after)
+        self.stored.after(after)
     }
 
     /// The stored credentials of `broker` after the hash `after`, in the order of the hashes.
@@ -294,7 +295,7 @@ impl State {
         broker: BrokerId,
         after: Option<&TextHash>,
     ) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
-        let (all, hashes) = (&self.access.stored.all, self.access.stored.by_broker.get(&broker));
+        let (all, hashes) = (&self.stored.all, self.stored.by_broker.get(&broker));
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let following = hashes.into_iter().flat_map(move |it| it.range::<_, TextHash>((from, Bound::Unbounded)));
         following.filter_map(move |hash| Some((hash, all.get(hash)?)))
@@ -307,7 +308,7 @@ impl State {
         client: &str,
         after: Option<TextHash>,
     ) -> impl Iterator<Item = (&'a TextHash, &'a StoredCredential)> {
-        self.access.stored.of((broker, client), after)
+        self.stored.of((broker, client), after)
     }
 
     /// The keys of an ingest after a time and a hash, the oldest first. They are among the stored credentials of its
@@ -317,7 +318,7 @@ impl State {
         ingest: IngestId,
         after: Option<(UnixMillis, TextHash)>,
     ) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
-        let Stored { all, by_ingest, .. } = &self.access.stored;
+        let Stored { all, by_ingest, .. } = &self.stored;
         let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
         let following = by_ingest.get(&ingest).into_iter().flat_map(move |keys| keys.range(range));
         following.filter_map(|(_, hash)| Some((hash, all.get(hash)?)))
@@ -325,24 +326,24 @@ impl State {
 
     /// How many keys an ingest has.
     pub fn key_count(&self, ingest: IngestId) -> usize {
-        self.access.stored.by_ingest.get(&ingest).map_or(0, OrdSet::len)
+        self.stored.by_ingest.get(&ingest).map_or(0, OrdSet::len)
     }
 
     /// The stored credentials whose hash begins with these 64 bits: hardly ever more than one.
     pub fn stored_with(&self, start: u64) -> impl Iterator<Item = (&TextHash, &StoredCredential)> {
         let mut from = TextHash::default();
         from[..8].copy_from_slice(&start.to_be_bytes());
-        let following = self.access.stored.all.range::<_, TextHash>((Bound::Included(&from), Bound::Unbounded));
+        let following = self.stored.all.range::<_, TextHash>((Bound::Included(&from), Bound::Unbounded));
         following.take_while(move |(hash, _)| hash.starts_with(&start.to_be_bytes()))
     }
 
     /// How many stored credentials a broker has.
     pub fn stored_count(&self, broker: BrokerId) -> usize {
-        self.access.stored.count(broker)
+        self.stored.count(broker)
     }
 }
 
-pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &StoredChange) -> Answer {
+pub(super) fn run(state: &mut State, cx: Cx, change: &StoredChange) -> Answer {
     match change {
         StoredChange::Issue { grant, credentials } => issue(state, grant, credentials),
         StoredChange::Delete { broker, hashes, revoked, in_use } => {
@@ -351,9 +352,9 @@ pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &StoredChange)
     }
 }
 
-pub(in crate::metadata) fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
+pub(super) fn issue(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer {
     brokers::existing(state, grant.broker)?;
-    let Stored { all, by_broker, .. } = &state.access.stored;
+    let Stored { all, by_broker, .. } = &state.stored;
     let more = credentials.iter().filter(|new| !all.contains_key(&new.hash)).count();
     let held = by_broker.iter().map(|(broker, hashes)| (state.namespace_holder(*broker), hashes.len()));
     if more > 0 {
@@ -371,7 +372,7 @@ fn store(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer 
     if !credentials.iter().all(|new| fits(&new.client)) {
         return Err(Refused::invalid(format!("a client ID has 1 to {MAX_CLIENT_ID_BYTES} bytes")));
     }
-    let (most, stored) = (at_level(state, MAX_STORED), &mut state.access.stored);
+    let (most, stored) = (at_level(state, MAX_STORED), &mut state.stored);
     let new: Vec<_> = credentials.iter().filter(|new| !stored.all.contains_key(&new.hash)).collect();
     if stored.count(grant.broker) + new.len() > MAX_STORED_OF_BROKER {
         return Err(Refused::limit(format!(
@@ -388,7 +389,7 @@ fn store(state: &mut State, grant: &Grant, credentials: &[NewStored]) -> Answer 
     Ok(Outcome::Done)
 }
 
-pub(in crate::metadata) fn delete(
+pub(super) fn delete(
     state: &mut State,
     cx: Cx,
     broker: BrokerId,
@@ -397,7 +398,7 @@ pub(in crate::metadata) fn delete(
     in_use: bool,
 ) -> Answer {
     let record = brokers::existing(state, broker)?.as_ref().clone();
-    hashes.iter().for_each(|hash| state.access.stored.remove(broker, hash));
+    hashes.iter().for_each(|hash| state.stored.remove(broker, hash));
     if let Some(all) = state.revocations.get_mut(&broker) {
         revoked.iter().for_each(|jti| _ = all.remove(jti.as_str()));
         if all.is_empty() {
@@ -411,7 +412,7 @@ pub(in crate::metadata) fn delete(
 }
 
 /// Adds credentials of a backup to a new cluster.
-pub(in crate::metadata) fn restore(state: &mut State, cx: Cx, grant: &Grant, credentials: &[NewStored]) {
+pub(super) fn restore(state: &mut State, cx: Cx, grant: &Grant, credentials: &[NewStored]) {
     if state.broker(grant.broker).is_some() && store(state, grant, credentials).is_ok() {
         state.note(cx.index, Change::Broker { id: grant.broker, restricts: false });
     }

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::{BrokerId, LogIndex};
@@ -19,7 +18,7 @@ const MAX_SEALED_BYTES: usize = 1024;
 
 /// What a client must show.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Proof {
+pub enum AuthType {
     /// A token.
     #[default]
     Token,
@@ -29,7 +28,7 @@ pub enum Proof {
     Both,
 }
 
-impl Proof {
+impl AuthType {
     /// Whether a certificate is needed.
     pub fn has_certificate(self) -> bool {
         self != Self::Token
@@ -77,7 +76,7 @@ impl ClientAuthority {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientAuth {
     /// What they must show.
-    pub proof: Proof,
+    pub auth_type: AuthType,
     /// Where their certificates have the client ID.
     pub client_id: ClientIdIn,
     /// Who signs their certificates, if anybody does.
@@ -87,11 +86,28 @@ pub struct ClientAuth {
     pub since: LogIndex,
 }
 
+impl ClientAuth {
+    pub(super) fn check(&self) -> Result<(), Refused> {
+        if self.auth_type.has_certificate() && self.authority.is_none() {
+            return Err(Refused::precondition("the broker has no authority that signs certificates for its clients"));
+        }
+        let too_long = |it: &ClientAuthority| {
+            it.certificates.len() > MAX_AUTHORITY_BYTES || it.sealed_key.len() > MAX_SEALED_BYTES
+        };
+        if self.authority.as_ref().is_some_and(too_long) {
+            return Err(Refused::invalid(format!(
+                "an authority's certificates have at most {MAX_AUTHORITY_BYTES} bytes"
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// Changes of [`ClientAuth`]. What is `None` stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientAuthPatch {
-    /// See [`ClientAuth::proof`].
-    pub proof: Option<Proof>,
+    /// See [`ClientAuth::auth_type`].
+    pub auth_type: Option<AuthType>,
     /// See [`ClientAuth::client_id`].
     pub client_id: Option<ClientIdIn>,
     /// Replaces the authority. Certificates of the old one stay valid only if the new one contains it.
@@ -100,46 +116,37 @@ pub struct ClientAuthPatch {
     pub first_authority: Option<ClientAuthority>,
 }
 
-pub(super) type Clients = OrdMap<BrokerId, Arc<ClientAuth>>;
-
 impl State {
     /// How the clients of a broker authenticate; `None`: with tokens, and nothing else was ever set.
     pub fn client_auth(&self, broker: BrokerId) -> Option<&Arc<ClientAuth>> {
-        self.access.trust.clients.get(&broker)
+        self.broker(broker)?.settings.client_auth.as_ref()
     }
 
     /// What the clients of a broker must show.
-    pub fn proof(&self, broker: BrokerId) -> Proof {
-        self.client_auth(broker).map_or(Proof::Token, |auth| auth.proof)
+    pub fn auth_type(&self, broker: BrokerId) -> AuthType {
+        self.client_auth(broker).map_or(AuthType::Token, |auth| auth.auth_type)
     }
 }
 
-pub(super) fn set(state: &mut State, cx: Cx, broker: BrokerId, patch: &ClientAuthPatch) -> Answer {
-    let record = brokers::existing(state, broker)?.as_ref().clone();
+pub(in crate::metadata) fn set(state: &mut State, cx: Cx, broker: BrokerId, patch: &ClientAuthPatch) -> Answer {
+    let mut record = brokers::existing(state, broker)?.as_ref().clone();
     let before = state.client_auth(broker).map(|auth| auth.as_ref().clone()).unwrap_or_default();
     let authority = patch.authority.clone().or_else(|| before.authority.clone());
     let mut auth = ClientAuth {
-        proof: patch.proof.unwrap_or(before.proof),
+        auth_type: patch.auth_type.unwrap_or(before.auth_type),
         client_id: patch.client_id.unwrap_or(before.client_id),
         authority: authority.or_else(|| patch.first_authority.clone()),
         since: before.since,
     };
-    if auth.proof.has_certificate() && auth.authority.is_none() {
-        return Err(Refused::precondition("the broker has no authority that signs certificates for its clients"));
-    }
-    let too_long =
-        |it: &ClientAuthority| it.certificates.len() > MAX_AUTHORITY_BYTES || it.sealed_key.len() > MAX_SEALED_BYTES;
-    if auth.authority.as_ref().is_some_and(too_long) {
-        return Err(Refused::invalid(format!("an authority's certificates have at most {MAX_AUTHORITY_BYTES} bytes")));
-    }
+    auth.check()?;
     if auth != before {
         let lost = |old: &ClientAuthority| auth.authority.as_ref().is_none_or(|new| new.lacks_any_of(old));
         let void = auth.client_id != before.client_id || before.authority.as_ref().is_some_and(lost);
         if void {
             auth.since = cx.index;
         }
-        let restricts = void || auth.proof != before.proof;
-        state.access.trust.clients.insert(broker, Arc::new(auth));
+        let restricts = void || auth.auth_type != before.auth_type;
+        record.settings.client_auth = Some(Arc::new(auth));
         brokers::store(state, cx, record, restricts);
     }
     Ok(Outcome::Done)

@@ -1,4 +1,4 @@
-//! What brokers rely on outside the cluster.
+//! The rules of a broker's hook and logins.
 
 use super::*;
 
@@ -7,26 +7,26 @@ fn rules(topics: &[&str]) -> HookRules {
 }
 
 fn set_rules(rules: HookRules) -> CommandBody {
-    CommandBody::Outside(OutsideChange::SetHookRules { broker: BROKER, rules })
+    CommandBody::Rules(RulesChange::SetHookRules { broker: BROKER, rules })
 }
 
 fn upgraded() -> Log {
     let mut log = Log::with_broker();
-    log.done(CommandBody::RaiseLevel { to: Level::SEVENTH });
+    log.done(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
     log
 }
 
 #[test]
 fn it_needs_a_level_that_all_nodes_know() {
     let mut log = Log::with_broker();
-    log.done(CommandBody::RaiseLevel { to: Level::SIXTH });
+    log.done(CommandBody::RaiseLevel { to: Level::ACCESS_CONTROL });
     assert_eq!(log.refused(set_rules(rules(&["a"]))), RefusedKind::Precondition);
 }
 
 #[test]
 fn the_bytes_of_a_change_never_change() {
-    let change = OutsideChange::SetHookRules { broker: BrokerId(1), rules: rules(&["a/+"]) };
-    assert_eq!(postcard::to_stdvec(&change).unwrap(), [0, 1, 1, 3, b'a', b'/', b'+', 1]);
+    let change = RulesChange::SetHookRules { broker: BrokerId(1), rules: rules(&["a/+"]) };
+    assert_eq!(released_bytes(&change), [0, 1, 1, 3, b'a', b'/', b'+', 1]);
 }
 
 fn token_rules(url: Option<&str>, ids: &[&str]) -> TokenRules {
@@ -42,14 +42,14 @@ fn token_rules(url: Option<&str>, ids: &[&str]) -> TokenRules {
 
 fn set_login(from: LoginFrom) -> CommandBody {
     let rules = Some(LoginRules { from, publish: vec!["a".into()], subscribe: Vec::new() });
-    CommandBody::Outside(OutsideChange::SetLogin { broker: BROKER, rules })
+    CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
 }
 
 #[test]
 fn the_bytes_of_a_login_never_change() {
-    let CommandBody::Outside(change) = set_login(LoginFrom::Tokens(token_rules(Some("u"), &["k"]))) else { panic!() };
+    let CommandBody::Rules(change) = set_login(LoginFrom::Tokens(token_rules(Some("u"), &["k"]))) else { panic!() };
     let bytes = [1, 1, 1, 0, 1, 1, b'u', 1, 1, b'k', 0, 1, b'k', 0, 1, b'i', 0, 3, b's', b'u', b'b', 0, 1, 1, b'a', 0];
-    assert_eq!(postcard::to_stdvec(&change).unwrap(), bytes);
+    assert_eq!(released_bytes(&change), bytes);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn logins_restrict_when_they_change_or_lose_a_key() {
         ("https://id", &[], Some(true)),
     ] {
         let (broker, url, keys) = (BROKER, url.to_owned(), token_rules(None, keys).keys);
-        log.done(CommandBody::Outside(OutsideChange::SetLoginKeys { broker, url, keys }));
+        log.done(CommandBody::Rules(RulesChange::SetLoginKeys { broker, url, keys }));
         assert_eq!(restricted(&log), restricts);
     }
     let login = log.state.login(BROKER).unwrap().clone();
@@ -127,14 +127,14 @@ fn the_largest_rules_of_a_login_fit_into_a_command() {
         });
         let (publish, subscribe) = (vec!["p".repeat(filter_bytes)], vec!["s".repeat(2048)]);
         let rules = Some(LoginRules { from, publish, subscribe });
-        CommandBody::Outside(OutsideChange::SetLogin { broker: BROKER, rules })
+        CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
     };
     let mut log = upgraded();
     assert_eq!(log.refused(rules(254, 2048)), RefusedKind::Invalid, "32 keys of 769 bytes");
     assert_eq!(log.refused(rules(253, 2049)), RefusedKind::Invalid, "filters of 4097 bytes");
     log.done(rules(253, 2048));
     let (entries, _) = log.state.entries(Cursor::Brokers(None));
-    let largest = entries.iter().map(|entry| postcard::to_stdvec(entry).unwrap().len()).max().unwrap();
+    let largest = entries.iter().map(|entry| released_bytes(entry).len()).max().unwrap();
     assert!((30_000..crate::limits::MAX_COMMAND_BYTES).contains(&largest), "{largest}");
 }
 
@@ -155,4 +155,24 @@ fn the_rules_of_a_hook_restrict_and_end_with_their_broker() {
 
     log.done(CommandBody::DeleteBroker { id: BROKER });
     assert_eq!(log.state.hook_rules(BROKER), HookRules::default());
+}
+
+#[test]
+fn the_rules_of_a_new_broker_are_checked_and_kept() {
+    let create = |settings| {
+        let keys = vec![new_key(4), new_key(5)];
+        CommandBody::CreateBroker { id: BrokerId(2), namespace: NAMESPACE, name: name("c"), settings, keys }
+    };
+    let from = LoginFrom::Url(String::new());
+    let login = Login { rules: LoginRules { from, publish: vec![], subscribe: vec![] }, since: LogIndex(0) };
+    let auth = ClientAuth { auth_type: AuthType::Certificate, ..ClientAuth::default() };
+    let (mut log, none) = (upgraded(), BrokerSettings::default);
+    assert_eq!(log.refused(create(BrokerSettings { hook: rules(&["a/#/b"]), ..none() })), RefusedKind::Invalid);
+    assert_eq!(log.refused(create(BrokerSettings { login: Some(login.into()), ..none() })), RefusedKind::Invalid);
+    assert_eq!(
+        log.refused(create(BrokerSettings { client_auth: Some(auth.into()), ..none() })),
+        RefusedKind::Precondition
+    );
+    log.created(create(BrokerSettings { hook: rules(&["a"]), ..none() }));
+    assert_eq!(log.state.hook_rules(BrokerId(2)), rules(&["a"]));
 }

@@ -1,4 +1,4 @@
-//! For which messages a broker's on-publish hook is asked. (The hook's URL is one of the broker's settings.)
+//! For which messages a broker's on-publish hook is asked.
 
 use serde::{Deserialize, Serialize};
 
@@ -43,18 +43,15 @@ impl HookRules {
 impl State {
     /// The rules of the broker's hook.
     pub fn hook_rules(&self, broker: BrokerId) -> HookRules {
-        self.outside.hooks.get(&broker).cloned().unwrap_or_default()
+        self.broker(broker).map(|broker| broker.settings.hook.clone()).unwrap_or_default()
     }
 }
 
 pub(super) fn set(state: &mut State, cx: Cx, id: BrokerId, rules: &HookRules) -> Answer {
-    let broker = brokers::existing(state, id)?.as_ref().clone();
+    let mut broker = brokers::existing(state, id)?.as_ref().clone();
     rules.check()?;
-    let restricts = *rules != state.hook_rules(id);
-    match *rules == HookRules::default() {
-        true => state.outside.hooks.remove(&id),
-        false => state.outside.hooks.insert(id, rules.clone()),
-    };
+    let restricts = *rules != broker.settings.hook;
+    broker.settings.hook = rules.clone();
     brokers::store(state, cx, broker, restricts);
     Ok(Outcome::Done)
 }

@@ -7,17 +7,16 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::clients::{self, ClientAuth, ClientAuthPatch, Clients};
+use super::apply::{Answer, Cx};
+use super::brokers::client_auth::{self, ClientAuth, ClientAuthPatch};
+use super::brokers::{self, Broker};
+use super::cluster::Cluster;
+use super::keys::{self, Kid, MAX_SEALED_BYTES, NewKey};
+use super::nodes::{self, Lease};
+use super::outcome::{Outcome, Refused};
+use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, LogIndex, NodeId};
-use crate::metadata::apply::{Answer, Cx};
-use crate::metadata::brokers::{self, Broker};
-use crate::metadata::cluster::Cluster;
-use crate::metadata::keys::{self, Kid, MAX_SEALED_BYTES, NewKey};
-use crate::metadata::maps;
-use crate::metadata::nodes::{self, Lease};
-use crate::metadata::outcome::{Outcome, Refused};
-use crate::metadata::state::State;
 
 /// Most signing keys in one [`TrustCommand::Passed`] or [`TrustCommand::Reseal`].
 pub const MAX_KEYS_AT_ONCE: usize = 200;
@@ -54,7 +53,7 @@ pub struct Passed {
     pub passed: u64,
 }
 
-/// A change of [`Trust`]. Append-only, as `CommandBody`.
+/// A change of what verifies clients or decrypts secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
 pub enum TrustCommand {
@@ -74,30 +73,14 @@ pub enum TrustCommand {
     SetClientAuth { broker: BrokerId, patch: ClientAuthPatch },
 }
 
-/// What verifies clients, besides the keys in [`Broker`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::metadata) struct Trust {
-    #[serde(deserialize_with = "maps::read")]
-    retiring: OrdMap<Kid, Retiring>,
-    /// The longest lifetime of credentials that the active key may have signed, seconds, if the broker's expiration was
-    /// changed since that key is active, or may have been. `None`: unlimited.
-    #[serde(deserialize_with = "maps::read")]
-    lifetimes: OrdMap<BrokerId, Option<u64>>,
-    #[serde(deserialize_with = "maps::read")]
-    sealing_keys: OrdMap<NodeId, Arc<[SealingKeyId]>>,
-    /// Brokers whose clients do not only have tokens.
-    #[serde(deserialize_with = "maps::read")]
-    pub(super) clients: Clients,
-}
-
-/// What a backup has of [`Trust`] for one broker.
+/// What verifies the clients of one broker, for a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerTrust {
     /// The broker.
     pub broker: BrokerId,
     /// Its retired keys that will be removed.
     pub retiring: Vec<(Kid, Retiring)>,
-    /// See [`State::longest_lifetime`]. The outer `None`: as the broker's settings say.
+    /// See [`Broker::past_lifetime`].
     pub lifetime: Option<Option<u64>>,
     /// When the broker was last changed. `lifetime` is out of date if it was changed since.
     pub modified_on: UnixMillis,
@@ -105,70 +88,36 @@ pub struct BrokerTrust {
     pub clients: Option<ClientAuth>,
 }
 
-impl Trust {
-    /// The key is removed.
-    pub(in crate::metadata) fn forget_key(&mut self, kid: &Kid) {
-        self.retiring.remove(kid);
+/// Nothing recorded how this broker's expiration changed, because that began with `Level::ACCESS_CONTROL`. If the
+/// broker was ever changed, its credentials may be valid without end.
+pub(super) fn assume_unlimited(broker: &mut Broker) {
+    if was_changed(broker) {
+        broker.past_lifetime = Some(None);
     }
+}
 
-    /// All keys of the broker are removed.
-    pub(in crate::metadata) fn forget_keys(&mut self, broker: &Broker) {
-        broker.keys.iter().for_each(|key| self.forget_key(&key.kid));
-        self.lifetimes.remove(&broker.id);
+/// What a backup needs for `broker`. Every broker that was ever changed has an entry, so that a restore need not assume
+/// anything about it.
+pub(super) fn entry(state: &State, broker: &Broker) -> Option<BrokerTrust> {
+    let retiring = broker.keys.iter().filter_map(|key| Some((key.kid.clone(), *state.retiring.get(&key.kid)?)));
+    let (retiring, lifetime): (Vec<_>, _) = (retiring.collect(), broker.past_lifetime);
+    let clients = broker.settings.client_auth.as_deref().cloned();
+    let any = !retiring.is_empty() || lifetime.is_some() || clients.is_some() || was_changed(broker);
+    any.then_some(BrokerTrust { broker: broker.id, retiring, lifetime, modified_on: broker.modified_on, clients })
+}
+
+/// Takes an entry of a backup.
+pub(super) fn restore(state: &mut State, cx: Cx, saved: &BrokerTrust) {
+    let Some(broker) = state.brokers.get_mut(&saved.broker).map(Arc::make_mut) else { return };
+    for (kid, retiring) in saved.retiring.iter().filter(|(kid, _)| broker.key(kid.as_str()).is_some()) {
+        state.retiring.entry(kid.clone()).or_insert(*retiring);
     }
-
-    /// The broker is deleted.
-    pub(in crate::metadata) fn forget_broker(&mut self, broker: &Broker) {
-        self.forget_keys(broker);
-        self.clients.remove(&broker.id);
+    // Replaces what was assumed. A restore that is repeated does not undo later changes.
+    if saved.modified_on == broker.modified_on {
+        broker.past_lifetime = saved.lifetime;
     }
-
-    /// The broker's expiration changes. `before` is the broker as it was.
-    pub(in crate::metadata) fn note_expiration(&mut self, before: &Broker) {
-        self.lifetimes.insert(before.id, self.longest_lifetime(before));
-    }
-
-    /// Nothing recorded how this broker's expiration changed, because that began with `Level::SIXTH`. If the broker was
-    /// ever changed, its credentials may be valid without end.
-    pub(in crate::metadata) fn assume_unlimited(&mut self, broker: &Broker) {
-        if was_changed(broker) {
-            self.lifetimes.insert(broker.id, None);
-        }
-    }
-
-    fn longest_lifetime(&self, broker: &Broker) -> Option<u64> {
-        match (self.lifetimes.get(&broker.id), broker.settings.expiration) {
-            (Some(earlier), Some(now)) => earlier.map(|earlier| earlier.max(now)),
-            (None, now) => now,
-            (Some(_), None) => None,
-        }
-    }
-
-    /// What a backup needs for `broker`. Every broker that was ever changed has an entry, so that a restore need not
-    /// assume anything about it.
-    pub(in crate::metadata) fn of_broker(&self, broker: &Broker) -> Option<BrokerTrust> {
-        let retiring = broker.keys.iter().filter_map(|key| Some((key.kid.clone(), *self.retiring.get(&key.kid)?)));
-        let (retiring, lifetime): (Vec<_>, _) = (retiring.collect(), self.lifetimes.get(&broker.id).copied());
-        let clients = self.clients.get(&broker.id).map(|auth| auth.as_ref().clone());
-        let any = !retiring.is_empty() || lifetime.is_some() || clients.is_some() || was_changed(broker);
-        any.then_some(BrokerTrust { broker: broker.id, retiring, lifetime, modified_on: broker.modified_on, clients })
-    }
-
-    /// Takes a record of a backup, at this place of the log. Its broker exists.
-    pub(in crate::metadata) fn restore(&mut self, since: LogIndex, broker: &Broker, saved: &BrokerTrust) {
-        for (kid, retiring) in saved.retiring.iter().filter(|(kid, _)| broker.key(kid.as_str()).is_some()) {
-            self.retiring.entry(kid.clone()).or_insert(*retiring);
-        }
-        // Replaces what was assumed. A restore that is repeated does not undo later changes.
-        if saved.modified_on == broker.modified_on {
-            match saved.lifetime {
-                Some(lifetime) => self.lifetimes.insert(broker.id, lifetime),
-                None => self.lifetimes.remove(&broker.id),
-            };
-        }
-        if let Some(clients) = &saved.clients {
-            self.clients.entry(broker.id).or_insert_with(|| Arc::new(ClientAuth { since, ..clients.clone() }));
-        }
+    if let Some(clients) = &saved.clients {
+        broker.settings.client_auth.get_or_insert_with(|| Arc::new(ClientAuth { since: cx.index, ..clients.clone() }));
     }
 }
 
@@ -179,51 +128,45 @@ fn was_changed(broker: &Broker) -> bool {
 impl State {
     /// The retired signing keys that will be removed.
     pub fn retiring(&self) -> impl Iterator<Item = (&Kid, &Retiring)> {
-        self.access.trust.retiring.iter()
+        self.retiring.iter()
     }
 
     /// When the signing key `kid` is removed, if it is retired and will be.
     pub fn removal_of(&self, kid: &str) -> Option<&Retiring> {
-        self.access.trust.retiring.get(kid)
-    }
-
-    /// The longest lifetime of credentials that the broker's active key signed, seconds; `None`: unlimited. Credentials
-    /// that were issued without an expiry, whatever the broker says, are left out.
-    pub fn longest_lifetime(&self, broker: &Broker) -> Option<u64> {
-        self.access.trust.longest_lifetime(broker)
+        self.retiring.get(kid)
     }
 
     /// The keys with which a node can decrypt stored secrets, as far as it has said so.
     pub fn sealing_keys(&self, node: NodeId) -> &[SealingKeyId] {
-        self.access.trust.sealing_keys.get(&node).map_or(&[], |keys| keys)
+        self.sealing_keys.get(&node).map_or(&[], |keys| keys)
     }
 }
 
-pub(in crate::metadata) fn run(state: &mut State, cx: Cx, command: &TrustCommand) -> Answer {
+pub(super) fn run(state: &mut State, cx: Cx, command: &TrustCommand) -> Answer {
     match command {
         TrustCommand::Rotate { broker, next, overlap } => rotate(state, cx, *broker, next, *overlap),
         TrustCommand::Replace { broker, keys } => keys::replace(state, cx, *broker, keys),
         TrustCommand::Passed { keys } => count(state, cx, keys),
         TrustCommand::HasSealingKeys { node, keys } => note_sealing_keys(state, *node, keys),
         TrustCommand::Reseal { to, authority, signing, clients } => reseal(state, *to, authority, signing, clients),
-        TrustCommand::SetClientAuth { broker, patch } => clients::set(state, cx, *broker, patch),
+        TrustCommand::SetClientAuth { broker, patch } => client_auth::set(state, cx, *broker, patch),
     }
 }
 
 fn rotate(state: &mut State, cx: Cx, broker: BrokerId, next: &NewKey, overlap: Option<u64>) -> Answer {
     let retired = brokers::existing(state, broker)?.active_key().map(|key| key.kid.clone());
     let rotated = keys::rotate(state, cx, broker, next)?;
-    state.access.trust.lifetimes.remove(&broker);
+    brokers::in_place(state, broker).into_iter().for_each(|broker| broker.past_lifetime = None);
     if let Some((kid, left)) = retired.zip(overlap) {
         let until = UnixMillis(cx.at.0.saturating_add(left));
-        state.access.trust.retiring.insert(kid, Retiring { left, until });
+        state.retiring.insert(kid, Retiring { left, until });
     }
     Ok(rotated)
 }
 
 fn count(state: &mut State, cx: Cx, keys: &[Passed]) -> Answer {
     for Passed { kid, left, passed } in keys {
-        let retiring = state.access.trust.retiring.get_mut(kid);
+        let retiring = state.retiring.get_mut(kid);
         let Some(retiring) = retiring.filter(|retiring| retiring.left == *left) else { continue };
         retiring.left = left.saturating_sub(*passed);
         if retiring.left == 0 {
@@ -231,7 +174,7 @@ fn count(state: &mut State, cx: Cx, keys: &[Passed]) -> Answer {
                 // Refuses only keys that are not retired, and none of these is here.
                 let _ = keys::remove(state, cx, broker, kid);
             }
-            state.access.trust.forget_key(kid);
+            state.retiring.remove(kid);
         }
     }
     Ok(Outcome::Done)
@@ -242,10 +185,10 @@ fn note_sealing_keys(state: &mut State, node: NodeId, keys: &[SealingKeyId]) -> 
     if keys.len() > MAX_SEALING_KEYS {
         return Err(Refused::limit(format!("a node has at most {MAX_SEALING_KEYS} keys for stored secrets")));
     }
-    let known = state.access.trust.sealing_keys.iter().filter(|(node, _)| state.nodes.records.contains_key(*node));
+    let known = state.sealing_keys.iter().filter(|(node, _)| state.nodes.records.contains_key(*node));
     let mut known: OrdMap<_, _> = known.map(|(node, keys)| (*node, keys.clone())).collect();
     known.insert(node, keys.into());
-    state.access.trust.sealing_keys = known;
+    state.sealing_keys = known;
     Ok(Outcome::Done)
 }
 
@@ -279,7 +222,8 @@ fn reseal(
         }
     }
     for (broker, since, sealed) in clients {
-        if let Some(auth) = state.access.trust.clients.get_mut(broker).filter(|auth| auth.since == *since)
+        let auth = brokers::in_place(state, *broker).and_then(|broker| broker.settings.client_auth.as_mut());
+        if let Some(auth) = auth.filter(|auth| auth.since == *since)
             && let Some(authority) = &mut Arc::make_mut(auth).authority
             && !authority.sealed_key.is_empty()
         {

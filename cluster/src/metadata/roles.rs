@@ -2,15 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::apply::{Answer, Cx};
+use super::outcome::Refused;
+use super::state::State;
+use super::tokens::{self, ApiToken, Scope};
+use super::{accounts, namespaces};
 use crate::ids::{NamespaceId, TokenId};
-use crate::metadata::apply::{Answer, Cx};
-use crate::metadata::outcome::Refused;
-use crate::metadata::state::State;
-use crate::metadata::tokens::{self, ApiToken, Scope};
-use crate::metadata::{accounts, namespaces};
 
 /// What the holder of an API token may do with what the token covers. Each role may do what the ones before it may.
-/// Append-only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
     /// Looks at everything but secrets.
@@ -37,7 +36,7 @@ impl Role {
 }
 
 /// How much of its scope an API token may use. The default is all of it, as for every token before
-/// [`Level::SIXTH`](crate::level::Level::SIXTH).
+/// [`Level::ACCESS_CONTROL`](crate::level::Level::ACCESS_CONTROL).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenGrant {
     /// What it may do.
@@ -46,46 +45,42 @@ pub struct TokenGrant {
     pub namespace: Option<NamespaceId>,
 }
 
-impl State {
-    /// How much of its scope this API token may use.
-    pub fn grant(&self, token: TokenId) -> TokenGrant {
-        self.access.administration.grants.get(&token).copied().unwrap_or_default()
+impl TokenGrant {
+    /// `None` if it allows everything.
+    pub(super) fn if_limited(self) -> Option<Self> {
+        (self != Self::default()).then_some(self)
     }
 }
 
-pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken, grant: TokenGrant) -> Answer {
-    if let Some(id) = grant.namespace {
+impl State {
+    /// How much of its scope this API token may use.
+    pub fn grant(&self, token: TokenId) -> TokenGrant {
+        self.token(token).and_then(|token| token.grant).unwrap_or_default()
+    }
+}
+
+pub(super) fn create(state: &mut State, cx: Cx, token: ApiToken) -> Answer {
+    if let Some(id) = token.namespace() {
         let namespace = namespaces::existing(state, id)?;
         if token.scope != Scope::Account(namespace.account) {
             return Err(Refused::invalid(format!("namespace {} belongs to another account", namespace.name)));
         }
     }
-    let id = token.id;
-    let created = tokens::create(state, cx, token, grant.namespace)?;
-    set(state, id, grant);
-    Ok(created)
-}
-
-/// Sets how much of its scope a new API token may use.
-pub(in crate::metadata) fn set(state: &mut State, token: TokenId, grant: TokenGrant) {
-    if grant != TokenGrant::default() {
-        state.access.administration.grants.insert(token, grant);
-    }
+    tokens::create(state, cx, token)
 }
 
 /// Removes the API tokens that cover only this namespace.
-pub(in crate::metadata) fn remove_tokens_of(state: &mut State, cx: Cx, namespace: NamespaceId) {
-    let grants = state.access.administration.grants.iter();
-    let covering: Vec<_> = grants.filter(|(_, it)| it.namespace == Some(namespace)).map(|(id, _)| *id).collect();
+pub(super) fn remove_tokens_of(state: &mut State, cx: Cx, namespace: NamespaceId) {
+    let covering: Vec<_> = state.tokens().filter(|it| it.namespace() == Some(namespace)).map(|it| it.id).collect();
     covering.into_iter().for_each(|token| tokens::remove(state, cx, token));
 }
 
 /// Whether what an API token of a backup covers exists here.
-pub(in crate::metadata) fn is_covered(state: &State, token: &ApiToken, grant: TokenGrant) -> bool {
+pub(super) fn is_covered(state: &State, token: &ApiToken) -> bool {
     let account = match token.scope {
         Scope::All => None,
         Scope::Account(account) if accounts::existing(state, account).is_err() => return false,
         Scope::Account(account) => Some(account),
     };
-    grant.namespace.is_none_or(|id| state.namespace(id).is_some_and(|it| Some(it.account) == account))
+    token.namespace().is_none_or(|id| state.namespace(id).is_some_and(|it| Some(it.account) == account))
 }

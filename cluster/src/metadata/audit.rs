@@ -1,9 +1,9 @@
-//! The audit log. Each record says who changed something, from which address, and whether it was refused. The cluster keeps
-//! the last ones; administrators export what they want to keep longer.
+//! The audit log. Each record says who changed something, from which address, and whether it was refused. The cluster
+//! keeps the last ones; administrators export what they want to keep longer.
 //!
-//! Since [`Level::TENTH`], a record counts for its author: what the API token that caused it covers. When a namespace
-//! or account is at its limit, a new record replaces that tenant's oldest record. So one tenant cannot remove the last
-//! [`MAX_AUDIT_RECORDS`] records of everybody else.
+//! Since [`Level::TENANT_SHARES`], a record counts for its author: what the API token that caused it covers. When a
+//! namespace or account is at its limit, a new record replaces that tenant's oldest record. So one tenant cannot remove
+//! the last [`MAX_AUDIT_RECORDS`] records of everybody else.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,26 +12,25 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::administration::Administer;
+use super::apply::{self, Answer, Cx};
+use super::authors::{self, Author, Authors};
+use super::command::CommandBody;
+use super::outcome::{Created, Outcome};
+use super::state::State;
 use crate::clock::UnixMillis;
 use crate::ids::{AccountId, NamespaceId, TokenId};
 use crate::level::Level;
-use crate::metadata::apply::{self, Answer, Cx};
-use crate::metadata::authors::{self, Author, Authors};
-use crate::metadata::command::CommandBody;
-use crate::metadata::maps;
-use crate::metadata::outcome::{Created, Outcome};
-use crate::metadata::state::State;
 
-/// Most records of one namespace. Below [`Level::TENTH`], most records of the cluster.
+/// Most records of one namespace. Below [`Level::TENANT_SHARES`], most records of the cluster.
 pub const MAX_AUDIT_RECORDS: usize = 10_000;
 /// Most records of the cluster. Every node has them in memory.
 const MAX_OF_CLUSTER: usize = (authors::ACCOUNT_TIMES + 1) * MAX_AUDIT_RECORDS;
 /// Longest text in a record, bytes. A longer one is cut, and ends with `...`.
 pub const MAX_AUDIT_TEXT: usize = 512;
 
-/// How somebody reached the cluster. Append-only.
+/// How somebody reached the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Door {
+pub enum AdminProtocol {
     /// The gRPC API, which the command line uses too.
     #[default]
     Grpc,
@@ -41,7 +40,7 @@ pub enum Door {
     Join,
 }
 
-impl Door {
+impl AdminProtocol {
     /// Its name for users.
     pub fn name(self) -> &'static str {
         match self {
@@ -62,12 +61,12 @@ pub struct Origin {
     /// The address from which they connected.
     pub address: Option<IpAddr>,
     /// How they reached the cluster.
-    pub door: Door,
+    pub protocol: AdminProtocol,
 }
 
 /// What somebody does or tries to do. None of its texts is a secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Deed {
+pub struct AuditEvent {
     /// Who it is.
     pub origin: Origin,
     /// The kind of change, such as `create broker`.
@@ -82,7 +81,7 @@ pub struct Deed {
     pub namespace: Option<NamespaceId>,
 }
 
-impl Deed {
+impl AuditEvent {
     /// The same with texts of at most [`MAX_AUDIT_TEXT`] bytes. Callers choose some of them, and a command has a limit.
     #[must_use]
     pub fn cut(mut self) -> Self {
@@ -93,7 +92,7 @@ impl Deed {
     }
 }
 
-/// What came of it. Append-only.
+/// What came of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ended {
     /// It was done.
@@ -128,71 +127,68 @@ pub struct AuditRecord {
     /// When it happened, by the clock of the node that was asked.
     pub at: UnixMillis,
     /// Who did what.
-    pub deed: Deed,
+    pub event: AuditEvent,
     /// What came of it.
     pub ended: Ended,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::metadata) struct AuditLog {
+pub(super) struct AuditLog {
     /// By number.
-    #[serde(deserialize_with = "maps::read")]
     records: OrdMap<u64, Arc<AuditRecord>>,
     /// The number of the newest record; 0 if there never was one.
     newest: u64,
-    /// A snapshot has them at its end.
-    #[serde(skip)]
-    pub(in crate::metadata) authors: Authors,
+    pub(super) authors: Authors,
 }
 
 impl State {
     /// The records of the audit log with a number above `after`, oldest first.
     pub fn audit_after(&self, after: u64) -> impl Iterator<Item = (u64, &Arc<AuditRecord>)> {
-        let records = &self.access.administration.audit.records;
+        let records = &self.audit.records;
         records.range(after.saturating_add(1)..).map(|(number, record)| (*number, record))
     }
 
     /// The number of the newest record; 0 if there never was one.
     pub fn newest_audit(&self) -> u64 {
-        self.access.administration.audit.newest
+        self.audit.newest
     }
 }
 
 impl CommandBody {
     /// Who has asked for this command, if the audit log is to know.
-    pub(in crate::metadata) fn deed(&self) -> Option<&Deed> {
+    pub(super) fn event(&self) -> Option<&AuditEvent> {
         match self {
-            Self::Administer(Administer::Audited { deed, .. } | Administer::Note { deed, .. }) => Some(deed),
+            Self::Administer(Administer::Audited { event, .. } | Administer::Note { event, .. }) => Some(event),
             _ => None,
         }
     }
 }
 
 /// Carries out `change`, and writes down what came of it.
-pub(super) fn carry_out(state: &mut State, cx: Cx, deed: &Deed, change: &CommandBody) -> Answer {
+pub(super) fn carry_out(state: &mut State, cx: Cx, event: &AuditEvent, change: &CommandBody) -> Answer {
     let answer = apply::run(state, cx, change);
-    note(state, cx, deed, Ended::from(&answer));
+    note(state, cx, event, Ended::from(&answer));
     answer
 }
 
 /// Writes down something that is done already, or refused.
-pub(super) fn note(state: &mut State, cx: Cx, deed: &Deed, ended: Ended) {
-    let deed = deed.clone().cut();
+pub(super) fn note(state: &mut State, cx: Cx, event: &AuditEvent, ended: Ended) {
+    let event = event.clone().cut();
     let ended = if let Ended::Refused(why) = ended { Ended::refused(why) } else { ended };
-    let author = authors::of(state, &deed);
-    push(state, state.newest_audit() + 1, AuditRecord { at: cx.at, deed, ended }, author);
+    let author = authors::of(state, &event);
+    push(state, state.newest_audit() + 1, AuditRecord { at: cx.at, event, ended }, author);
 }
 
 /// Adds a record of a backup. Does nothing if the log has this one or a later one.
-pub(in crate::metadata) fn restore(state: &mut State, number: u64, record: &AuditRecord) {
+pub(super) fn restore(state: &mut State, number: u64, record: &AuditRecord) {
     if number > state.newest_audit() {
         push(state, number, record.clone(), None);
     }
 }
 
 fn push(state: &mut State, number: u64, record: AuditRecord, author: Option<Author>) {
-    let most = if state.level < Level::TENTH { MAX_AUDIT_RECORDS } else { MAX_OF_CLUSTER };
-    let log = &mut state.access.administration.audit;
+    let most = if state.level < Level::TENANT_SHARES { MAX_AUDIT_RECORDS } else { MAX_OF_CLUSTER };
+    let log = &mut state.audit;
     log.records.insert(number, Arc::new(record));
     log.newest = number;
     author.into_iter().for_each(|author| log.authors.insert(number, author));
