@@ -24,3 +24,4 @@ mod read_buffer;
 mod replicas;
 pub mod telemetry;
 mod text;
+mod units;

@@ -1,13 +1,6 @@
 //! How long a credential is valid.
 
-/// The lifetime that a caller asks for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lifetime {
-    /// `-1`: a token without `exp`, even if the broker has an expiration.
-    Never,
-    /// This many seconds from now; not 0.
-    Seconds(u64),
-}
+pub use crate::units::Lifetime;
 
 /// How many seconds a credential is valid; `None`: for ever. Of the broker's expiration and the requested lifetime, the
 /// shorter one wins. An explicit "never" beats both (Cloudflare's page "Credential Lifetime and Expiration").

@@ -8,7 +8,6 @@ mod admits;
 mod cache;
 mod certificates;
 mod client_ids;
-mod duration;
 mod expiration;
 mod hubs;
 mod ingest_keys;
@@ -28,7 +27,6 @@ pub use certificates::{
     still_certified,
 };
 pub use client_ids::{derived_client_id, new_client_id};
-pub use duration::BadDuration;
 pub use expiration::{Lifetime, effective_lifetime};
 pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
 pub use ingest_keys::{

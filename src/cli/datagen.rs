@@ -16,9 +16,9 @@ use serde_json::json;
 use super::Failure;
 use super::connect::{read_file, variable};
 use super::explain::explain;
-use super::ingest::duration;
 use super::output::{self, Output};
 use crate::client::{Client, ClientError, Event, Options, ServerUrl, Trust, message};
+use crate::units::duration;
 
 /// How often a request is sent while the answer is 503.
 const TRIES: u32 = 60;

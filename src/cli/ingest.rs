@@ -13,7 +13,6 @@ use rookery_proto::ingest::{Ingest, IngestRequest};
 use serde_json::{Value, json};
 
 use self::settings::Settings;
-pub(super) use self::settings::duration;
 use super::Failure;
 use super::connect::{Api, ApiOptions, request_id};
 use super::output::{self, Output};

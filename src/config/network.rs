@@ -1,16 +1,15 @@
 //! A range of IP addresses.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
+
+use ipnet::IpNet;
 
 /// The IP addresses that begin with the same bits, such as `10.0.0.0/8` or `2001:db8::/32`. An address without `/bits`
 /// is a range of one. An IPv4 range does not contain IPv4-mapped IPv6 addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    first: IpAddr,
-    bits: u8,
-}
+pub struct Network(IpNet);
 
 /// The text is not a [`Network`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,20 +19,7 @@ pub struct BadNetwork;
 impl Network {
     /// Whether `address` is one of its addresses.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.first.is_ipv4() == address.is_ipv4() && masked(address, self.bits) == self.first
-    }
-}
-
-/// `address` with every bit after the first `bits` set to 0.
-fn masked(address: IpAddr, bits: u8) -> IpAddr {
-    match address {
-        IpAddr::V4(v4) => {
-            IpAddr::V4((v4.to_bits() & u32::MAX.checked_shl(32_u32.saturating_sub(bits.into())).unwrap_or(0)).into())
-        }
-        IpAddr::V6(v6) => {
-            let mask = u128::MAX.checked_shl(128_u32.saturating_sub(bits.into())).unwrap_or(0);
-            IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() & mask))
-        }
+        self.0.contains(&address)
     }
 }
 
@@ -42,19 +28,17 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, BadNetwork> {
         let (address, bits) = text.split_once('/').map_or((text, None), |(address, bits)| (address, Some(bits)));
+        // ipnet's own parser would take `010.0.0.0`, which other programs read as octal.
         let address: IpAddr = address.parse().map_err(|_| BadNetwork)?;
-        let most = if address.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(most), |bits| bits.parse().map_err(|_| BadNetwork))?;
-        if bits > most {
-            return Err(BadNetwork);
-        }
-        Ok(Self { first: masked(address, bits), bits })
+        let Some(bits) = bits else { return Ok(Self(address.into())) };
+        let network = bits.parse().ok().and_then(|bits| IpNet::new(address, bits).ok());
+        network.map(|network| Self(network.trunc())).ok_or(BadNetwork)
     }
 }
 
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.first, self.bits)
+        self.0.fmt(f)
     }
 }
 
@@ -78,7 +62,7 @@ mod tests {
             assert!(!parsed.contains(outside.parse().unwrap()), "{network} {outside}");
         }
         assert_eq!("10.1.2.3/8".parse::<Network>().unwrap().to_string(), "10.0.0.0/8");
-        for bad in ["", "10.0.0.0/33", "::/129", "10.0.0.0/", "10.0.0/8", "host/8", "10.0.0.0/-1", "10.0.0.0/256"] {
+        for bad in ["", "10.0.0.0/33", "::/129", "10.0.0.0/", "10.0.0/8", "010.0.0.0/8", "host/8", "10.0.0.0/-1", "10.0.0.0/256"] {
             assert_eq!(bad.parse::<Network>(), Err(BadNetwork), "{bad}");
         }
     }

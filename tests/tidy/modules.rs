@@ -311,7 +311,8 @@ pub const MODULES: &[Module] = &[
     // the broker, drivers
     pure("src/text", &[], &[]),
     pure("src/plain", &[], &[]),
-    driver("src/config", &["clap", "toml", "tracing_subscriber"], &[LIMITS, METADATA, "src/text"]),
+    pure("src/units", &[], &[]),
+    driver("src/config", &["clap", "ipnet", "toml", "tracing_subscriber"], &[LIMITS, METADATA, "src/text"]),
     driver(
         "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
@@ -325,7 +326,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/auth",
         &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
-        &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core"],
+        &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
     ),
     driver(
         "src/client",
@@ -870,6 +871,7 @@ pub const MODULES: &[Module] = &[
             "src/plain",
             "src/telemetry",
             "src/text",
+"src/units",
         ],
     ),
     driver("src/main", &[], &["src/cli"]),

@@ -7,9 +7,9 @@ use clap::Args;
 use rookery_proto::ingest::{ChangeIngestRequest, Destination};
 
 use super::Which;
-use crate::auth::Lifetime;
 use crate::cli::Failure;
 use crate::cli::connect::{read_file, variable};
+use crate::units::{duration, size};
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Settings {
@@ -84,27 +84,4 @@ impl Settings {
                 .map(|flag| flag.clone().unwrap_or_default());
         Ok(Destination { url, endpoint, region, access_key_id, secret_access_key, profile })
     }
-}
-
-/// Reads `500ms`, `60s`, `1m30s`, or seconds such as `0.5`.
-pub(in crate::cli) fn duration(text: &str) -> Result<Duration, String> {
-    let millis = || text.strip_suffix("ms")?.trim().parse().ok().map(Duration::from_millis);
-    let seconds = || Duration::try_from_secs_f64(text.strip_suffix('s').unwrap_or(text).parse().ok()?).ok();
-    let longer =
-        || if let Ok(Lifetime::Seconds(seconds)) = text.parse() { Some(Duration::from_secs(seconds)) } else { None };
-    millis().or_else(seconds).or_else(longer).ok_or_else(|| "write a time such as 500ms, 60s or 5m".to_owned())
-}
-
-/// Reads `512KB`, `8MiB`, or bytes. A KB has 1,024 bytes.
-fn size(text: &str) -> Result<u64, String> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let unit = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(1),
-        "k" | "kb" | "kib" => Some(1 << 10),
-        "m" | "mb" | "mib" => Some(1 << 20),
-        "g" | "gb" | "gib" => Some(1 << 30),
-        _ => None,
-    };
-    let bytes = number.parse::<u64>().ok().zip(unit).map(|(number, unit)| number.saturating_mul(unit));
-    bytes.ok_or_else(|| "write a size such as 512KB or 8MB".to_owned())
 }

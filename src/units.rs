@@ -1,12 +1,20 @@
-//! Durations as people write them: `90s`, `15m`, `1d12h`, `30d`, `1w`, a number of seconds, or `-1` for "never".
+//! PURE. Durations and sizes as people write them.
 
 use std::str::FromStr;
+use std::time::Duration;
 
-use super::expiration::Lifetime;
-
-/// Longest duration, seconds: 100 years. So a sum with a point in time cannot overflow.
-pub(super) const MAX_SECONDS: u64 = 100 * 365 * DAY;
+/// Longest lifetime, seconds: 100 years. So a sum with a point in time cannot overflow.
+pub const MAX_SECONDS: u64 = 100 * 365 * DAY;
 const DAY: u64 = 24 * 3600;
+
+/// A time that a caller asks for: `90s`, `15m`, `1d12h`, `30d`, `1w`, a number of seconds, or `-1`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lifetime {
+    /// `-1`: without an end.
+    Never,
+    /// This many seconds from now; not 0.
+    Seconds(u64),
+}
 
 /// Why a text is not a duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,6 +67,29 @@ impl FromStr for Lifetime {
     }
 }
 
+/// Reads a time that may be 0 or have a fraction: `500ms`, `60s`, `1m30s`, or seconds such as `0.5`.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let millis = || text.strip_suffix("ms")?.trim().parse().ok().map(Duration::from_millis);
+    let seconds = || Duration::try_from_secs_f64(text.strip_suffix('s').unwrap_or(text).parse().ok()?).ok();
+    let longer =
+        || if let Ok(Lifetime::Seconds(seconds)) = text.parse() { Some(Duration::from_secs(seconds)) } else { None };
+    millis().or_else(seconds).or_else(longer).ok_or_else(|| "write a time such as 500ms, 60s or 5m".to_owned())
+}
+
+/// Reads `512KB`, `8MiB`, or bytes. A KB has 1,024 bytes.
+pub fn size(text: &str) -> Result<u64, String> {
+    let (number, unit) = split(text, |letter| letter.is_ascii_digit());
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "k" | "kb" | "kib" => Some(1 << 10),
+        "m" | "mb" | "mib" => Some(1 << 20),
+        "g" | "gb" | "gib" => Some(1 << 30),
+        _ => None,
+    };
+    let bytes = number.parse::<u64>().ok().zip(unit).map(|(number, unit)| number.saturating_mul(unit));
+    bytes.ok_or_else(|| "write a size such as 512KB or 8MB".to_owned())
+}
+
 /// Splits `text` before the first letter for which `belongs` is false.
 fn split(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
     text.split_at(text.find(|letter| !belongs(letter)).unwrap_or(text.len()))
@@ -90,6 +121,17 @@ mod tests {
         assert_eq!(["1d12h", "1h30m", " 1 day 2 hours 3s\n"].map(seconds), [129_600, 5400, 93_603]);
         assert_eq!(written.map(seconds), meant);
         assert_eq!("-1".parse(), Ok(Lifetime::Never));
+    }
+
+    #[test]
+    fn short_times_and_sizes() {
+        let times = ["500ms", "500 ms", "0.5", "0.5s", "0", "60s", "1m30s"].map(|text| duration(text).unwrap());
+        assert_eq!(times.map(|time| time.as_millis()), [500, 500, 500, 500, 0, 60_000, 90_000]);
+        let sizes = ["7", "7b", "512KB", "512 k", "8MiB", "8mb", "1G"].map(|text| size(text).unwrap());
+        assert_eq!(sizes, [7, 7, 512 << 10, 512 << 10, 8 << 20, 8 << 20, 1 << 30]);
+        for bad in ["", "-1", "1.5m", "1e400", "1tb"] {
+            assert!(duration(bad).is_err() && size(bad).is_err(), "{bad}");
+        }
     }
 
     #[test]
