@@ -16,7 +16,6 @@ mod jwt;
 mod keys;
 mod logins;
 mod passwords;
-mod provider;
 mod revoking;
 mod sealing;
 mod tokens;

@@ -2,10 +2,9 @@
 
 use std::io;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Clock as _, SystemClock, UnixMillis};
+use rookery_jwt::Token;
 use serde_json::Value;
 
 use super::Failure;
@@ -113,12 +112,14 @@ fn wrong_token(reason: ReasonCode, options: &Options, now: UnixMillis) -> Option
 }
 
 fn claims(options: &Options) -> Option<Value> {
-    let claims = options.password.as_ref()?.split('.').nth(1)?;
-    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(claims).ok()?).ok()
+    Token::split(options.password.as_ref()?).ok()?.claims.json().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
     use super::*;
 
     fn options(client: &str, claims: &str) -> Options {

@@ -83,6 +83,7 @@ fn crate_root(name: &str) -> Option<&'static str> {
         "rookery_webpubsub" => "webpubsub/src",
         "rookery_cluster" => "cluster/src",
         "rookery_ingest" => "ingest/src",
+        "rookery_jwt" => "jwt/src",
         "rookery_raft" => "cluster/raft/src",
         "rookery_proto" => "proto/src",
         "rookery_jepsen" => "jepsen/src",
@@ -272,6 +273,17 @@ fn files_are_short() {
         }
     }
     report("a file above the limit must be split, so that each part has one job", &broken);
+}
+
+#[test]
+fn the_container_image_is_built_from_every_crate() {
+    let recipe = fs::read_to_string(root().join("Containerfile")).expect("it is readable");
+    let copied: Vec<&str> = recipe.lines().filter_map(|line| line.strip_prefix("COPY ")?.split(' ').next()).collect();
+    let missing = |file: &File| {
+        !file.path.starts_with("tests/") && !copied.iter().any(|path| Path::new(&file.path).starts_with(path))
+    };
+    let broken: Vec<String> = files(&["Cargo.toml"]).into_iter().filter(missing).map(|file| file.path).collect();
+    report("the Containerfile must copy each crate of the workspace", &broken);
 }
 
 #[test]

@@ -111,6 +111,7 @@ const VIEW: &str = "broker/src/core/view";
 const THREADS: &str = "cluster/src/threads";
 const TOPICS: &str = "cluster/src/topics";
 const CODEC: &str = "broker/src/mqtt/codec";
+const JWT: &str = "jwt/src";
 const WEBPUBSUB: &str = "webpubsub/src";
 
 const fn pure(path: &'static str, crates: &'static [&'static str], uses: &'static [&'static str]) -> Module {
@@ -325,8 +326,8 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/auth",
-        &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
-        &[CLOCK, IDS, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
+        &["base64", "ed25519_dalek", "parking_lot", "ring", "serde_json", "ulid"],
+        &[CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
     ),
     driver(
         "src/client",
@@ -422,7 +423,8 @@ pub const MODULES: &[Module] = &[
         &[BACKOFF, CLOCK, DISK, IDS, INGEST, INGEST_STORE, METADATA, NAMES, PROTO, QUOTA, RNG, THREADS],
     ),
     // Azure Web PubSub.
-    pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[]),
+    pure(JWT, &["base64", "serde_json"], &[]),
+    pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[JWT]),
     pure("src/features/hubs/properties", &["serde_json"], &[CODEC, WEBPUBSUB]),
     // Of tungstenite and `outbound`, it uses only the types of frames and of answers.
     pure(
@@ -857,7 +859,8 @@ pub const MODULES: &[Module] = &[
             DISK,
             IDS,
             INGEST,
-            PKI,
+            JWT,
+PKI,
             PROTO,
             RNG,
             "src/api",

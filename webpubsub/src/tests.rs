@@ -66,6 +66,7 @@ fn a_token_is_valid_for_one_key_one_place_and_its_time() {
     for (host, path) in [("other", path), ("host", "/client/hubs/other"), ("host", "/api/hubs/chat/:send")] {
         assert_eq!(signed.verify(&key, 1000, host, path), Err(BadToken::Audience));
     }
+    assert!(Signed::parse(&format!("{text}=")).unwrap().verify(&key, 1000, "host", path).is_ok(), "with padding");
     // The header says {"alg":"none"}.
     assert!(Signed::parse(&format!("eyJhbGciOiJub25lIn0.{}", text.split_once('.').unwrap().1)).is_err());
 }

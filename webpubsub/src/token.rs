@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
+use rookery_jwt::{Part, Token};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -54,9 +55,7 @@ pub enum BadToken {
 
 /// A token whose signature is not checked yet.
 pub struct Signed<'a> {
-    /// The header and the claims.
-    message: &'a str,
-    claims: &'a str,
+    token: Token<'a>,
     signature: Vec<u8>,
 }
 
@@ -65,11 +64,11 @@ impl<'a> Signed<'a> {
     ///
     /// # Errors
     /// It is none, or has another algorithm.
-    pub fn parse(token: &'a str) -> Result<Self, BadToken> {
+    pub fn parse(text: &'a str) -> Result<Self, BadToken> {
         let parse = || {
-            let (message, signature) = token.rsplit_once('.').filter(|_| token.len() <= MAX_TOKEN_BYTES)?;
-            let (header, claims) = message.split_once('.')?;
-            (algorithm(header)? == "HS256").then_some(Self { message, claims, signature: decode(signature)? })
+            let token = Token::split(text).ok().filter(|_| text.len() <= MAX_TOKEN_BYTES)?;
+            let signature = token.signature.unpadded().bytes().ok()?;
+            (algorithm(token.header)? == "HS256").then_some(Self { token, signature })
         };
         parse().ok_or(BadToken::Malformed)
     }
@@ -80,9 +79,8 @@ impl<'a> Signed<'a> {
     /// # Errors
     /// [`BadToken::Signature`] for another key, whatever else is wrong.
     pub fn verify(&self, key: &Key, now: u64, host: &str, path: &str) -> Result<Claims, BadToken> {
-        hmac::verify(&key.0, self.message.as_bytes(), &self.signature).map_err(|_| BadToken::Signature)?;
-        let claims = decode(self.claims).and_then(|text| serde_json::from_slice(&text).ok());
-        let claims = Claims(claims.ok_or(BadToken::Malformed)?);
+        hmac::verify(&key.0, self.token.signed.as_bytes(), &self.signature).map_err(|_| BadToken::Signature)?;
+        let claims = Claims(self.token.claims.unpadded().json().map_err(|_| BadToken::Malformed)?);
         let (time, now) = (|name| claims.0.get(name).and_then(Value::as_f64), now as f64);
         if time("exp").ok_or(BadToken::NoExpiry)? + SKEW <= now {
             return Err(BadToken::Expired);
@@ -95,23 +93,19 @@ impl<'a> Signed<'a> {
     }
 }
 
-fn decode(text: &str) -> Option<Vec<u8>> {
-    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
-}
-
 /// What the first part of a token names.
-fn algorithm(header: &str) -> Option<String> {
+fn algorithm(header: Part<'_>) -> Option<String> {
     #[derive(Deserialize)]
     struct Header {
         alg: String,
     }
-    serde_json::from_slice::<Header>(&decode(header)?).ok().map(|header| header.alg)
+    header.unpadded().json::<Header>().ok().map(|header| header.alg)
 }
 
 /// Whether the signature of this connection ID would complete a token. `ce-signature` shows that signature, so no client
 /// may choose such an ID.
 pub fn is_unsigned_token(id: &str) -> bool {
-    id.contains('\0') || id.split_once('.').is_some_and(|(header, _)| algorithm(header).is_some())
+    id.contains('\0') || id.split_once('.').is_some_and(|(header, _)| algorithm(Part(header)).is_some())
 }
 
 fn is_for(audience: &str, host: &str, path: &str) -> bool {
@@ -178,9 +172,7 @@ pub fn issue(key: &Key, audience: &str, identity: &Identity, now: u64, minutes: 
             claims[name] = all.as_slice().into();
         }
     }
-    let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","typ":"JWT"}"#);
-    let message = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
-    format!("{message}.{}", URL_SAFE_NO_PAD.encode(key.sign(&message)))
+    rookery_jwt::write(&json!({"alg": "HS256", "typ": "JWT"}), &claims, |signed| key.sign(signed))
 }
 
 /// What the service SDKs are configured with.
@@ -200,5 +192,5 @@ pub fn recovery_token(key: &Key, connection: &str) -> String {
 
 /// Whether `key` has made this token for the connection.
 pub fn is_recovery_token(key: &Key, connection: &str, token: &str) -> bool {
-    decode(token).is_some_and(|tag| hmac::verify(&key.0, recovery(connection).as_bytes(), &tag).is_ok())
+    Part(token).unpadded().bytes().is_ok_and(|tag| hmac::verify(&key.0, recovery(connection).as_bytes(), &tag).is_ok())
 }

@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{LoginFrom, LoginKey, State, TokenRules};
+use rookery_jwt::Token;
 use serde_json::{Map, Value};
 
 use super::keys::{has_name, verifies};
 use super::{LoginRequest, client_id, rights, time};
 use crate::auth::admits::{Denied, Verified};
-use crate::auth::jwt::sha256;
+use crate::auth::jwt::{CRITICAL, sha256};
 use crate::auth::revoking::id_of;
 
 /// How far the issuer's clock may be ahead, milliseconds.
@@ -75,24 +74,17 @@ pub(in crate::auth) fn id_of_token(state: &State, broker: BrokerId, token: &str)
 /// what the issuer signed, without the signature: whoever has an ES256 token can make a second valid signature for it.
 fn id(broker: BrokerId, token: &str, issued: Option<UnixMillis>) -> String {
     let issued = UnixMillis(issued.unwrap_or_default().0.min(MAX_ID_TIME));
-    let signed = token.rsplit_once('.').map_or(token, |(signed, _)| signed);
+    let signed = Token::split(token).map_or(token, |token| token.signed);
     let hash = sha256(signed.as_bytes());
     id_of(broker, issued, hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
 }
 
 /// The key that signed the token, and the token's claims.
 fn check_signature<'a>(rules: &'a TokenRules, token: &str) -> Result<(&'a LoginKey, Map<String, Value>), Denied> {
-    let malformed = |why: &str| Denied::Malformed(why.to_owned());
-    let (message, signature) = token.rsplit_once('.').ok_or_else(|| malformed("it is not a JSON Web Token"))?;
-    let (header, claims) = message.split_once('.').ok_or_else(|| malformed("it is not a JSON Web Token"))?;
-    let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| malformed("a part is not base64url"));
-    let object = |part: &str| {
-        serde_json::from_slice::<Map<String, Value>>(&decode(part)?)
-            .map_err(|_| malformed("a part is not a JSON object"))
-    };
-    let header = object(header)?;
+    let token = Token::split(token)?;
+    let header: Map<String, Value> = token.header.json()?;
     if header.contains_key("crit") {
-        return Err(malformed("its header has `crit`, which is not supported"));
+        return Err(Denied::Malformed(CRITICAL.into()));
     }
     let text = |name: &str| header.get(name).and_then(Value::as_str);
     // The key decides the algorithm. The token can only name the same one.
@@ -104,7 +96,7 @@ fn check_signature<'a>(rules: &'a TokenRules, token: &str) -> Result<(&'a LoginK
     // The issuer may have new keys, even under the IDs of old ones.
     let denied =
         if rules.url.is_some() || fitting.peek().is_none() { Denied::UnknownLoginKey } else { Denied::BadSignature };
-    let signature = decode(signature)?;
-    let key = fitting.find(|key| verifies(key, message.as_bytes(), &signature)).ok_or(denied)?;
-    Ok((key, object(claims)?))
+    let signature = token.signature.bytes()?;
+    let key = fitting.find(|key| verifies(key, token.signed.as_bytes(), &signature)).ok_or(denied)?;
+    Ok((key, token.claims.json()?))
 }

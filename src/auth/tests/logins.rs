@@ -343,3 +343,14 @@ fn a_token_without_a_key_id_is_tried_with_few_keys() {
         assert!(world.check_token("", &named).is_ok());
     }
 }
+
+#[test]
+fn members_of_a_header_that_do_not_matter_may_have_any_form() {
+    let (mut world, issuer) = (World::new(), Issuer::new());
+    world.set_login(LoginFrom::Tokens(rules(&issuer.set())));
+    for header in [json!({"alg": "EdDSA", "kid": 7}), json!({"alg": "ES256", "typ": 1, "jwk": "", "x5c": "a"})] {
+        assert!(world.check_token("", &issuer.sign(header.clone(), &claims())).is_ok(), "{header}");
+    }
+    let padded = format!("{}==", issuer.sign(json!({"alg": "EdDSA"}), &claims()));
+    assert_eq!(world.check_token("", &padded), Err(Denied::Malformed("a part is not base64url".into())));
+}
