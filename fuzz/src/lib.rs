@@ -11,6 +11,7 @@ pub mod mutate;
 pub mod rng;
 pub mod run;
 pub mod targets;
+mod words;
 
 /// Longest input, bytes. What targets allocate for it is a small multiple of that.
 pub const MAX_INPUT: usize = 64 << 10;

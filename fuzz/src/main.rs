@@ -7,8 +7,8 @@ use std::time::Duration;
 use clap::Parser;
 use rookery_cluster::clock::{Clock, Moment, SystemClock};
 use rookery_fuzz::corpus;
-use rookery_fuzz::run::{Failure, check, mutations};
-use rookery_fuzz::targets::{TARGETS, Target};
+use rookery_fuzz::run::{Failure, Passed, check, mutations};
+use rookery_fuzz::targets::{Run, TARGETS, Target};
 
 /// Inputs between two checks of the clock.
 const BATCH: usize = 500;
@@ -95,10 +95,10 @@ fn fuzz(target: &'static Target, mut seed: u64, limit: Limit) -> bool {
             return fails(target, &failure, None);
         }
     }
-    let (began, mut count, mut slowest, mut memory) = (SystemClock.now(), 0, Duration::ZERO, Memory::default());
+    let (began, mut count, mut passed, mut memory) = (SystemClock.now(), 0, Passed::default(), Memory::default());
     while !limit.reached(began, count) {
         match mutations(target, &inputs, seed, BATCH, before) {
-            Ok(took) => slowest = slowest.max(took),
+            Ok(more) => passed.add(more),
             Err(failure) => return fails(target, &failure, Some(seed)),
         }
         *lock(&current) = None;
@@ -109,7 +109,9 @@ fn fuzz(target: &'static Target, mut seed: u64, limit: Limit) -> bool {
         }
     }
     let took = SystemClock.now().since(began);
-    println!("{}: {count} inputs in {took:.0?}, the slowest {slowest:.0?}, {memory}", target.name);
+    let accepted =
+        if let Run::Parser(_) = target.run { format!(", {} accepted", passed.accepted) } else { String::new() };
+    println!("{}: {count} inputs in {took:.0?}{accepted}, the slowest {:.0?}, {memory}", target.name, passed.slowest);
     true
 }
 

@@ -1,7 +1,7 @@
 //! Makes new inputs from known ones.
 
-use crate::MAX_INPUT;
 use crate::rng::Rng;
+use crate::{MAX_INPUT, words};
 
 /// Numbers at which arithmetic and lengths often go wrong.
 const EDGES: [u64; 12] =
@@ -16,6 +16,13 @@ const MAX_PIECE: usize = 64;
 /// Makes an input from one or two inputs of `corpus`. It has at most [`MAX_INPUT`] bytes.
 pub fn mutated(corpus: &[Vec<u8>], rng: &mut Rng) -> Vec<u8> {
     let mut input = pick(corpus, rng).to_vec();
+    if words::is_text(&input) && rng.below(3) > 0 {
+        for _ in 0..=rng.below(3) {
+            words::change(&mut input, pick(corpus, rng), rng);
+            input.truncate(MAX_INPUT);
+        }
+        return input;
+    }
     if rng.below(6) == 0 {
         input = splice(&input, pick(corpus, rng), rng);
     }

@@ -7,7 +7,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::mutate::mutated;
 use crate::rng::Rng;
-use crate::targets::Target;
+use crate::targets::{Run, Target};
 
 /// Most CPU time that one input may take. Other processes do not count.
 pub const TIME: Duration = Duration::from_secs(1);
@@ -21,25 +21,44 @@ pub struct Failure {
     pub why: String,
 }
 
-/// Runs `target` with `input`. Returns the CPU time that it took.
+/// What became of inputs that caused no error.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Passed {
+    /// The CPU time of the slowest.
+    pub slowest: Duration,
+    /// How many of them a [`Run::Parser`] accepted.
+    pub accepted: usize,
+}
+
+impl Passed {
+    /// Adds further inputs.
+    pub fn add(&mut self, more: Self) {
+        (self.slowest, self.accepted) = (self.slowest.max(more.slowest), self.accepted + more.accepted);
+    }
+}
+
+/// Runs `target` with `input`.
 ///
 /// # Errors
 /// The target returned an error, panicked, or took longer than [`TIME`].
-pub fn check(target: &Target, input: &[u8]) -> Result<Duration, Failure> {
+pub fn check(target: &Target, input: &[u8]) -> Result<Passed, Failure> {
     let failure = |why: String| Failure { input: input.to_vec(), why };
     let before = busy();
-    let result = catch_unwind(AssertUnwindSafe(|| (target.run)(input)));
+    let result = catch_unwind(AssertUnwindSafe(|| match target.run {
+        Run::Plain(run) => run(input).map(|()| false),
+        Run::Parser(run) => run(input),
+    }));
     let took = busy().saturating_sub(before);
     match result {
         Err(panic) => Err(failure(format!("panicked: {}", text_of(&*panic)))),
         Ok(Err(why)) => Err(failure(why)),
-        Ok(Ok(())) if took > TIME => Err(failure(format!("took {took:?} of CPU time"))),
-        Ok(Ok(())) => Ok(took),
+        Ok(Ok(_)) if took > TIME => Err(failure(format!("took {took:?} of CPU time"))),
+        Ok(Ok(accepted)) => Ok(Passed { slowest: took, accepted: accepted.into() }),
     }
 }
 
-/// Runs `target` with `count` inputs, which `seed` makes from `corpus`. Calls `before` with each input first. Returns
-/// the CPU time of the slowest input.
+/// Runs `target` with `count` inputs, which `seed` makes from `corpus`. Calls `before` with each input first. An
+/// input of the corpus does not count as accepted.
 ///
 /// # Errors
 /// The first error.
@@ -49,14 +68,15 @@ pub fn mutations(
     seed: u64,
     count: usize,
     mut before: impl FnMut(&[u8]),
-) -> Result<Duration, Failure> {
-    let (mut rng, mut slowest) = (Rng::new(seed), Duration::ZERO);
+) -> Result<Passed, Failure> {
+    let (mut rng, mut passed) = (Rng::new(seed), Passed::default());
     for _ in 0..count {
         let input = mutated(corpus, &mut rng);
         before(&input);
-        slowest = slowest.max(check(target, &input)?);
+        let one = check(target, &input)?;
+        passed.add(Passed { accepted: if corpus.contains(&input) { 0 } else { one.accepted }, ..one });
     }
-    Ok(slowest)
+    Ok(passed)
 }
 
 /// The CPU time of this thread so far.
@@ -81,7 +101,7 @@ mod tests {
 
     #[test]
     fn panics_and_complaints_are_failures() {
-        let target = Target { name: "sensitive", run: sensitive, seeds: Vec::new };
+        let target = Target { name: "sensitive", run: Run::Plain(sensitive), seeds: Vec::new };
         assert!(check(&target, &[1]).is_ok());
         assert_eq!(check(&target, &[7, 1]).unwrap_err().why, "panicked: seven");
         assert_eq!(check(&target, &[8]).unwrap_err().why, "eight");

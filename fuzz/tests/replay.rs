@@ -2,10 +2,12 @@
 
 use rookery_fuzz::corpus::{load, to_hex};
 use rookery_fuzz::run::{Failure, check, mutations};
-use rookery_fuzz::targets::{TARGETS, Target};
+use rookery_fuzz::targets::{Run, TARGETS, Target};
 
 /// New inputs for each target.
 const INPUTS: usize = 2000;
+/// Of these, a parser must accept so many. With fewer, its target would test little more than its first check.
+const ACCEPTED: usize = INPUTS / 50;
 /// The seed of the new inputs.
 const SEED: u64 = 1;
 
@@ -30,8 +32,12 @@ fn new_inputs_are_read_without_harm() {
     let mut wrong = Vec::new();
     for target in TARGETS {
         let inputs: Vec<_> = load(target).expect("the corpus is readable").into_iter().map(|kept| kept.1).collect();
-        if let Err(failure) = mutations(target, &inputs, SEED, INPUTS, |_| {}) {
-            wrong.push(explained(target, &format!("seed {SEED}"), &failure));
+        match mutations(target, &inputs, SEED, INPUTS, |_| {}) {
+            Err(failure) => wrong.push(explained(target, &format!("seed {SEED}"), &failure)),
+            Ok(passed) if matches!(target.run, Run::Parser(_)) && passed.accepted < ACCEPTED => {
+                wrong.push(format!("{}: only {} of {INPUTS} inputs were accepted", target.name, passed.accepted));
+            }
+            Ok(_) => {}
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n\n"));

@@ -223,7 +223,8 @@ fn check_signature(state: &State, token: &str) -> Result<Signed, Denied> {
         return malformed("its algorithm is not EdDSA");
     }
     let signature = Signature::from_slice(&token.signature.bytes()?).map_err(|_| Denied::BadSignature)?;
-    let verified = VerifyingKey::from_bytes(&key.public).and_then(|key| key.verify(token.signed.as_bytes(), &signature));
+    let verified =
+        VerifyingKey::from_bytes(&key.public).and_then(|key| key.verify(token.signed.as_bytes(), &signature));
     verified.map_err(|_| Denied::BadSignature)?;
     match token.claims.json() {
         Err(Malformed::Json(why)) => Err(Denied::BadClaims(why.to_string())),

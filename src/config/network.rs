@@ -62,7 +62,17 @@ mod tests {
             assert!(!parsed.contains(outside.parse().unwrap()), "{network} {outside}");
         }
         assert_eq!("10.1.2.3/8".parse::<Network>().unwrap().to_string(), "10.0.0.0/8");
-        for bad in ["", "10.0.0.0/33", "::/129", "10.0.0.0/", "10.0.0/8", "010.0.0.0/8", "host/8", "10.0.0.0/-1", "10.0.0.0/256"] {
+        for bad in [
+            "",
+            "10.0.0.0/33",
+            "::/129",
+            "10.0.0.0/",
+            "10.0.0/8",
+            "010.0.0.0/8",
+            "host/8",
+            "10.0.0.0/-1",
+            "10.0.0.0/256",
+        ] {
             assert_eq!(bad.parse::<Network>(), Err(BadNetwork), "{bad}");
         }
     }

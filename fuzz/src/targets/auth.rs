@@ -8,7 +8,7 @@ use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId
 use rookery_cluster::metadata::{BrokerSettings, Command, CommandBody, Name, Outcome, State, apply};
 use rookery_cluster::topics::{Acl, ParsedFilter, validate_filter, validate_topic};
 
-use super::{ensure, parts};
+use super::{ensure, parts, texts};
 
 const NOW: UnixMillis = UnixMillis(1_654_041_700_123);
 const BROKER: BrokerId = BrokerId(1);
@@ -37,14 +37,13 @@ pub fn acl(input: &[u8]) -> Result<(), String> {
 
 /// Permissions of every kind.
 pub fn acl_seeds() -> Vec<Vec<u8>> {
-    let join = |texts: &[&str]| texts.iter().map(|text| text.as_bytes()).collect::<Vec<_>>().join(&0xff);
-    vec![
-        join(&["me", "#", "a/+", "$x/#"]),
-        join(&["me", "a/${clientid}/#", "a/b", "$SYS/#", "$SYSx/y"]),
-        join(&["a/b", "${clientid}"]),
-        join(&["", "${clientid}", "${other}"]),
-        join(&["me", "$share/g/a"]),
-    ]
+    texts(&[
+        &["me", "#", "a/+", "$x/#"],
+        &["me", "a/${clientid}/#", "a/b", "$SYS/#", "$SYSx/y"],
+        &["a/b", "${clientid}"],
+        &["", "${clientid}", "${other}"],
+        &["me", "$share/g/a"],
+    ])
 }
 
 /// The text of a token. Only issued tokens may be accepted.

@@ -28,6 +28,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+pub use self::batch::{Decision, body, decisions};
 pub use self::stats::{HookStats, Outcome};
 use crate::auth::Sealer;
 use crate::outbound::{Outbound, OutboundError, Request, Response};
