@@ -162,7 +162,7 @@ pub fn page(statements: &[Statement], cases: &[Case], remarks: &Remarks) -> Stri
         let _ = write!(
             out,
             "\n## {title}\n\n{} statements: {} pass, {} not yet, {} not observable, {} bind clients only.\n\n\
-             | statement | requirement | tests | result |\n| --- | --- | --- | --- |\n",
+             | statement | requirement | tests that pass |\n| --- | --- | --- |\n",
             rows.len(),
             count("passes"),
             count("not yet"),
@@ -172,7 +172,9 @@ pub fn page(statements: &[Statement], cases: &[Case], remarks: &Remarks) -> Stri
         for (statement, tests, result) in rows {
             let names: Vec<String> = tests.iter().map(|case| format!("`{}`", case.name)).collect();
             let requirement = statement.requirement.replace('|', "\\|").replace('#', "\\#");
-            let _ = writeln!(out, "| {} | {requirement} | {} | {result} |", statement.id, names.join(", "));
+            let remark = result.strip_prefix("passes").map_or_else(|| format!(" {result}"), str::to_owned);
+            let tests = names.join(", ") + &remark;
+            let _ = writeln!(out, "| {} | {requirement} | {} |", statement.id, tests.trim());
         }
     }
     out
