@@ -72,6 +72,9 @@ pub(super) fn explain(error: ClientError, options: &Options) -> Failure {
         ClientError::Disconnected { reason: ReasonCode::NOT_AUTHORIZED, .. } => {
             Failure::refused(error).hint("the token does not allow this topic, has expired, or was revoked")
         }
+        ClientError::Failed { reason: ReasonCode::NOT_AUTHORIZED, what: "publish" } => {
+            Failure::refused(error).hint("the token does not allow this topic, or the broker's hook dropped the message")
+        }
         ClientError::Failed { reason: ReasonCode::NOT_AUTHORIZED, .. } => {
             Failure::refused(error).hint("the token does not allow this topic")
         }
@@ -131,6 +134,13 @@ mod tests {
 
     fn refused(reason: ReasonCode, options: &Options) -> String {
         explain(ClientError::Refused { reason, text: Some("not admitted".into()) }, options).to_string()
+    }
+
+    #[test]
+    fn only_a_refused_publish_may_be_the_hooks_doing() {
+        let failed = |what| ClientError::Failed { what, reason: ReasonCode::NOT_AUTHORIZED };
+        let names_hook = |what| explain(failed(what), &options("", "")).to_string().contains("hook");
+        assert_eq!(["publish", "subscribe"].map(names_hook), [true, false]);
     }
 
     #[test]
