@@ -330,8 +330,8 @@ pub struct SessionGrant {
 /// A subscription of a session: the filter as the client sent it, and its options, encoded by the broker.
 pub type Subscription = (Arc<str>, u64);
 
-/// Whether a session with these subscription options ends when its queue and in-flight messages are lost. That is so if
-/// one is at QoS 2, because nobody knows which packet identifiers the client has in use, or if there are none, because
+/// Whether a session with these subscription options ends when its queue and in-flight messages are lost. With a QoS 2
+/// subscription it ends, because the client's packet identifiers are unknown. Without any subscription it ends, because
 /// nothing would be left. The lowest two bits of the options are the QoS.
 pub fn ends_with_its_state(options: impl Iterator<Item = u64>) -> bool {
     let (mut options, mut any) = (options, false);

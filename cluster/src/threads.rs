@@ -1,4 +1,4 @@
-//! Threads besides those of the control plane, so that the control plane never waits for their work (R18).
+//! Thread pools for work that the control plane must never wait for (R18).
 
 use std::io;
 use std::ops::Deref;
@@ -7,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A runtime whose threads start when it is first used. Its tasks end when this is dropped, which may happen on a
-/// thread of another runtime.
+/// A runtime whose threads start when it is first used. Dropping it ends the tasks, and is allowed inside another
+/// runtime.
 pub struct Threads(LazyHandle);
 
 /// A handle of [`Threads`]. Its first use starts them.
@@ -83,7 +83,7 @@ impl Deref for LazyHandle {
             pool.start().unwrap_or_else(|error| {
                 tracing::error!(
                     threads = pool.name, %error,
-                    "cannot start threads, so others do their work, which may delay the cluster; restart this node"
+                    "cannot start threads; running threads take over, which may delay the cluster; restart this node"
                 );
                 pool.fallback.clone().unwrap_or_else(Handle::current)
             })

@@ -30,8 +30,8 @@ impl Signed {
     }
 }
 
-/// Two generations of tokens. When the young one is full, it becomes the old one, and the previous old one is dropped.
-/// A token that is looked up moves to the young one, so tokens in use stay.
+/// Two generations of tokens. A full young generation replaces the old generation. A token that is looked up moves to
+/// the young one, so tokens in use stay.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
     young: Generation,

@@ -183,7 +183,7 @@ impl Verifier {
     }
 }
 
-/// Checks everything that can change about a token, or that depends on when and where it is used.
+/// Checks the broker, the time, the key and revocations, which differ from one use of a token to the next.
 fn still_good(signed: &Signed, state: &State, expected: Option<BrokerId>, now: UnixMillis) -> Result<Verified, Denied> {
     let verified = &signed.verified;
     if expected.is_some_and(|expected| expected != verified.broker) {

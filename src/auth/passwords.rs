@@ -57,7 +57,7 @@ impl Seed {
     pub(super) fn letters(&self, n: usize, length: usize) -> String {
         let block = |at: u64| hmac::sign(&self.0, &[(n as u64).to_be_bytes(), at.to_be_bytes()].concat());
         let bytes = (0..).flat_map(|at| block(at).as_ref().to_vec());
-        // Leaves out the byte for which there is no letter, so that all letters are equally frequent.
+        // There are 31 letters for 32 values. Skipping the last value keeps all letters equally likely.
         let letters = bytes.filter_map(|byte| LETTERS.get(usize::from(byte & 31)));
         letters.take(length).map(|letter| char::from(*letter)).collect()
     }

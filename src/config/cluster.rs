@@ -47,7 +47,7 @@ impl ClusterConfig {
     }
 }
 
-/// The address at which others reach a socket of this machine that listens on the wildcard address `any`.
+/// This machine's address for peers, when a socket listens on the wildcard address `any`.
 pub fn outward(any: IpAddr, routed: impl Fn(IpAddr) -> Option<IpAddr>) -> IpAddr {
     let v4 = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
     match any {

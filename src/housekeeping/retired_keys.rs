@@ -1,8 +1,8 @@
 //! Removes retired signing keys when their time is over.
 //!
-//! A wall clock that is wrong must not end credentials too early. So each node measures on its monotonic clock how long it
-//! has known the time that a key has left, and the leader of the metadata has that subtracted. What nobody measured, such
-//! as the time while no node ran, does not count: then the key stays longer.
+//! A wall clock that is wrong must not end credentials too early. So the metadata stores a key's remaining time. Each
+//! node measures elapsed time on its monotonic clock, and the metadata leader subtracts its measurement. Time in which
+//! no node ran does not count, so the key then stays longer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

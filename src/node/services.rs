@@ -36,8 +36,8 @@ use crate::features::Features;
 use crate::local::Local;
 use crate::metrics::sys_topics::NodeFigures;
 
-/// SUBSCRIBEs that may count subscribers on other nodes at one time. All of them wait for a dead node, so this also
-/// bounds the open calls to it (R18).
+/// SUBSCRIBEs that may count subscribers on other nodes at one time. Each waits for a dead peer, so the limit also
+/// bounds the open calls to that peer (R18).
 const COUNTS_AT_ONCE: usize = 64;
 
 /// The rest of the node, as its workers see it.

@@ -1,4 +1,4 @@
-//! A node among the other nodes: what it tells them about itself, and whether and how quickly it reaches them.
+//! Tells the peers about this node, and watches the links to them: reachability and round trips.
 
 pub mod card;
 pub mod datagrams;

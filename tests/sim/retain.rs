@@ -1,4 +1,4 @@
-//! Clients that publish retained messages, and those that come at the end to see what is left.
+//! Publishers of retained messages, and subscribers that read the remaining messages at the end.
 
 use rookery_broker::mqtt::codec::{MessageProperties, Packet, Publish, QoS, Version};
 

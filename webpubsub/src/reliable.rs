@@ -1,4 +1,4 @@
-//! What a JSON connection remembers, so that nothing is lost or done twice when its socket breaks.
+//! A JSON connection's record of messages and requests, which prevents loss and repetition after a broken socket.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_millis(50);
 pub enum Rehomed {
     /// It is the home now. The epoch is later than that of every earlier claim.
     Here(Epoch),
-    /// The session has another home. `None`: it has no home now, and its last one is not the one in the offer.
+    /// The session has another home. `None`: the session has no home, and the offer names the wrong former home.
     Elsewhere(Option<Home>),
     /// A connection serves the session, or it has ended.
     NotKept,

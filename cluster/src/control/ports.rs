@@ -171,8 +171,8 @@ pub enum SessionReply {
 pub trait KeptSessions: Send + Sync + 'static {
     /// Passes the request to `worker`. `None` if the worker cannot answer now.
     fn asked(&self, worker: WorkerId, asked: SessionAsked) -> BoxFuture<'_, Option<SessionReply>>;
-    /// Another node offers sessions. Gives for each whether a worker of this node is now its home, and fetches what it
-    /// lacks.
+    /// Another node offers sessions. Returns, for each session, whether a local worker has become the home and fetches
+    /// the missing state.
     fn offered(&self, offers: Vec<SessionOffer>) -> BoxFuture<'_, Vec<bool>> {
         Box::pin(async move { vec![false; offers.len()] })
     }

@@ -1,5 +1,5 @@
 //! PURE. Subscription interest: the filters that have subscribers on this node's workers and on each live peer, and the
-//! barrier that a SUBACK waits for (P8, R11). Each node has a [`Exchange`], which takes [`Input`]s and returns
+//! barrier that a SUBACK waits for (P8, R11). Each node has an [`Exchange`], which takes [`Input`]s and returns
 //! [`Output`]s. The forwarding driver performs them.
 //!
 //! Interest travels in two numbered streams:

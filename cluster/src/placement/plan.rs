@@ -87,11 +87,11 @@ fn odd(n: usize) -> usize {
     n.saturating_sub(1) / 2 * 2 + n.min(1)
 }
 
-/// The members that a group's leader should change the group to, if they differ from `now`. The voters stay as they are
-/// while a new one is not live, because it could not catch up.
+/// A group's planned members, if they differ from `now`. The voters do not change while a new voter is not live,
+/// because that node could not catch up.
 ///
-/// `nodes` are all nodes of the cluster. Those that do not vote in the metadata group are its learners, also before
-/// they have registered: a node registers only once it has the metadata.
+/// `nodes` are all nodes of the cluster. In the metadata group, every non-voter is a learner, even an unregistered
+/// node: a node needs the metadata before it can register.
 pub fn members(
     group: GroupId,
     planned: &[NodeId],

@@ -25,7 +25,7 @@ pub async fn step_down(node: NodeId, consensus: &dyn Consensus, metadata: &Metad
         while join_all(groups(&view).map(|group| hand_over(consensus, group, &others))).await.contains(&true) {}
     };
     if tokio::time::timeout(WITHIN, all).await.is_err() {
-        info!("this node stops before it has handed over all groups that it leads; their other voters elect leaders");
+        info!("not all Raft groups were handed over before the stop; the remaining voters elect leaders");
     }
 }
 
@@ -37,7 +37,7 @@ async fn hand_over(consensus: &dyn Consensus, group: GroupId, others: &[Candidat
     }
     let mut voters = status.voters.clone();
     voters.retain(|voter| others.iter().any(|other| other.node == *voter));
-    // This choice is the one that the shard's next leader would make, so the shard moves only once.
+    // The shard's next leader would choose the same node, so the shard moves only once.
     let preferred = plan::leader(group, &status.voters, others);
     voters.sort_by_key(|voter| Some(*voter) != preferred);
     for to in voters {

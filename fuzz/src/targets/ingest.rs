@@ -3,7 +3,7 @@
 use rookery_cluster::clock::UnixMillis;
 use rookery_ingest::frame::{self, Frames, HEADER_BYTES, HTTP, MQTT};
 use rookery_ingest::record::Segment;
-use rookery_ingest::render::{Marker, KeyParts, partition};
+use rookery_ingest::render::{KeyParts, Marker, partition};
 use rookery_ingest::sample::try_view;
 use rookery_ingest::view::{Budget, Type, Value, View};
 use serde_json::Value as Json;

@@ -169,7 +169,7 @@ async fn clients_go_on(cluster: &Cluster, tokens: &Value) {
     meter.publish("alerts/fire/1", "live", QoS::AtLeastOnce, false).await.expect("is acknowledged");
     assert_eq!(next_message(&mut dash).await, ("alerts/fire/1".into(), "live".into()));
 
-    // They come in the order of their topics, so the deleted one would come in the middle.
+    // Retained messages arrive sorted by topic, so the deleted message would be in the middle.
     let mut meter = connect(cluster, 2, &who("meter-2")).await;
     meter.subscribe(&[("site/+/power", QoS::AtLeastOnce)]).await.expect("subscribes");
     for (site, power) in [(0, "0"), (1, "100"), (3, "300"), (4, "400")] {

@@ -1,7 +1,7 @@
 //! P3, strict mode: in true time at most one connection of a client ID is served: CONNACK written, not ended by its
 //! node, and the node's lease valid by the node's own clock. And DISCONNECT 0x8E has left the old node before the
 //! new CONNACK is written, unless the old client takes nothing for `limits::RELEASE_FLUSH`.
-//! And nobody is told 0x8E unless another connection of its client ID was there in its time.
+//! A connection gets 0x8E only if it overlapped with another connection of the same client ID.
 //!
 //! Not wider: bytes already with a socket may reach a client at any later time, so "served" is what the server does,
 //! not what a client sees. 3.1.1 has no 0x8E to look for. It is looked at whenever a connection begins to be served or

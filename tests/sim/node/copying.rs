@@ -45,7 +45,7 @@ impl World {
         self.check_gate(own);
     }
 
-    /// Tells the workers, once each, that this node's time is in step and that it has everything.
+    /// Tells the workers, once each, that the node has the cluster time and all retained messages.
     pub fn check_gate(&mut self, own: Incarnation) {
         let Some(store) = self.store(own.node) else { return };
         let trusting = self.cfg.sabotage == Sabotage::AnswerAtOnce;

@@ -33,7 +33,7 @@ fn r04_a_new_shard_leader_goes_on_revoking() {
     s.end();
 }
 
-/// A worker that stands still gets its node's lease not renewed, so its clients are not held for ever.
+/// A node with a stalled worker stops renewing its lease, so the worker's clients can connect elsewhere.
 #[test]
 fn r04_a_worker_that_stands_still_costs_the_lease() {
     let mut s = Scene::new(3);

@@ -1,4 +1,4 @@
-//! R6: a client ID belongs to one slot, and its slot to one group, as every node sees it.
+//! R6: all nodes map a client ID to the same slot, and that slot to the same group.
 
 use super::*;
 use crate::world::BROKER;

@@ -148,8 +148,8 @@ impl Leader {
         actions
     }
 
-    /// Checks all shards. `incarnation` is this node's incarnation. `others_wait` says that a shard which this node
-    /// does not lead has work for its leader: this node may become that leader.
+    /// Checks all shards. `incarnation` is this node's. `others_wait`: a shard with another leader has pending work,
+    /// which this node inherits if it is elected.
     pub fn check(
         &mut self,
         now: Moment,
