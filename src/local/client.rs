@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{
-    Connack, Connect, EncodeError, Frame, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode, encode, split,
+    Connack, Connect, DecodeError, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode, encode, split,
 };
 use rookery_broker::{Mail, Mailbox};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
@@ -109,19 +109,31 @@ impl Client {
         Poll::Ready(read > 0)
     }
 
-    /// The next packet, not decoded, if all of it was read.
-    pub fn take(&mut self) -> Option<(Frame, BytesMut)> {
+    /// The PUBLISH packets that are next and were read, not decoded: at most `most`, and after the first one at most
+    /// `bytes` bytes in all.
+    pub fn take_publishes(&mut self, most: usize, bytes: usize) -> Option<BytesMut> {
+        let mut end = 0;
+        for _ in 0..most {
+            match split(&self.input[end..], MAX_PACKET) {
+                Ok(Some(frame)) if frame.is_publish() && (end == 0 || end + frame.total <= bytes) => end += frame.total,
+                _ => break,
+            }
+        }
+        (end > 0).then(|| self.input.split_to(end))
+    }
+
+    /// The next packet, if all of it was read.
+    pub fn take(&mut self) -> Option<Result<Packet, DecodeError>> {
         let frame = split(&self.input, MAX_PACKET).ok()??;
-        Some((frame, self.input.split_to(frame.total)))
+        let bytes = self.input.split_to(frame.total);
+        Some(decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&bytes)))
     }
 
     /// The next packet; `None` at the end. Meanwhile, writes what is queued.
     pub(super) fn poll_packet(&mut self, cx: &mut Context<'_>) -> Poll<Option<Packet>> {
         loop {
-            if let Some((frame, bytes)) = self.take() {
-                return Poll::Ready(
-                    decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&bytes)).ok(),
-                );
+            if let Some(packet) = self.take() {
+                return Poll::Ready(packet.ok());
             }
             let _ = self.poll_write(cx);
             if !ready!(self.poll_read(cx)) {

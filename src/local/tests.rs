@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use rookery_broker::core::Settings;
-use rookery_broker::mqtt::codec::{Packet, PacketId, Publish, QoS, ReasonCode};
+use rookery_broker::core::{Settings, Transport};
+use rookery_broker::mqtt::codec::{Connect, Packet, PacketId, Publish, QoS, ReasonCode, Version};
 
 use super::body::BODY_BYTES;
 use super::testing::{Fake, subscribed};
@@ -306,4 +306,34 @@ async fn an_http_request_has_its_own_client_id_and_the_principal_of_its_client()
     fake.worker(by.broker, &by.client).unwrap().collect(&mut mail).await;
     let [rookery_broker::Mail::AdoptLocal { admitted, .. }] = &mail[..] else { panic!("not one connection") };
     assert_eq!((&*admitted.client, &admitted.subject, &admitted.principal), ("id", &Some(by.client), &by.principal));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_pings_only_while_it_waits_for_messages() {
+    let (mut subscription, mut script) = kept(&Fake::new(Settings::default()), None, &[]).await;
+    let minute = Duration::from_secs(60);
+    assert!(tokio::time::timeout(minute, script.expect()).await.is_err());
+    for _ in 0..2 {
+        tokio::select! {
+            packet = tokio::time::timeout(minute, script.expect()) => assert_eq!(packet, Ok(Packet::Pingreq)),
+            _ = subscription.next() => panic!("nothing comes"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn publishes_are_taken_together_up_to_another_packet_or_a_limit() {
+    let fake = Fake::new(Settings::default());
+    let (local, connect) = (fake.local(), Connect::new(Version::V5, ""));
+    let (opened, (mut script, _)) =
+        tokio::join!(local.connect(fake.client(), (FROM, Transport::Ws), connect), fake.connects());
+    let mut client = opened.unwrap().0;
+    for packet in (1..=6).map(|n| numbered(n, false)).chain([Packet::Pingresp, numbered(7, false)]) {
+        script.send(packet).await;
+    }
+    assert!(std::future::poll_fn(|cx| client.poll_read(cx)).await);
+    let size = client.take_publishes(9, 0).unwrap().len();
+    let counts = [(2, 999), (9, 2 * size), (9, 999), (9, 999)]
+        .map(|(most, bytes)| client.take_publishes(most, bytes).map(|taken| taken.len() / size));
+    assert_eq!((counts, client.take()), ([Some(2), Some(2), Some(1), None], Some(Ok(Packet::Pingresp))));
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rookery_broker::Mail;
-use rookery_broker::mqtt::codec::{Sender, Version, decode};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::metadata::State;
 use rookery_webpubsub::events::Source;
@@ -16,14 +15,12 @@ use tokio::time::{Sleep, sleep};
 
 use super::handlers::Events;
 use super::members::{Command, Membership, Reply};
-use super::session::{BATCH_BYTES, Effect, Input, Step, Wants};
+use super::session::{BATCH_BYTES, Effect, Input, KEPT_EFFECTS, Step, Wants};
 use super::socket::Socket;
 use crate::local::Client;
 
 /// Bytes that may wait for the socket before nothing more is read from the client, which causes answers.
 const BEHIND_BYTES: usize = 8 << 20;
-/// The list of effects keeps memory for so many between steps.
-const KEPT_EFFECTS: usize = 4;
 
 /// What has happened to a connection.
 pub(super) enum Next {
@@ -137,16 +134,16 @@ impl Link {
     fn poll_next(&mut self, cx: &mut Context<'_>, wants: Wants) -> Poll<Next> {
         let ready = |input| Poll::Ready(Next::Input(input));
         // The reason for the end comes behind the packets that wait.
-        let takes_packets = |it: &Self| it.client.is_closed() || wants.packets && it.socket.waiting() < BATCH_BYTES;
+        let takes_packets = |it: &Self| it.client.is_closed() || wants.packets > 0 && it.socket.waiting() < BATCH_BYTES;
         loop {
-            if takes_packets(self)
-                && let Some((frame, bytes)) = self.client.take()
-            {
-                if frame.is_publish() {
-                    return ready(Input::Publish(frame, bytes));
+            if takes_packets(self) {
+                let bytes = BATCH_BYTES.saturating_sub(self.socket.waiting());
+                if let Some(publishes) = self.client.take_publishes(wants.packets.max(1), bytes) {
+                    return ready(Input::Publishes(publishes));
                 }
-                let packet = decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(&bytes));
-                return ready(packet.map_or(Input::Closed, Input::Packet));
+                if let Some(packet) = self.client.take() {
+                    return ready(packet.map_or(Input::Closed, Input::Packet));
+                }
             }
             if let Poll::Ready(next) = self.poll_others(cx, wants) {
                 return Poll::Ready(next);

@@ -114,6 +114,8 @@ test("the connect handler gets a client's certificate", async (t) => {
   const [shown] = JSON.parse((await made.next("connect"))[0].body).clientCertificates;
   const own = new X509Certificate(cert);
   assert.deepEqual([shown.thumbprint, new X509Certificate(shown.content).raw], [own.fingerprint.replaceAll(":", ""), own.raw]);
+  const listed = await rookery("client", "list", "--broker", "certified", "--namespace", dev.namespace);
+  assert.equal(listed.clients[0].transport, "wss");
   await rookery("hub", "delete", "certified");
 });
 

@@ -9,9 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_broker::mqtt::codec::{
-    Ack, Disconnect, Frame, Packet, PacketId, QoS, ReasonCode, Sender, Version, decode_publish,
-};
+use rookery_broker::mqtt::codec::{Ack, Disconnect, Packet, PacketId, PublishRef, QoS, ReasonCode};
 use rookery_broker::mqtt::session::Settings;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::ClientId;
@@ -24,7 +22,7 @@ use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
 
 use self::requests::outcome;
 use super::groups::{Asker, Groups};
-use super::{Broken, Effect, End, Input, Step, Throttle, Wants, code, end};
+use super::{Broken, Effect, End, Input, KEPT_EFFECTS, Step, Throttle, Wants, code, end, publishes};
 use crate::features::hubs::properties::HubProperties;
 
 /// How long a new connection waits for its first groups and its socket.
@@ -127,7 +125,8 @@ impl JsonSession {
             frames: reads && takes_requests,
             ahead: reads && is_full && !self.lacks_memory && self.held_bytes < HELD_BYTES && !self.is_moving,
             resume: takes_requests && !self.held.is_empty(),
-            packets: !is_full,
+            // Each message may fill a reliable session.
+            packets: if self.is_reliable() || is_full { usize::from(!is_full) } else { KEPT_EFFECTS },
             orders: self.groups.takes_orders(),
             corked: false,
             deadline: self.deadline.into_iter().chain(self.throttle.paused_until).min(),
@@ -162,7 +161,7 @@ impl JsonSession {
                 return if must_wait { self.hold(step, frame) } else { self.on_frame(step, frame) };
             }
             Input::Resume => return self.resume(step),
-            Input::Publish(frame, bytes) => self.on_publish(step, frame, &bytes),
+            Input::Publishes(all) => publishes(&all).for_each(|(publish, _)| self.on_publish(step, &publish)),
             Input::Packet(packet) => return self.on_packet(step, packet),
             Input::Answer(answer) => return self.on_answer(step, answer),
             Input::Closed => return Err(end(code::GOING_AWAY, "broker", "the node has ended the connection")),
@@ -290,15 +289,12 @@ impl JsonSession {
         Ok(())
     }
 
-    fn on_publish(&mut self, step: &mut Step<'_>, frame: Frame, bytes: &[u8]) {
-        let Ok(publish) = decode_publish(Version::V5, Sender::Server, frame.first_byte, frame.body(bytes)) else {
-            return;
-        };
+    fn on_publish(&mut self, step: &mut Step<'_>, publish: &PublishRef<'_>) {
         if let Some(id) = publish.packet_id {
             // From now on, this session keeps the message. An acknowledgement can always be encoded.
             let _ = step.send(&Packet::Puback(Ack::new(id, ReasonCode::SUCCESS)));
         }
-        let (own, group) = (HubProperties::of(&publish), group_of(publish.topic));
+        let (own, group) = (HubProperties::of(publish), group_of(publish.topic));
         if own.not_to != Some(&self.id) {
             let from = (publish.topic != SERVER_MESSAGES).then_some((&*group, own.from));
             let data = Checked::new(publish.properties.content_type, publish.payload);

@@ -17,7 +17,9 @@ mod tests;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery_broker::mqtt::codec::{EncodeError, Frame, Packet, PacketId, QoS, Version, encode};
+use rookery_broker::mqtt::codec::{
+    EncodeError, MAX_PACKET, Packet, PacketId, PublishRef, QoS, Sender, Version, decode_publish, encode, split,
+};
 use rookery_broker::mqtt::session::{Ending, Rates};
 use rookery_cluster::clock::Moment;
 use rookery_webpubsub::events::Event;
@@ -33,6 +35,8 @@ use crate::outbound::Response;
 pub const BATCH_BYTES: usize = 64 << 10;
 /// What a waiting frame costs besides its content, bytes.
 pub const FRAME_BYTES: usize = 64;
+/// A step with at most so many effects allocates no memory for them.
+pub const KEPT_EFFECTS: usize = 4;
 /// How long nothing is read from a client that has exceeded `bytes_per_s`, before its rate is checked again.
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -61,8 +65,8 @@ pub enum Input {
     Broken(Broken),
     /// The client has a new socket.
     Attached,
-    /// A PUBLISH of the worker. It is not decoded, so that its payload need not be copied.
-    Publish(Frame, BytesMut),
+    /// PUBLISH packets of the worker. They are not decoded, so that their payloads need not be copied.
+    Publishes(BytesMut),
     /// Any other packet of the worker.
     Packet(Packet),
     /// The worker has closed the connection.
@@ -126,8 +130,8 @@ pub struct Wants {
     pub ahead: bool,
     /// [`Input::Resume`], because the session has a request that it has not carried out.
     pub resume: bool,
-    /// The worker's packets.
-    pub packets: bool,
+    /// How many PUBLISH packets of the worker it takes in one step. 0: no packet of any kind.
+    pub packets: usize,
     /// Orders.
     pub orders: bool,
     /// Whether the output for the client must wait.
@@ -195,6 +199,16 @@ impl Throttle {
     fn is_paused(&self) -> bool {
         self.paused_until.is_some()
     }
+}
+
+/// The packets of [`Input::Publishes`], each decoded and as bytes.
+fn publishes(mut all: &[u8]) -> impl Iterator<Item = (PublishRef<'_>, &[u8])> {
+    std::iter::from_fn(move || {
+        let frame = split(all, MAX_PACKET).ok()??;
+        let bytes = all.split_off(..frame.total)?;
+        Some(decode_publish(Version::V5, Sender::Server, frame.first_byte, frame.body(bytes)).map(|it| (it, bytes)))
+    })
+    .flatten()
 }
 
 /// The packet identifier after `last` that is not in use. Callers use far fewer than there are.

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{
-    Ack, Connack, Disconnect, Forwardable, Frame, MessageProperties, Packet, PacketId, Publish, PublishHead, QoS,
-    ReasonCode, Sender, Suback, Unsuback, Version, decode, decode_publish, encode, encode_publish, encode_within,
-    split,
+    Ack, Connack, Disconnect, Forwardable, MessageProperties, Packet, PacketId, Publish, PublishHead, PublishRef, QoS,
+    ReasonCode, Sender, Suback, Unsuback, Version, decode, encode, encode_publish, encode_within, split,
 };
 use rookery_broker::mqtt::session::Settings;
 use rookery_webpubsub::events::{Event, MQTT_HEADER, MqttEnd};
@@ -16,7 +15,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::groups::{Asker, Groups, group_in, refusal};
 use super::rights::{may_publish, may_receive, may_subscribe};
-use super::{BATCH_BYTES, Broken, Effect, End, Input, NO_MEMORY, Step, Throttle, Wants, code, cut, end};
+use super::{BATCH_BYTES, Broken, Effect, End, Input, NO_MEMORY, Step, Throttle, Wants, code, cut, end, publishes};
 use crate::features::hubs::properties::{HubProperties, addressed};
 use crate::outbound::Response;
 
@@ -25,6 +24,8 @@ pub const GROUP_QOS: QoS = QoS::AtLeastOnce;
 /// Replaces a topic or a filter that the roles do not allow. No client may use it, so the worker refuses the packet as it
 /// refuses those of other clients, and its answers keep their order.
 const FORBIDDEN: &str = "$forbidden";
+/// Messages for the client that share the cost of one step.
+const PUBLISHES_AT_ONCE: usize = 16;
 /// Longest reason of the REST API in a DISCONNECT, bytes.
 const REASON_BYTES: usize = 1024;
 
@@ -158,7 +159,7 @@ impl MqttSession {
             frames: reads && needs_bytes,
             ahead: false,
             resume: reads && !needs_bytes,
-            packets: true,
+            packets: PUBLISHES_AT_ONCE,
             orders: self.groups.takes_orders(),
             corked: self.is_starting,
             deadline: self.throttle.paused_until,
@@ -198,7 +199,7 @@ impl MqttSession {
             Input::Broken(Broken::Offence(code, why)) => return Err(end(code, "offence", why)),
             Input::Broken(_) => return Err(end(code::NORMAL, "lost", "the network connection was lost")),
             Input::Closed => return Err(end(code::NORMAL, "broker", "the node has ended the connection")),
-            Input::Publish(frame, bytes) => self.deliver(step, frame, &bytes),
+            Input::Publishes(all) => publishes(&all).for_each(|(publish, bytes)| self.deliver(step, publish, bytes)),
             Input::Packet(packet) => return self.on_worker(step, packet),
             Input::Answer(answer) => self.on_answer(step, answer),
             Input::Join(order, groups) => self.groups.join(step, &groups, Asker::Order(order)),
@@ -382,10 +383,7 @@ impl MqttSession {
         step.effects.extend(packet.map(|packet| Effect::Address(packet, qos)));
     }
 
-    fn deliver(&self, step: &mut Step<'_>, frame: Frame, bytes: &[u8]) {
-        let Ok(publish) = decode_publish(Version::V5, Sender::Server, frame.first_byte, frame.body(bytes)) else {
-            return;
-        };
+    fn deliver(&self, step: &mut Step<'_>, publish: PublishRef<'_>, bytes: &[u8]) {
         let own = HubProperties::of(&publish);
         // What was decoded can be encoded.
         if self.terms.is_present && !may_receive(step.profile, publish.topic, own.to) {

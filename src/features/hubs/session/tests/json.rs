@@ -152,7 +152,7 @@ fn a_full_session_holds_requests_until_it_finds_an_acknowledgement() {
     assert_eq!(test.session.wants(), full);
     assert!(matches!(test.frame(PING)[..], [Out::Do(Effect::Keep(_))]));
     test.frame(r#"{"type":"sequenceAck","sequenceId":1000}"#);
-    assert_eq!(test.session.wants(), Wants { ahead: false, resume: true, packets: true, deadline: None, ..full });
+    assert_eq!(test.session.wants(), Wants { ahead: false, resume: true, packets: 1, deadline: None, ..full });
     assert_eq!(test.input(Input::Resume), [Out::Do(Effect::Keep(0)), say(PONG)]);
 
     test.input(Input::Memory(false));
@@ -228,4 +228,11 @@ fn a_client_is_not_blamed_for_an_acknowledgement_that_is_not_read() {
     assert!(!test.session.wants().ahead);
     test.driver.now = at(5000);
     assert_eq!(test.input(Input::Timeout), []);
+}
+
+#[test]
+fn messages_that_come_together_keep_their_order() {
+    let both = ["bob", "eve"].map(|user| encoded(&message("g", 0, &[("$wps-from", user)]), Version::V5));
+    let out = Test::new(Dialect::Json).input(Input::Publishes(both.concat()[..].into()));
+    assert_eq!(out, ["bob", "eve"].map(|user| say(delivered(Some(user), None))));
 }

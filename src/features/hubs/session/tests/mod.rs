@@ -2,8 +2,7 @@ mod json;
 mod mqtt;
 
 use rookery_broker::mqtt::codec::{
-    Ack, Disconnect, MAX_PACKET, Publish, ReasonCode, RetainHandling, Sender, Suback, Subscribe, SubscribeFilter,
-    Unsubscribe, decode, split,
+    Ack, Disconnect, Publish, ReasonCode, RetainHandling, Suback, Subscribe, SubscribeFilter, Unsubscribe, decode,
 };
 
 use super::*;
@@ -88,8 +87,7 @@ fn message(topic: &str, number: u16, user_properties: &[(&str, &str)]) -> Packet
 }
 
 fn from_worker(publish: &Packet) -> Input {
-    let bytes = encoded(publish, Version::V5);
-    Input::Publish(split(&bytes, MAX_PACKET).unwrap().unwrap(), bytes)
+    Input::Publishes(encoded(publish, Version::V5))
 }
 
 /// A SUBSCRIBE with the options of groups.

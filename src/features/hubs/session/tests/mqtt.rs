@@ -65,10 +65,10 @@ fn dismissed(reason: ReasonCode, why: &str) -> Out {
 fn the_connack_and_the_event_wait_for_the_first_groups() {
     let mut test = Test::before_start(Version::V5, false, true);
     assert_eq!(test.start(&["g".to_owned()]), [Out::Worker(subscribe(1, "g", QoS::AtLeastOnce)), connack()]);
-    assert_eq!(test.session.wants(), Wants { packets: true, orders: true, corked: true, ..Wants::default() });
+    assert_eq!(test.session.wants(), Wants { packets: 16, orders: true, corked: true, ..Wants::default() });
     let out = test.input(Input::Packet(suback(1, &[ReasonCode::GRANTED_QOS_1])));
     assert_eq!(out, [group("g", Some(1)), Out::Do(Effect::Event(Event::connected()))]);
-    assert_eq!(test.session.wants(), Wants { frames: true, packets: true, orders: true, ..Wants::default() });
+    assert_eq!(test.session.wants(), Wants { frames: true, packets: 16, orders: true, ..Wants::default() });
 }
 
 #[test]
@@ -136,10 +136,7 @@ fn the_worker_hears_from_a_client_that_bytes_per_s_has_paused() {
     let mut test = Test::new(Version::V5);
     test.driver.limits = (0, 1);
     assert_eq!(test.packet(&Packet::Pingreq), [Out::Worker(Packet::Pingreq)]);
-    assert_eq!(
-        test.session.wants(),
-        Wants { packets: true, orders: true, deadline: Some(at(250)), ..Wants::default() }
-    );
+    assert_eq!(test.session.wants(), Wants { packets: 16, orders: true, deadline: Some(at(250)), ..Wants::default() });
     test.driver.now = at(1000);
     assert_eq!(test.input(Input::Timeout), [Out::Worker(Packet::Pingreq)]);
     assert!(test.session.wants().frames);
