@@ -14,7 +14,6 @@ mod housekeeping;
 pub mod lifecycle;
 pub mod listeners;
 pub mod local;
-pub mod logins;
 mod metrics;
 pub mod node;
 pub mod outbound;

@@ -15,7 +15,7 @@ use super::Admission;
 use super::checks::Check;
 use super::{NameOf, broker_of_name};
 use crate::auth::{Denied, LoginMemory, LoginRequest, Verified, check_token};
-use crate::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
+use crate::features::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
 use crate::outbound::Outbound;
 
 /// An answer is remembered for at least this long. The check that asked needs it once more.

@@ -128,7 +128,7 @@ impl Connections {
 
 /// One connection. Its requests have it in their extensions, in an `Arc`.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     all: Arc<Connections>,
     number: u64,
     close: Arc<Notify>,

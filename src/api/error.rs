@@ -5,6 +5,9 @@ use rookery_cluster::metadata::{Refused, RefusedKind};
 
 use crate::auth::IssueError;
 
+/// The outcome of an action.
+pub type ApiResult<T> = Result<T, ApiError>;
+
 /// What went wrong.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -47,19 +50,43 @@ pub enum ApiErrorKind {
     Internal,
     /// Too many wrong API tokens came from the caller's address. Valid ones are still accepted.
     TooMany,
+    /// The request has the HTTP method HEAD, but would change something.
+    WrongMethod,
 }
 
 impl ApiError {
-    pub(super) fn new(kind: ApiErrorKind, message: impl Into<String>) -> Self {
+    pub(crate) fn new(kind: ApiErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
-    pub(super) fn invalid(message: impl Into<String>) -> Self {
+    pub(crate) fn invalid(message: impl Into<String>) -> Self {
         Self::new(ApiErrorKind::Invalid, message)
     }
 
-    pub(super) fn not_found(message: impl Into<String>) -> Self {
+    pub(crate) fn not_found(message: impl Into<String>) -> Self {
         Self::new(ApiErrorKind::NotFound, message)
+    }
+
+    pub(crate) fn forbidden(message: impl Into<String>) -> Self {
+        Self::new(ApiErrorKind::Forbidden, message)
+    }
+
+    pub(crate) fn precondition(message: impl Into<String>) -> Self {
+        Self::new(ApiErrorKind::Precondition, message)
+    }
+
+    pub(crate) fn internal(message: impl Into<String>) -> Self {
+        Self::new(ApiErrorKind::Internal, message)
+    }
+
+    /// A panic has ended the call.
+    pub(crate) fn broke_off() -> Self {
+        Self::internal("bug: the call broke off, and may or may not have taken effect")
+    }
+
+    /// Names the field that the error is about.
+    pub(crate) fn in_field(self, field: &str) -> Self {
+        Self { message: format!("{field}: {}", self.message), ..self }
     }
 }
 

@@ -30,7 +30,7 @@ fn check_published(filter: &str) -> Result<(), ApiError> {
 }
 
 /// Checks the filters of a credential.
-pub(super) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(), ApiError> {
+pub(crate) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(), ApiError> {
     for filter in publish.iter().chain(subscribe) {
         if let Some(found) = placeholder(filter) {
             return refuse(filter, &format!("{found} is not replaced; the only variable is ${{clientid}}"));
@@ -40,7 +40,7 @@ pub(super) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(
 }
 
 /// The topics that credentials allow: one filter for publishing and subscribing, or filters for each.
-pub(super) fn topic_acl(both: String, publish: Vec<String>, subscribe: Vec<String>) -> Result<TopicAcl, ApiError> {
+pub(crate) fn topic_acl(both: String, publish: Vec<String>, subscribe: Vec<String>) -> Result<TopicAcl, ApiError> {
     check_rights(&publish, &subscribe)?;
     // For both rights, a filter below `$SYS` still allows subscribing.
     check_rights(&[], std::slice::from_ref(&both))?;
@@ -55,7 +55,7 @@ pub(super) fn topic_acl(both: String, publish: Vec<String>, subscribe: Vec<Strin
 }
 
 /// Checks the filter of a push subscription or a hook, which belong to no client.
-pub(super) fn check_selection(filter: &str) -> Result<(), ApiError> {
+pub(crate) fn check_selection(filter: &str) -> Result<(), ApiError> {
     match placeholder(filter).or_else(|| filter.contains("${").then_some("${...}")) {
         Some(found) => refuse(filter, &format!("it can have no variables such as {found}; + stands for any level")),
         None => Ok(()),
@@ -63,7 +63,7 @@ pub(super) fn check_selection(filter: &str) -> Result<(), ApiError> {
 }
 
 /// Checks a filter of an on-publish hook.
-pub(super) fn check_hooked(filter: &str) -> Result<(), ApiError> {
+pub(crate) fn check_hooked(filter: &str) -> Result<(), ApiError> {
     if filter.starts_with("$share/") {
         return refuse(filter, "a hook is no shared subscription; name the filter alone");
     }

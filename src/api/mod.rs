@@ -1,52 +1,52 @@
-//! The administration API. Each protocol (gRPC and REST) turns a request into an [`Action`] and calls
-//! [`Service::run`]. That function authenticates the caller, checks what the token allows, and then uses the metadata
-//! and `auth`. It returns a [`Reply`] or an [`ApiError`], which the protocol converts.
+//! What all resources of the administration API share: authentication, rights, the audit log, pages, errors, and the
+//! servers. The resources themselves are in [`crate::features`], and each enters itself in a [`Catalog`].
 //!
-//! A new action is a variant of [`Action`], which the service carries out, and has an entrance in each protocol: a call in
-//! `admin.proto` with its method in `grpc`, and a row in the table of `rest/routes.rs`. Ingests have `ingest.proto`, and
-//! paths of their own in `rest/ingest.rs`.
+//! An action is a function from a [`Call`] and a request message to a reply. gRPC and REST call the same function. It
+//! parses the request, and then trades the call for a [`Caller`], who can read, or for a [`Writer`], who can change the
+//! metadata. Both need an [`Access`], and a writer needs an audit record.
 
-mod action;
-mod awake;
-mod bearer;
-mod client_auth;
-mod connections;
+pub(crate) mod audit;
+mod authenticate;
+pub(crate) mod bearer;
+mod call;
+mod caller;
+mod catalog;
+pub(crate) mod connections;
 mod error;
-mod filters;
-mod grpc;
-mod guesses;
-mod hooks;
-mod keys;
-mod limits;
-mod logins;
+pub(crate) mod filters;
+pub(crate) mod grpc;
+pub(crate) mod health;
+pub(crate) mod idle;
 mod page;
+pub(crate) mod parse;
+mod ports;
 mod refused;
-mod reply;
-mod rest;
+pub(crate) mod rest;
 mod rights;
 mod serve;
 mod service;
+mod throttle;
 mod time;
 mod uses;
+pub(crate) mod view;
+mod writer;
 
 #[cfg(test)]
 mod tests;
 
-pub use action::{AccountAction, Action, BackupAsked, BrokerRef, StoredPage, Target};
-pub use client_auth::{AuthChange, NewAuthority, Wanted};
+pub(crate) use authenticate::{KeyRule, invalid_key, lacks_scope};
+pub use call::Call;
+pub use caller::Caller;
+pub(crate) use caller::{broker_by_id, broker_gone};
+pub use catalog::Catalog;
 pub use connections::Crowding;
-pub use error::{ApiError, ApiErrorKind};
-pub use grpc::{RETRY, routes};
-pub use hooks::HookChange;
-pub use keys::{KeyView, Rotation};
-pub use limits::preset_limits;
+pub use error::{ApiError, ApiErrorKind, ApiResult};
+pub use grpc::RETRY;
+pub use health::shards_named;
 pub use page::{Listed, Page};
-pub use reply::{
-    AccountView, AuditPage, AuditView, BackupPart, BrokerView, GroupView, LeaseView, MemberView, NamespaceView, Reply,
-    RevocationView, StatusView, StoredList, StoredView, TokenView,
-};
+pub use ports::{BackupAsked, BackupPart, ClusterView, Everywhere, IngestPort, Readiness};
+pub use rights::Access;
 pub use serve::{Port, Protocol, serve, serve_monitoring};
-pub use service::{
-    BrokerEndpoint, ClusterView, Everywhere, IngestPort, Readiness, Service, Tools, administered_until, shards_named,
-};
+pub use service::{BrokerEndpoint, Service, Tools};
 pub use time::rfc3339;
+pub use writer::Writer;

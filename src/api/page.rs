@@ -46,7 +46,7 @@ impl<'a> Page<'a> {
     }
 
     /// This page of a list of the metadata. `record` finds the record with an ID.
-    pub(super) fn of_list<R>(
+    pub(crate) fn of_list<R>(
         self,
         state: &State,
         (list, within): (List, Within),
@@ -58,7 +58,7 @@ impl<'a> Page<'a> {
     }
 
     /// This page of a short list whose rows have unique names, and may come in any order.
-    pub(super) fn of_few<R>(
+    pub(crate) fn of_few<R>(
         self,
         all: impl Iterator<Item = R>,
         name: impl Fn(&R) -> &str,
@@ -70,7 +70,7 @@ impl<'a> Page<'a> {
     }
 
     /// This page of a list of `total` rows. `following` are those behind [`Page::start`], in their order.
-    pub(super) fn of_sorted<R>(
+    pub(crate) fn of_sorted<R>(
         self,
         following: impl Iterator<Item = R>,
         total: usize,
@@ -83,7 +83,7 @@ impl<'a> Page<'a> {
     }
 
     /// The position of the last row before this page, unless it is the first page.
-    pub(super) fn start(self) -> Result<Option<Position>, ApiError> {
+    pub(crate) fn start(self) -> Result<Option<Position>, ApiError> {
         let wrong = || ApiError::invalid("after must be the `next` of an answer");
         if self.after.is_empty() { Ok(None) } else { position(self.after).map(Some).ok_or_else(wrong) }
     }
@@ -101,12 +101,12 @@ impl<T> Default for Listed<T> {
 
 impl<T> Listed<T> {
     /// The same page, with each row converted.
-    pub(super) fn map<U>(self, convert: impl FnMut(T) -> U) -> Listed<U> {
+    pub(crate) fn map<U>(self, convert: impl FnMut(T) -> U) -> Listed<U> {
         Listed { rows: self.rows.into_iter().map(convert).collect(), next: self.next, total: self.total }
     }
 
     /// As [`Listed::map`], if no conversion fails.
-    pub(super) fn try_map<U>(self, convert: impl FnMut(T) -> Result<U, ApiError>) -> Result<Listed<U>, ApiError> {
+    pub(crate) fn try_map<U>(self, convert: impl FnMut(T) -> Result<U, ApiError>) -> Result<Listed<U>, ApiError> {
         let rows = self.rows.into_iter().map(convert).collect::<Result<_, _>>()?;
         Ok(Listed { rows, next: self.next, total: self.total })
     }

@@ -125,10 +125,10 @@ pub(super) async fn serve_within(
     shutdown: impl Future<Output = ()> + Send,
 ) {
     let routes = match protocol {
-        Protocol::Grpc => grpc::routes(service.clone()).prepare().into_axum_router(),
-        Protocol::Rest => rest::router(service.clone()),
+        Protocol::Grpc => grpc::routes(&service).prepare().into_axum_router(),
+        Protocol::Rest => rest::router(&service),
     };
-    let messages = service.messages().clone();
+    let messages = service.tools().messages.clone();
     let shutdown = async move {
         shutdown.await;
         // Otherwise subscriptions would use up all the time for calls in progress.

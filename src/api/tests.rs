@@ -13,13 +13,13 @@ use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{AccountId, ClusterId, GroupId, IncarnationNumber, LogIndex, NodeId, TokenId};
 use rookery_cluster::membership::Member;
 use rookery_cluster::metadata::handle::machine;
-use rookery_cluster::metadata::{CommandBody, Level, Metadata, MetadataMachine, NodeCard, Scope, State};
+use rookery_cluster::metadata::{AdminProtocol, CommandBody, Level, Metadata, MetadataMachine, NodeCard, Scope, State};
 use rookery_cluster::rng::SystemRng;
-use rookery_proto::admin;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::tokens_client::TokensClient;
+use rookery_proto::{admin, ingest};
 use rustls::ServerConfig;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -31,6 +31,7 @@ use tonic::{Code, Request, Status};
 use super::serve::{BOUNDS, Bounds, Port, Protocol, serve_within};
 use super::*;
 use crate::auth::{Sealer, Verifier, new_api_token};
+use crate::features;
 use crate::local::testing::Fake;
 
 mod access;
@@ -39,9 +40,9 @@ mod audit;
 mod client_auth;
 mod clients;
 mod crowded;
-mod guesses;
 mod hooks;
 mod ineffective;
+mod ingests;
 mod keys;
 mod limits;
 mod logins;
@@ -54,6 +55,7 @@ mod rest;
 mod retries;
 mod revocations;
 mod roles;
+mod throttle;
 mod viewers;
 
 /// A Raft group with one member, in memory. Its view can be made to lag behind until somebody makes a linearizable
@@ -150,9 +152,13 @@ impl ClusterView for OneNode {
     fn warnings(&self) -> Vec<String> {
         vec!["node 2 is far".into()]
     }
+    fn ingests(&self) -> Option<&dyn IngestPort> {
+        Some(&ingests::Failing)
+    }
     fn clients(&self, _: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
         Box::pin(async move {
             match asked {
+                ClientsAsked::Hub(_) => viewers::refusals(),
                 ClientsAsked::Pushes(broker) => pushes::answer(&self.0.view(), broker),
                 asked => clients::answer(&asked),
             }
@@ -202,7 +208,6 @@ impl World {
         let gate = Fake::new(Settings::default());
         let tools = Tools {
             messages: gate.local(),
-            metadata: metadata.clone(),
             sealer: Sealer::new([7; 32], &[]),
             clock: Arc::new(SystemClock),
             rng: Arc::new(SystemRng),
@@ -220,7 +225,7 @@ impl World {
                 (Some(config), endpoint.tls_config(client).unwrap())
             }
         };
-        let service = Service::new(tools);
+        let service = Service::new(metadata.clone(), tools, features::catalog());
         let (stop, stopped) = oneshot::channel();
         let stopped = async { drop(stopped.await) };
         let mut server = JoinSet::new();
@@ -247,6 +252,21 @@ impl World {
 
     fn ask<T>(&self, message: T) -> Request<T> {
         ask_as(&self.token, message)
+    }
+
+    fn call(&self, token: &str) -> Call {
+        Call::new(&self.service, AdminProtocol::Grpc, Some(token), None)
+    }
+
+    /// Another node, which has other keys for stored secrets.
+    fn with_sealer(&self, sealer: Sealer) -> Call {
+        let tools = Tools { sealer, ..self.service.tools().clone() };
+        Call::new(
+            &Service::new(self.metadata.clone(), tools, Catalog::default()),
+            AdminProtocol::Grpc,
+            Some(&self.token),
+            None,
+        )
     }
 
     fn namespaces(&self) -> NamespacesClient<Channel> {
@@ -279,6 +299,29 @@ impl World {
         world.create_broker("demo", "hello").await.unwrap();
         world
     }
+}
+
+/// The ingest with this name of the broker `hello`.
+fn ingest_named(name: &str) -> ingest::IngestRequest {
+    ingest::IngestRequest { namespace: "demo".into(), broker: "hello".into(), name: name.into(), ..<_>::default() }
+}
+
+fn new_ingest(name: &str, url: &str) -> ingest::ChangeIngestRequest {
+    let destination = Some(ingest::Destination { url: url.into(), ..<_>::default() });
+    ingest::ChangeIngestRequest { ingest: Some(ingest_named(name)), destination, ..<_>::default() }
+}
+
+fn hub_named(hub: &str) -> admin::HubRequest {
+    admin::HubRequest { namespace: "demo".into(), hub: hub.into(), ..<_>::default() }
+}
+
+/// The answer of the REST port, without a network.
+fn respond(
+    service: &Service,
+    request: axum::extract::Request,
+) -> impl Future<Output = axum::response::Response> + use<> {
+    let routes = hyper_util::service::TowerToHyperService::new(super::rest::router(service));
+    async move { hyper::service::Service::call(&routes, request).await.unwrap() }
 }
 
 fn port(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Port {

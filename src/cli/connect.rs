@@ -38,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The address of the API and the caller's token. A flag must override all environment variables, so clap does not read
 /// the variables.
 #[derive(Clone, Debug, Args)]
-pub(super) struct ApiOptions {
+pub(crate) struct ApiOptions {
     /// The cluster: a name from `rookery context list`. Default: the one in use. [env: ROOKERY_CONTEXT]
     #[arg(long, value_name = "NAME", global = true, help_heading = "Server", conflicts_with_all = ["dev_dir", "data_dir"])]
     context: Option<String>,
@@ -64,24 +64,24 @@ pub(super) struct ApiOptions {
     dev_dir: Option<PathBuf>,
     /// The format of results.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
-    pub(super) output: Output,
+    pub(crate) output: Output,
     /// Which endpoint answered last. It is kept here too, because some commands make a new [`Api`] for each call.
     #[arg(skip)]
     answered: Arc<AtomicUsize>,
 }
 
 /// Reads a text file that the user named.
-pub(super) fn read_file(file: &Path) -> Result<String, Failure> {
+pub(crate) fn read_file(file: &Path) -> Result<String, Failure> {
     read_text(file).map_err(|problem| Failure::usage(format!("{}: {problem}", file.display())))
 }
 
 /// Reads an environment variable; `None` if it is empty.
-pub(super) fn variable(name: &str) -> Option<String> {
+pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().map(|text| text.trim().to_owned()).filter(|text| !text.is_empty())
 }
 
 /// The default folder of `rookery dev`.
-pub(super) const DEV_DIR: &str = "rookery-data";
+pub(crate) const DEV_DIR: &str = "rookery-data";
 
 /// The servers to try, and the API token.
 #[derive(Debug, PartialEq, Eq)]
@@ -197,11 +197,11 @@ impl Token {
 }
 
 /// A connection to the API that adds the token to each call.
-pub(super) type Authorized = InterceptedService<Channel, Bearer>;
+pub(crate) type Authorized = InterceptedService<Channel, Bearer>;
 
 /// Adds the token to a call.
 #[derive(Clone)]
-pub(super) struct Bearer(MetadataValue<Ascii>);
+pub(crate) struct Bearer(MetadataValue<Ascii>);
 
 impl tonic::service::Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
@@ -211,17 +211,17 @@ impl tonic::service::Interceptor for Bearer {
 }
 
 /// The API's addresses and the caller's token.
-pub(super) struct Api {
+pub(crate) struct Api {
     endpoints: Vec<Endpoint>,
     bearer: Bearer,
     /// Which endpoint answered last. The next call begins there, because one that is switched off costs [`CONNECT`].
     answered: Arc<AtomicUsize>,
-    pub(super) output: Output,
+    pub(crate) output: Output,
 }
 
 impl Api {
     /// Finds the server and the token. Does not connect yet.
-    pub(super) fn find(options: &ApiOptions) -> Result<Self, Failure> {
+    pub(crate) fn find(options: &ApiOptions) -> Result<Self, Failure> {
         let (Target { endpoints, token, ca }, pem) = match &options.data_dir {
             Some(data) => options.as_owner(data)?,
             None => {
@@ -243,7 +243,7 @@ impl Api {
 
     /// Makes a call at the first node that answers. Repeats it while the cluster has no leader or when an answer is
     /// lost. So a write must have a request ID, the same one each time ([`request_id`]).
-    pub(super) fn call<R, F>(&self, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
+    pub(crate) fn call<R, F>(&self, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
@@ -252,7 +252,7 @@ impl Api {
 
     /// As [`Self::call`], for a change that has no request ID and must not be made twice: if an answer is lost, the
     /// outcome is unknown. Another node is tried only if nothing was changed.
-    pub(super) fn call_once<R, F>(&self, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
+    pub(crate) fn call_once<R, F>(&self, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
@@ -315,17 +315,29 @@ impl Api {
     }
 }
 
+/// Calls a method of a service with [`Api::call`]. A retry sends the same message.
+macro_rules! call {
+    ($api:expr, $client:ident.$method:ident($message:expr)) => {{
+        let message = &$message;
+        $api.call(|via| {
+            let mut client = $client::new(via).max_decoding_message_size($crate::cli::pages::MAX_REPLY_BYTES);
+            async move { client.$method(Clone::clone(message)).await }
+        })
+    }};
+}
+pub(crate) use call;
+
 fn runtime() -> Result<Runtime, Failure> {
     Builder::new_current_thread().enable_all().build().map_err(Failure::refused)
 }
 
 /// A new request ID. It makes it safe to repeat a write.
-pub(super) fn request_id() -> String {
+pub(crate) fn request_id() -> String {
     format!("{:032x}", SystemRng.u128())
 }
 
 /// What `rookery dev` wrote to `folder` about its cluster.
-pub(super) fn dev_info(folder: &Path) -> Option<DevInfo> {
+pub(crate) fn dev_info(folder: &Path) -> Option<DevInfo> {
     let text = std::fs::read_to_string(folder.join("dev.json")).ok()?;
     serde_json::from_str(&text).ok()
 }

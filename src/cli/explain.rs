@@ -26,7 +26,7 @@ const PASSING: &[ReasonCode] = &[
 ];
 
 /// Whether the same client may succeed later.
-pub(super) fn passes(error: &ClientError) -> bool {
+pub(crate) fn passes(error: &ClientError) -> bool {
     match error {
         ClientError::Closed
         | ClientError::Lost(_)
@@ -42,7 +42,7 @@ pub(super) fn passes(error: &ClientError) -> bool {
 }
 
 /// The error for a user who connects with `options`, with advice.
-pub(super) fn explain(error: ClientError, options: &Options) -> Failure {
+pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
     match &error {
         ClientError::Url { .. } | ClientError::Trust { .. } | ClientError::Encode(_) => Failure::usage(error),
         ClientError::Connect { .. } | ClientError::Timeout { .. } => {

@@ -64,17 +64,17 @@ impl Failure {
     }
 
     /// Whether no server could be reached.
-    pub(super) fn is_refused_connection(&self) -> bool {
+    pub(crate) fn is_refused_connection(&self) -> bool {
         self.kind == Kind::Unreachable && self.what.starts_with("cannot connect")
     }
 
     /// Whether the same command may succeed later.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(crate) fn may_pass(&self) -> bool {
         matches!(self.kind, Kind::Unreachable | Kind::Unknown)
     }
 
     /// The same failure, if an earlier try may have made the change.
-    pub(super) fn into_unknown(self) -> Self {
+    pub(crate) fn into_unknown(self) -> Self {
         let hint = "the change may have been made: check before you repeat the command".to_owned();
         match self.kind {
             Kind::Unreachable | Kind::Unknown => Self { kind: Kind::Unknown, hint: Some(hint), ..self },

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::Failure;
-use super::cluster::with_port;
+use super::args::with_port;
 use super::output::print;
 use crate::config::{Config, Flags};
 

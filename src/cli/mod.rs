@@ -1,36 +1,22 @@
 //! The command line. A command prints its result on standard output. A failed command prints one line on standard
 //! error: what went wrong, and what to do. [`Failure`] has the exit codes.
 
-mod account;
-mod audit;
-mod backup;
+pub(crate) mod args;
 mod bench;
-mod broker;
-mod client;
-mod cluster;
 mod config;
-mod connect;
+pub(crate) mod connect;
 mod context;
-mod datagen;
 mod dev;
-mod explain;
+pub(crate) mod explain;
 mod failure;
 mod health;
-mod hub;
-mod ingest;
-mod mqtt;
-mod names;
-mod namespace;
-mod output;
-mod pages;
-mod push;
-mod recover;
-mod serve;
+pub(crate) mod mqtt;
+pub(crate) mod output;
+pub(crate) mod pages;
+pub(crate) mod serve;
 mod subscribe;
 #[cfg(test)]
 mod tests;
-mod token;
-mod trace;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -40,6 +26,16 @@ use clap::{Args, CommandFactory, FromArgMatches as _, Parser, Subcommand};
 use connect::{Api, ApiOptions};
 pub use failure::Failure;
 
+use crate::features::accounts::cli as account;
+use crate::features::audit::cli as audit;
+use crate::features::brokers::cli as broker;
+use crate::features::clients::cli::{self as client, trace};
+use crate::features::cluster::cli as cluster;
+use crate::features::hubs::cli as hub;
+use crate::features::ingest::cli::{self as ingest, datagen};
+use crate::features::namespaces::cli as namespace;
+use crate::features::push::cli as push;
+use crate::features::tokens::cli as token;
 use crate::telemetry;
 
 /// A clustered MQTT pub/sub service that you run yourself.

@@ -15,7 +15,7 @@ use crate::dev::DevInfo;
 
 /// The server, and the client's identity.
 #[derive(Debug, Args)]
-pub(super) struct Connection {
+pub(crate) struct Connection {
     /// The broker: mqtts://HOST[:PORT], mqtt://, ws:// or wss://. Default: a node of `rookery dev`.
     #[arg(long)]
     url: Option<String>,
@@ -56,7 +56,7 @@ pub(super) struct Connection {
 
 /// Publish a message.
 #[derive(Debug, Args)]
-pub(super) struct PubCommand {
+pub(crate) struct PubCommand {
     #[command(flatten)]
     connection: Connection,
     /// The topic.
@@ -71,7 +71,7 @@ pub(super) struct PubCommand {
     retain: bool,
 }
 
-pub(super) fn publish(command: &PubCommand) -> Result<(), Failure> {
+pub(crate) fn publish(command: &PubCommand) -> Result<(), Failure> {
     let options = command.connection.options(Role::Publisher)?;
     let qos = command.connection.qos();
     run(async {
@@ -94,7 +94,7 @@ pub(super) fn publish(command: &PubCommand) -> Result<(), Failure> {
     })
 }
 
-pub(super) fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+pub(crate) fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::refused)?;
     runtime.block_on(work)
 }
@@ -102,17 +102,17 @@ pub(super) fn run(work: impl Future<Output = Result<(), Failure>>) -> Result<(),
 /// Which credential of `rookery dev` to use. The two commands need different ones, because they may run at the same
 /// time.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
+pub(crate) enum Role {
     Subscriber,
     Publisher,
 }
 
 impl Connection {
-    pub(super) fn qos(&self) -> QoS {
+    pub(crate) fn qos(&self) -> QoS {
         QoS::from_u8(self.qos).unwrap_or_default()
     }
 
-    pub(super) fn options(&self, role: Role) -> Result<Options, Failure> {
+    pub(crate) fn options(&self, role: Role) -> Result<Options, Failure> {
         let dev = if self.url.is_none() { dev_info(self.dev_folder()) } else { None };
         let url = match (&self.url, &dev) {
             (Some(url), _) => url.clone(),
@@ -137,7 +137,7 @@ impl Connection {
 
     /// The server to try after `last` was lost: the next node of `rookery dev`, or `last` again if the user chose a
     /// server.
-    pub(super) fn after(&self, last: ServerUrl) -> ServerUrl {
+    pub(crate) fn after(&self, last: ServerUrl) -> ServerUrl {
         if self.url.is_some() || self.node.is_some() || self.connect_to.is_some() {
             return last;
         }

@@ -5,11 +5,12 @@ use std::io::Write as _;
 use clap::ValueEnum;
 use serde_json::Value;
 
+use crate::api::view::View;
 use crate::plain::{plain, plain_json};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(super) enum Output {
+pub(crate) enum Output {
     /// Text for people.
     #[default]
     Table,
@@ -18,23 +19,25 @@ pub(super) enum Output {
 }
 
 /// Prints a line. It is no error if nobody reads it any more (`| head`).
-pub(super) fn print(text: &str) {
+pub(crate) fn print(text: &str) {
     let _ = writeln!(std::io::stdout(), "{text}");
 }
 
 /// Prints a list of objects.
-pub(super) fn list(output: Output, columns: &[&str], objects: &[Value]) {
+pub(crate) fn list(output: Output, columns: &[&str], rows: &[impl View]) {
+    let objects: Vec<Value> = rows.iter().map(View::value).collect();
     match output {
-        Output::Json => json(&Value::Array(objects.to_vec())),
-        Output::Table => print(&table(columns, objects)),
+        Output::Json => json(&objects),
+        Output::Table => print(&table(columns, &objects)),
     }
 }
 
 /// Prints one object. People see its `fields` in this order.
-pub(super) fn object(output: Output, fields: &[&str], object: &Value) {
+pub(crate) fn object(output: Output, fields: &[&str], object: &impl View) {
     match output {
         Output::Json => json(object),
         Output::Table => {
+            let object = object.value();
             let width = fields.iter().map(|field| field.len()).max().unwrap_or(0);
             let lines = fields.iter().map(|field| format!("{field:width$}  {}", cell(&object[*field])));
             print(&lines.collect::<Vec<_>>().join("\n"));
@@ -42,8 +45,14 @@ pub(super) fn object(output: Output, fields: &[&str], object: &Value) {
     }
 }
 
+/// Prints one object. People see all its members.
+pub(crate) fn describe(output: Output, shown: &impl View) {
+    let members = shown.json().into_members();
+    object(output, &members.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>(), shown);
+}
+
 /// Prints a confirmation for people. Programs see the exit code and get an empty object.
-pub(super) fn done(output: Output, what: &str) {
+pub(crate) fn done(output: Output, what: &str) {
     match output {
         Output::Table => print(what),
         Output::Json => print("{}"),
@@ -51,8 +60,8 @@ pub(super) fn done(output: Output, what: &str) {
 }
 
 /// Prints JSON with line breaks.
-pub(super) fn json(value: &Value) {
-    print(&plain_json(&serde_json::to_string_pretty(value).unwrap_or_default()));
+pub(crate) fn json(shown: &impl View) {
+    print(&plain_json(&serde_json::to_string_pretty(&shown.value()).unwrap_or_default()));
 }
 
 fn table(columns: &[&str], objects: &[Value]) -> String {

@@ -10,11 +10,11 @@ use crate::telemetry::tell;
 const PER_CALL: u32 = 1000;
 /// Largest reply, bytes, instead of gRPC's usual 4 MiB. A node of release 0.1.0 sends whole lists, and one hub or
 /// ingest can have hundreds of kilobytes.
-pub(super) const MAX_REPLY_BYTES: usize = 1 << 30;
+pub(crate) const MAX_REPLY_BYTES: usize = 1 << 30;
 
 /// The part of a list to show.
 #[derive(Clone, Debug, Args)]
-pub(super) struct Paging {
+pub(crate) struct Paging {
     /// Show at most so many rows. Default: all.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
@@ -25,7 +25,7 @@ pub(super) struct Paging {
 
 impl Paging {
     /// The rows. `fetch` gets a position and a number of rows, and returns such a page with the next position.
-    pub(super) fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         mut fetch: impl FnMut(String, u32) -> Result<(Vec<T>, String), Failure>,
     ) -> Result<Vec<T>, Failure> {
@@ -57,17 +57,13 @@ macro_rules! read_pages {
         let mut message = $message;
         $paging.read(|after, most| {
             (message.after, message.most) = (after, most);
-            let reply = $api.call(|via| {
-                let mut client = $client::new(via).max_decoding_message_size($crate::cli::pages::MAX_REPLY_BYTES);
-                let message = message.clone();
-                async move { client.$method(message).await }
-            })?;
+            let reply = $crate::cli::connect::call!($api, $client.$method(message))?;
             $($each(&reply);)?
             Ok((reply.$rows, reply.next))
         })
     }};
 }
-pub(super) use read_pages;
+pub(crate) use read_pages;
 
 #[cfg(test)]
 mod tests {

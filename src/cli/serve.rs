@@ -26,7 +26,7 @@ const CONTROL_THREADS: usize = 2;
 const FILES_BESIDE: u64 = 2048;
 
 #[derive(Debug, Args)]
-pub(super) struct ServeCommand {
+pub(crate) struct ServeCommand {
     /// A TOML file with the node's settings.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -38,7 +38,7 @@ pub(super) struct ServeCommand {
 }
 
 /// Runs a node until SIGINT or SIGTERM.
-pub(super) fn serve(command: &ServeCommand) -> Result<(), Failure> {
+pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
     let runtime = control_plane()?;
     outlive_hangups(&runtime)?;
     let mut config = load(command.config.as_deref(), &command.settings)?;
@@ -86,7 +86,7 @@ fn connections_within(files: u64) -> usize {
 
 /// Creates a cluster. Returns the cluster's secrets, which are shown only once, and this node's address for other
 /// nodes.
-pub(super) fn init(file: Option<&Path>, settings: &Flags) -> Result<(bootstrap::Founded, String), Failure> {
+pub(crate) fn init(file: Option<&Path>, settings: &Flags) -> Result<(bootstrap::Founded, String), Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let clock: SharedClock = Arc::new(SystemClock);
@@ -95,7 +95,7 @@ pub(super) fn init(file: Option<&Path>, settings: &Flags) -> Result<(bootstrap::
 }
 
 /// Creates a cluster from the backup `from`. Returns the same as [`init`], and the backup's content.
-pub(super) fn restore(
+pub(crate) fn restore(
     file: Option<&Path>,
     settings: &Flags,
     from: &Path,
@@ -118,7 +118,7 @@ pub(super) fn restore(
 
 /// Creates a cluster from this node's data after the old cluster is lost. Returns the same as [`init`], and what was
 /// recovered. `None` if the user did not confirm.
-pub(super) fn recover(
+pub(crate) fn recover(
     file: Option<&Path>,
     settings: &Flags,
     trust: Trust,
@@ -133,7 +133,7 @@ pub(super) fn recover(
 }
 
 /// Joins the cluster of the node at `at`.
-pub(super) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<bootstrap::Joined, Failure> {
+pub(crate) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<bootstrap::Joined, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let joined = control_plane()?.block_on(bootstrap::join(&config, Arc::new(SystemClock), at, token));
@@ -144,7 +144,7 @@ fn load(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {
     Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)
 }
 
-pub(super) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {
+pub(crate) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (cores / 2).clamp(1, CONTROL_THREADS);
     wait_for_slot(&SystemClock);
@@ -165,7 +165,7 @@ fn outlive_hangups(runtime: &tokio::runtime::Runtime) -> Result<(), Failure> {
 }
 
 /// Resolves at the first SIGINT or SIGTERM.
-pub(super) fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
+pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
     let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::refused)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(Failure::refused)?;
     Ok(async move {
@@ -176,7 +176,7 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
     })
 }
 
-pub(super) fn failure(error: NodeError) -> Failure {
+pub(crate) fn failure(error: NodeError) -> Failure {
     match error {
         NodeError::NoMember(_)
         | NodeError::Member(_)

@@ -1,11 +1,27 @@
-//! The features that are built on the broker, each in its folder. A feature's `feature.rs` has what the node calls: its
-//! start and stop, its metrics, and its answers to other nodes. Its threads start when it is first used.
+//! The features and the resources of the administration API, each in its folder. These files have the same job in each:
+//!
+//! - `actions.rs`: what callers can ask for, each with its role and its audit record.
+//! - `api.rs`: the JSON view of its messages, its gRPC methods and its REST routes.
+//! - `cli.rs`: its commands.
+//! - `feature.rs`: what the node calls: start and stop, metrics, and answers to other nodes. Threads start when the
+//!   feature is first used.
 
+pub(crate) mod accounts;
+pub(crate) mod audit;
+pub(crate) mod brokers;
+pub(crate) mod clients;
+pub(crate) mod cluster;
 mod context;
+pub(crate) mod credentials;
 pub mod hooks;
+mod http;
 pub mod hubs;
 pub(crate) mod ingest;
+pub(crate) mod keys;
+pub mod logins;
+pub(crate) mod namespaces;
 pub mod push;
+pub(crate) mod tokens;
 
 use std::sync::Arc;
 
@@ -17,9 +33,30 @@ use self::hooks::feature::HooksFeature;
 use self::hubs::feature::HubsFeature;
 use self::ingest::feature::IngestFeature;
 use self::push::feature::PushFeature;
+use crate::api::Catalog;
 use crate::listeners::Visits;
 use crate::local::Local;
 use crate::telemetry::Page;
+
+/// Everything that the ports of the API serve.
+pub fn catalog() -> Catalog {
+    let mut catalog = Catalog::default();
+    accounts::api::register(&mut catalog);
+    audit::api::register(&mut catalog);
+    brokers::api::register(&mut catalog);
+    clients::api::register(&mut catalog);
+    cluster::api::register(&mut catalog);
+    credentials::api::register(&mut catalog);
+    self::http::api::register(&mut catalog);
+    hubs::api::register(&mut catalog);
+    ingest::api::register(&mut catalog);
+    keys::api::register(&mut catalog);
+    logins::api::register(&mut catalog);
+    namespaces::api::register(&mut catalog);
+    push::api::register(&mut catalog);
+    tokens::api::register(&mut catalog);
+    catalog
+}
 
 /// The features of one node.
 pub(crate) struct Features {

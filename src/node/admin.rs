@@ -34,6 +34,7 @@ use crate::api::{
     self, BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
 };
 use crate::config::Config;
+use crate::features::tokens::actions::warning_of_expiry;
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
 use crate::lifecycle::{NodeError, note_address};
@@ -275,7 +276,7 @@ async fn warn_of_expiry(service: Service, stop: watch::Receiver<bool>) {
     tokio::pin!(ended);
     let mut pause = FIRST_LOOK;
     while tokio::time::timeout(pause, &mut ended).await.is_err() {
-        if let Some(warning) = service.warning_of_expiry() {
+        if let Some(warning) = warning_of_expiry(&service) {
             tracing::warn!("{warning}");
         }
         pause = LOOK_EVERY;

@@ -10,7 +10,8 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::net::TlsPeerChannels;
 
 use super::admin::Admin;
-use crate::api::{ClusterView, administered_until, shards_named};
+use crate::api::{ClusterView, shards_named};
+use crate::features::tokens::actions::administered_until;
 use crate::metrics::{self, ServingStats};
 use crate::telemetry::{Health, Page};
 

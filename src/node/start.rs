@@ -221,7 +221,6 @@ impl Node {
             serving: RwLock::default(),
         });
         let tools = Tools {
-            metadata: metadata.clone(),
             sealer,
             clock: clock.clone(),
             rng: rng.clone(),
@@ -232,7 +231,7 @@ impl Node {
             outbound,
         };
         let ca = tls.ca_hash();
-        let service = Service::new(tools);
+        let service = Service::new(metadata.clone(), tools, crate::features::catalog());
         let api = ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?;
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));

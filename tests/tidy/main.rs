@@ -70,9 +70,10 @@ fn is_test(path: &str) -> bool {
 
 fn module_of(path: &str) -> Option<&'static Module> {
     let inside = |module: &&Module| {
-        path == module.path || path.strip_prefix(module.path).is_some_and(|r| r.starts_with(['/', '.']))
+        let mut parts = path.trim_end_matches(".rs").split('/');
+        module.path.split('/').all(|own| parts.next().is_some_and(|part| own == "*" || own == part))
     };
-    MODULES.iter().filter(inside).max_by_key(|module| module.path.len())
+    MODULES.iter().filter(inside).max_by_key(|module| (module.path.split('/').count(), !module.path.contains('*')))
 }
 
 /// The source folder of a crate.
@@ -351,6 +352,9 @@ fn planted_faults_are_found() {
     assert!(why("super::super::forward::Forward").is_some());
     assert!(why("super::grammar::Filter").is_none());
     assert!(why("std::fmt::Debug").is_none());
+    let of = |path| module_of(path).map(|module| module.path);
+    assert_eq!(of("src/features/push/actions.rs"), Some("src/features/*/actions"));
+    assert_eq!(of("src/features/push/send.rs"), Some("src/features/push"));
     let mut broken = Vec::new();
     let text = "use std::time::{Duration, Instant};\nuse std::net::SocketAddr;\nasync fn f() {}\nlet m: HashMap<u8, (u8, u8)>;\n";
     impurities("x.rs", text, &mut broken);

@@ -11,7 +11,8 @@ pub enum Kind {
 
 /// One module.
 pub struct Module {
-    /// Its folder or file, without `.rs`. A file belongs to the module with the longest matching path.
+    /// Its folder or file, without `.rs`. A file belongs to the module with the longest matching path. `*`
+    /// stands for any folder.
     pub path: &'static str,
     /// Whether it is pure.
     pub kind: Kind,
@@ -66,6 +67,7 @@ pub const CIRCLES: &[(&str, &str, &str)] = &[(
     "the lease driver asks through the port that control declares; control's server answers with the lease's verdict",
 )];
 
+const ACTIONS: &str = "src/features/*/actions";
 const BACKOFF: &str = "cluster/src/backoff";
 const BACKUP: &str = "cluster/src/backup";
 const CLAIMS_PROTOCOL: &str = "cluster/src/claims/protocol";
@@ -98,6 +100,8 @@ const PROTO: &str = "proto/src";
 const QUOTA: &str = "cluster/src/quota";
 const RATE: &str = "cluster/src/rate";
 const RARE: &str = "broker/src/rare";
+const RESOURCE_API: &str = "src/features/*/api";
+const RESOURCE_CLI: &str = "src/features/*/cli";
 const RETAINED: &str = "cluster/src/retained";
 const RETAINED_STORE: &str = "cluster/src/retained/store";
 const ROUTES: &str = "broker/src/core/routes";
@@ -483,7 +487,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver("src/read_buffer", &["axum", "parking_lot"], &["broker/src"]),
     driver(
-        "src/logins",
+        "src/features/logins",
         &["futures_util", "parking_lot", "tokio"],
         &[QUOTA, CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
     ),
@@ -492,75 +496,126 @@ pub const MODULES: &[Module] = &[
         &["axum", "parking_lot", "tracing_subscriber"],
         &[CLOCK, CONDITIONS, PANICS, "src/config", "src/plain"],
     ),
-    // The administration API.
+    // What the resources of the administration API share. It knows none of them.
     driver(
         "src/api",
-        &["futures_util", "parking_lot", "ring", "rustls", "time", "tokio"],
         &[
-            RATE,
-            INGEST,
-            INGEST_LOG,
-            INGEST_STORE,
+            "axum",
+            "form_urlencoded",
+            "futures_util",
+            "hyper",
+            "hyper_util",
+            "parking_lot",
+            "percent_encoding",
+            "ring",
+            "serde_json",
+            "time",
+            "tokio",
+            "tonic",
+            "tonic_reflection",
+        ],
+        &[
             CLOCK,
             CONSENSUS,
             DISTANCE,
             HANDLE,
-            BLOCKING,
             IDS,
-            "cluster/src/join",
+            INGEST,
+            INGEST_LOG,
             LIMITS,
+            METADATA,
+            PANICS,
+            PROTO,
+            RATE,
+            RNG,
+            "broker/src",
+            "cluster/src/join",
             "cluster/src/membership",
+            "src/auth",
+            "src/local",
+            "src/outbound",
+        ],
+    ),
+    // The parts of every resource. Actions know neither HTTP nor gRPC.
+    driver(
+        ACTIONS,
+        &["futures_util", "rustls", "tokio"],
+        &[
+            BLOCKING,
+            CLOCK,
+            CONSENSUS,
+            DISTANCE,
+            HANDLE,
+            IDS,
+            INGEST,
+            INGEST_STORE,
+            LIMITS,
             METADATA,
             PKI,
+            PROTO,
             RNG,
+            TOPICS,
             WEBPUBSUB,
+            "broker/src/core",
+            "cluster/src/join",
+            "cluster/src/membership",
+            "src/api",
             "src/auth",
             "src/features/hubs",
-            "src/logins",
-            "src/outbound",
-            TOPICS,
+            "src/features/logins",
+        ],
+    ),
+    driver(
+        RESOURCE_API,
+        &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
+        &[
+            ACTIONS,
+            CLOCK,
+            CODEC,
+            IDS,
+            INGEST,
+            INGEST_LOG,
+            LIMITS,
+            METADATA,
+            PROTO,
             "broker/src",
             "broker/src/core",
+            "src/api",
+            "src/auth",
             "src/local",
         ],
     ),
     driver(
-        "src/api/grpc",
-        &["tokio", "tonic", "tonic_reflection"],
-        &[DISTANCE, IDS, METADATA, PROTO, "src/api", "src/auth"],
-    ),
-    driver(
-        "src/api/rest",
-        &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
+        RESOURCE_CLI,
+        &["clap", "csv", "encoding_rs", "futures_util", "rand", "reqwest", "rustix", "serde_json", "tokio"],
         &[
+            ACTIONS,
+            BACKUP,
             CLOCK,
-            IDS,
-            LIMITS,
-            METADATA,
             CODEC,
+            DISK,
+            IDS,
             INGEST,
-            INGEST_LOG,
+            PKI,
+            PROTO,
+            RESOURCE_API,
+            RNG,
             "src/api",
             "src/auth",
-            "broker/src",
-            "broker/src/core",
-            "src/local",
+            "src/cli",
+            "src/client",
+            "src/config",
+            "src/lifecycle",
+            "src/plain",
+            "src/telemetry",
+            "src/text",
+            "src/units",
         ],
     ),
     driver(
         "src/api/serve",
         &["axum", "futures_util", "hyper", "hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls"],
-        &[
-            CLOCK,
-            NET,
-            PANICS,
-            "broker/src",
-            "src/api",
-            "src/api/grpc",
-            "src/api/rest",
-            "src/listeners",
-            "src/read_buffer",
-        ],
+        &[CLOCK, NET, PANICS, "broker/src", "src/api", "src/listeners", "src/read_buffer"],
     ),
     driver(
         "src/admission",
@@ -578,7 +633,7 @@ pub const MODULES: &[Module] = &[
             "broker/src",
             "broker/src/core",
             "src/auth",
-            "src/logins",
+            "src/features/logins",
             "src/outbound",
         ],
     ),
@@ -658,6 +713,8 @@ pub const MODULES: &[Module] = &[
         &["tokio"],
         &[
             IDS,
+            RESOURCE_API,
+            "src/api",
             "src/features/context",
             "src/features/hooks/feature",
             "src/features/hubs/feature",
@@ -767,6 +824,7 @@ pub const MODULES: &[Module] = &[
         "src/node",
         &["futures_util", "parking_lot", "tokio", "tonic"],
         &[
+            ACTIONS,
             CLOCK,
             CODEC,
             CONSENSUS,
@@ -835,22 +893,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/cli",
-        &[
-            "base64",
-            "clap",
-            "clap_complete",
-            "clap_mangen",
-            "csv",
-            "encoding_rs",
-            "futures_util",
-            "rand",
-            "reqwest",
-            "rustix",
-            "serde_json",
-            "tokio",
-            "toml",
-            "tonic",
-        ],
+        &["base64", "clap", "futures_util", "rand", "reqwest", "rustix", "serde_json", "tokio", "toml", "tonic"],
         &[
             BACKOFF,
             BACKUP,
@@ -876,6 +919,12 @@ pub const MODULES: &[Module] = &[
             "src/text",
             "src/units",
         ],
+    ),
+    // The table of commands.
+    driver(
+        "src/cli/mod",
+        &["clap", "clap_complete", "clap_mangen"],
+        &[RESOURCE_CLI, "src/bench", "src/cli", "src/plain", "src/telemetry"],
     ),
     driver("src/main", &[], &["src/cli"]),
     // Tests of real clusters with faults.

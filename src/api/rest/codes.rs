@@ -118,6 +118,9 @@ impl From<ApiError> for Failure {
             ApiErrorKind::NotEverywhere => NOT_EVERYWHERE,
             ApiErrorKind::Internal => INTERNAL,
             ApiErrorKind::TooMany => TOO_MANY,
+            ApiErrorKind::WrongMethod => {
+                return Self { allow: Some("GET".to_owned()), ..Self::new(NO_METHOD, error.message) };
+            }
         };
         Self::new(code, error.message)
     }

@@ -7,12 +7,9 @@ use axum::response::Response;
 use serde::Serialize;
 use serde_json::Value;
 
-use super::MAX_PER_PAGE;
 use super::codes::{Failure, NO_TOKEN, TOO_MANY, UNAVAILABLE};
-use super::given::Given;
-use super::json::Json;
-use super::results::Answer;
-use crate::api::page::Page;
+use crate::api::ApiError;
+use crate::api::view::Json;
 
 /// After how many seconds to repeat a request that the cluster could not carry out: an election is over by then.
 const RETRY_AFTER_S: u16 = 1;
@@ -24,7 +21,7 @@ struct Envelope<'a> {
     messages: &'a [String],
     result: &'a Json,
     #[serde(skip_serializing_if = "Option::is_none")]
-    result_info: Option<Info>,
+    result_info: Option<PageInfo>,
 }
 
 #[derive(Serialize)]
@@ -34,8 +31,8 @@ struct Problem<'a> {
 }
 
 /// Which part of a list the result is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-struct Info {
+#[derive(Serialize)]
+pub struct PageInfo {
     page: u64,
     per_page: u64,
     count: u64,
@@ -43,52 +40,32 @@ struct Info {
     total_pages: u64,
 }
 
-/// The result of a request that succeeded.
-pub struct Success {
-    result: Json,
-    info: Option<Info>,
-    /// The time of the last change. It identifies the version, see `CommandBody::IfUnchanged`.
-    tag: Option<HeaderValue>,
-}
-
-/// The number and the length of the page that the request asks for, if its result is a list.
-fn numbered(given: &Given) -> (u64, u64) {
-    (given.number("page").unwrap_or(1), given.number("per_page").unwrap_or(MAX_PER_PAGE))
-}
-
-/// The same page for the service.
-pub fn page(given: &Given) -> Page<'static> {
-    let (page, per_page) = numbered(given);
-    let skip = usize::try_from((page - 1).saturating_mul(per_page)).unwrap_or(usize::MAX);
-    Page { after: "", skip, most: per_page as usize }
-}
-
-impl Success {
-    /// If `result` is a page of a list, `total` is the length of that list.
-    pub fn new(answer: Answer, result: Json, total: Option<usize>, given: &Given) -> Self {
-        let modified_on = result.member("modified_on").and_then(Json::as_text).filter(|_| answer.has_versions());
-        let tag = modified_on.and_then(|time| HeaderValue::from_str(&format!("\"{time}\"")).ok());
-        let (Json::List(items), Some(total)) = (&result, total) else { return Self { result, info: None, tag } };
-        let ((page, per_page), count, total_count) = (numbered(given), items.len() as u64, total as u64);
-        let total_pages = total_count.div_ceil(per_page);
-        Self { result, info: Some(Info { page, per_page, count, total_count, total_pages }), tag }
+impl PageInfo {
+    pub fn new(page: u64, per_page: u64, count: usize, total: usize) -> Self {
+        let (count, total_count) = (count as u64, total as u64);
+        Self { page, per_page, count, total_count, total_pages: total_count.div_ceil(per_page) }
     }
 }
 
-/// The answer to a request that succeeded.
-pub fn success(success: Success) -> Response {
-    let Success { result, info, tag } = success;
-    let envelope = Envelope { success: true, errors: &[], messages: &[], result: &result, result_info: info };
-    let mut response = respond(200, &envelope);
-    if let Some(tag) = tag {
-        response.headers_mut().insert(ETAG, tag);
+/// The answer to a request that succeeded. With `etag`, the result's `modified_on` identifies its version.
+pub fn success(result: &Json, result_info: Option<PageInfo>, etag: bool) -> Response {
+    let mut response = respond(200, &Envelope { success: true, errors: &[], messages: &[], result, result_info });
+    if let (true, Json::Object(members)) = (etag, result)
+        && let Some((_, Json::Value(time))) = members.iter().find(|(name, _)| name == "modified_on")
+    {
+        response.headers_mut().extend(HeaderValue::try_from(time.to_string()).ok().map(|tag| (ETAG, tag)));
     }
     response
 }
 
 /// The answer to a request that succeeded, with this result.
 pub fn result(result: Value) -> Response {
-    success(Success { result: Json::Value(result), info: None, tag: None })
+    success(&Json::Value(result), None, false)
+}
+
+/// The answer to a request that was refused before anything of it was looked at.
+pub fn refusal(error: ApiError) -> Response {
+    failure(&error.into())
 }
 
 /// The answer to a request that failed.

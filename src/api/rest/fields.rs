@@ -1,4 +1,4 @@
-//! The fields of requests, in the query or the body. The table of routes lists those of each route. A field's kind
+//! The fields of requests, in the path, the query or the body. A field's kind
 //! determines both the accepted values and the field's description in the OpenAPI document.
 
 use serde_json::{Map, Value, json};
@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 /// Where a request has a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
+    /// In the path of the URL.
+    Path,
     /// In the query of the URL.
     Query,
     /// In the JSON object that is the body.
@@ -27,6 +29,38 @@ pub struct Field {
     pub doc: &'static str,
 }
 
+/// A part of the path. Actions check its value; `kind` only describes it.
+pub const fn path(name: &'static str, kind: Kind, doc: &'static str) -> Field {
+    Field { name, place: Place::Path, kind, required: false, doc }
+}
+
+/// A parameter of the URL.
+pub const fn query(name: &'static str, kind: Kind, doc: &'static str) -> Field {
+    Field { name, place: Place::Query, kind, required: false, doc }
+}
+
+/// A field of the body.
+pub const fn body(name: &'static str, kind: Kind, doc: &'static str) -> Field {
+    Field { name, place: Place::Body, kind, required: false, doc }
+}
+
+/// The same field, which every request must have.
+pub const fn required(field: Field) -> Field {
+    Field { required: true, ..field }
+}
+
+pub const ID: Kind = Kind::Pattern("^[0-9a-f]{32}$");
+pub const NAME_OR_ID: Kind = Kind::Pattern("^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)$");
+pub const PRESETS: Kind = Kind::Word(&["standard", "beta"]);
+
+pub const ACCOUNT: Field = path("account", ID, "The ID of an account.");
+pub const NAMESPACE: Field = path("namespace", NAME_OR_ID, "A name or an ID.");
+pub const BROKER: Field = path("broker", NAME_OR_ID, "A name or an ID.");
+pub const FORMER_NAME: Field = path("name", NAME_OR_ID, "A name or an ID.");
+pub const DESCRIPTION: Field = body("description", Kind::Text, "A note on its purpose.");
+pub const NEW_NAME: Field =
+    body("name", Kind::Name, "A new name. Host names with the old one go on working until that is given up.");
+
 /// The values that a field can have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -34,6 +68,10 @@ pub enum Kind {
     Text,
     /// The name of something new, which becomes a part of host names.
     Name,
+    /// A text that matches this regular expression. Only for parts of paths.
+    Pattern(&'static str),
+    /// Any text that is not empty. Only for parts of paths.
+    Any,
     /// Texts. In the query, the field is repeated.
     Texts,
     /// A topic filter. In the query, `+` is a wildcard, and not a space.
@@ -115,7 +153,7 @@ impl Kind {
 
     fn expected(self) -> String {
         match self {
-            Self::Text | Self::Name | Self::Filter => "a text".to_owned(),
+            Self::Text | Self::Name | Self::Filter | Self::Pattern(_) | Self::Any => "a text".to_owned(),
             Self::Texts | Self::Filters => "a list of texts".to_owned(),
             Self::Number { min, max } => format!("a whole number from {min} to {max}"),
             Self::Seconds => {
@@ -134,6 +172,8 @@ impl Kind {
         match self {
             Self::Text | Self::Filter => json!({"type": ["string", "null"]}),
             Self::Name => json!({"type": "string", "pattern": "^[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?$"}),
+            Self::Pattern(pattern) => json!({"type": "string", "pattern": pattern}),
+            Self::Any => json!({"type": "string", "minLength": 1}),
             Self::Texts | Self::Filters => json!({"type": "array", "items": {"type": "string", "minLength": 1}}),
             Self::Number { min, max } => json!({"type": "integer", "minimum": min, "maximum": max}),
             Self::Seconds => json!({"anyOf": [

@@ -1,20 +1,19 @@
 //! What a request has: the parts of its path, its query and its body, checked against the fields of its route.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
-use rookery_cluster::ids::{AccountId, NamespaceId};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::codes::{Failure, INVALID, NOT_JSON};
-use super::fields::{Field, Kind, Place};
-use crate::api::action::{BrokerRef, Target, account};
-use crate::api::error::ApiError;
+use super::fields::{ACCOUNT, BROKER, Field, Kind, NAMESPACE, Place};
+use crate::api::{ApiError, ApiResult};
 
 /// The values of a request.
 #[derive(Debug, Default)]
 pub struct Given {
-    path: BTreeMap<&'static str, String>,
+    path: BTreeMap<String, Value>,
     values: BTreeMap<&'static str, Value>,
 }
 
@@ -23,26 +22,29 @@ impl Given {
     ///
     /// # Errors
     /// A field is unknown, missing or wrong. The message names it.
-    pub fn read(
-        fields: &'static [Field],
-        path: Vec<(&'static str, &str)>,
+    pub fn read<'a>(
+        fields: &[Field],
+        path: impl IntoIterator<Item = (&'a str, &'a str)>,
         query: &str,
         body: &[u8],
     ) -> Result<Self, Failure> {
         let mut given = Self::default();
         for (name, text) in path {
-            given.path.insert(name, decoded(text)?);
+            let text = decoded(text)?;
+            // For some actions, no name would mean any.
+            if text.trim().is_empty() && [ACCOUNT.name, NAMESPACE.name, BROKER.name].contains(&name) {
+                return Err(Failure::new(INVALID, format!("{name} is missing")));
+            }
+            given.path.insert(name.to_owned(), text.into());
         }
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
-            let field = known(fields, Place::Query, &decoded(name)?)?;
-            // Forms send a space as `+`, but in a topic filter it is a wildcard.
-            let text = if matches!(field.kind, Kind::Filter | Kind::Filters) {
-                text.to_owned()
-            } else {
-                text.replace('+', " ")
-            };
-            given.add(field, decoded(&text)?)?;
+        // The parser would replace what is not UTF-8, and so change a client ID or a topic.
+        query.split(['&', '=']).try_for_each(|text| decoded(text).map(drop))?;
+        // Forms send a space as `+`, but in a topic filter it is a wildcard.
+        let with_plus = query.replace('+', "%2B");
+        let pairs = form_urlencoded::parse(query.as_bytes()).zip(form_urlencoded::parse(with_plus.as_bytes()));
+        for ((_, text), (name, filter)) in pairs {
+            let field = known(fields, Place::Query, &name)?;
+            given.add(field, if matches!(field.kind, Kind::Filter | Kind::Filters) { filter } else { text }.into())?;
         }
         for (name, value) in object(body)? {
             let field = known(fields, Place::Body, &name)?;
@@ -73,28 +75,11 @@ impl Given {
         Ok(())
     }
 
-    /// The account that the path names.
-    pub fn account(&self) -> Result<Option<AccountId>, ApiError> {
-        match self.path.get("account") {
-            Some(text) if text.is_empty() => Err(ApiError::invalid("account is missing")),
-            Some(text) => account(text),
-            None => Ok(None),
-        }
-    }
-
-    /// The namespace that the path names.
-    pub fn namespace(&self) -> Result<Target<NamespaceId>, ApiError> {
-        Target::parse("namespace", self.part("namespace"))
-    }
-
-    /// The broker that the path names.
-    pub fn broker(&self) -> Result<BrokerRef, ApiError> {
-        BrokerRef::parse(self.part("namespace"), self.part("broker"))
-    }
-
-    /// A part of the path; empty if the path has no such part.
-    pub fn part(&self, name: &str) -> &str {
-        self.path.get(name).map_or("", String::as_str)
+    /// The value of a field as the type that a message has for it; `None` if it is not given.
+    pub fn get<T: DeserializeOwned>(&self, field: &Field) -> ApiResult<Option<T>> {
+        let value = if field.place == Place::Path { self.path.get(field.name) } else { self.values.get(field.name) };
+        let unfit = |error| ApiError::internal(format!("bug: {} does not fit its message: {error}", field.name));
+        value.map(T::deserialize).transpose().map_err(unfit)
     }
 
     /// A text; empty if it is not given.
@@ -118,25 +103,9 @@ impl Given {
         self.values.get(name).and_then(Value::as_u64)
     }
 
-    /// A number of seconds, or -1.
-    pub fn seconds(&self, name: &str) -> Option<i64> {
-        self.values.get(name).and_then(Value::as_i64)
-    }
-
     /// Whether it is given and true.
     pub fn flag(&self, name: &str) -> bool {
         self.values.get(name).and_then(Value::as_bool).unwrap_or_default()
-    }
-
-    /// True or false; `None` if it is not given.
-    pub fn choice(&self, name: &str) -> Option<bool> {
-        self.values.get(name).and_then(Value::as_bool)
-    }
-
-    /// The limits by name.
-    pub fn limits(&self, name: &str) -> HashMap<String, String> {
-        let limits = self.values.get(name).and_then(Value::as_object).into_iter().flatten();
-        limits.map(|(name, text)| (name.clone(), text.as_str().unwrap_or_default().to_owned())).collect()
     }
 }
 
@@ -158,7 +127,7 @@ fn known<'a>(fields: &'a [Field], place: Place, name: &str) -> Result<&'a Field,
     let here = || fields.iter().filter(|field| field.place == place);
     let same = |field: &&Field| match place {
         Place::Query => field.name.eq_ignore_ascii_case(name),
-        Place::Body => field.name == name,
+        Place::Body | Place::Path => field.name == name,
     };
     here().find(same).ok_or_else(|| {
         let names: Vec<_> = here().map(|field| field.name).collect();

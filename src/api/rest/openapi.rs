@@ -1,27 +1,20 @@
-//! The OpenAPI document, made from the table of routes.
+//! The OpenAPI document, made from the routes.
 
 use serde_json::{Map, Value, json};
 
-use super::BASE;
 use super::codes::CODES;
-use super::fields::{Field, Kind, Place};
-use super::messages::describe;
-use super::results::components;
-use super::routes::{ROUTES, Route, hubs};
-
-/// A pattern for a part of a path: an ID, or a name as in [`Kind::Name`].
-const NAME_OR_ID: &str = "^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)$";
+use super::fields::{ACCOUNT, Field, Place};
+use super::{BASE, Route};
+use crate::api::Catalog;
 
 /// The OpenAPI 3.1 document of this API.
-pub fn document() -> Value {
-    let mut paths = Map::new();
-    for route in hubs::with(ROUTES) {
-        let path = paths.entry(format!("/{}", route.path)).or_insert_with(|| json!({}));
-        path[route.method.to_ascii_lowercase()] = operation(route);
+pub fn document(catalog: &Catalog) -> Value {
+    let (mut paths, mut schemas) = (catalog.documented.clone(), Map::new());
+    for route in &catalog.routes {
+        let path = paths.entry(&route.path).or_insert_with(|| json!({}));
+        path[route.method.to_ascii_lowercase()] = operation(route, (route.schema)(&mut schemas));
     }
-    describe(&mut paths);
-    let mut schemas = components();
-    schemas["Failure"] = failure();
+    schemas.insert("Failure".to_owned(), failure());
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -41,11 +34,11 @@ pub fn document() -> Value {
     })
 }
 
-fn operation(route: &Route) -> Value {
-    let names = route.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
-    let mut parameters: Vec<Value> = names.map(part_of_path).collect();
-    parameters.extend(route.fields.iter().filter(|field| field.place == Place::Query).map(parameter));
-    if route.writes() {
+fn operation(route: &Route, result: Value) -> Value {
+    let account = route.path.contains("{account}").then_some(&ACCOUNT);
+    let in_url = account.into_iter().chain(&route.fields).filter(|field| field.place != Place::Body);
+    let mut parameters: Vec<Value> = in_url.map(parameter).collect();
+    if route.method != "GET" {
         parameters.push(json!({
             "name": "Idempotency-Key",
             "in": "header",
@@ -53,7 +46,7 @@ fn operation(route: &Route) -> Value {
             "schema": {"type": "string", "maxLength": 255, "pattern": "^[\\t -~]*[!-~][\\t -~]*$"},
         }));
     }
-    if route.guarded() {
+    if route.if_match {
         parameters.push(json!({
             "name": "If-Match",
             "in": "header",
@@ -66,38 +59,22 @@ fn operation(route: &Route) -> Value {
         "summary": route.doc,
         "parameters": parameters,
         "responses": {
-            "200": {"description": "Done.", "content": {"application/json": {"schema": success(route)}}},
+            "200": {"description": "Done.", "content": {"application/json": {"schema": success(result, route.is_paged)}}},
             "4XX": refused("The request is wrong, or not possible now. `errors` says why."),
             "5XX": refused("The cluster cannot do this now. `errors` says whether it may have been done."),
         },
     });
-    if let Some(body) = body(route.fields) {
+    if let Some(body) = body(&route.fields) {
         operation["requestBody"] = body;
     }
     operation
 }
 
-pub fn part_of_path(name: &str) -> Value {
-    let (doc, schema) = match name {
-        "account" | "account_id" => ("The ID of an account.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
-        "client" => ("A client ID.", json!({"type": "string", "minLength": 1})),
-        "handler" => ("The name of an event handler.", Kind::Name.schema()),
-        "hub" => {
-            ("The name of a hub.", json!({"type": "string", "pattern": "^[A-Za-z][A-Za-z0-9_`,.\\[\\]-]{0,127}$"}))
-        }
-        "subscription" => ("The name of a push subscription.", Kind::Name.schema()),
-        "topic" => ("A topic, with its slashes.", json!({"type": "string", "minLength": 1})),
-        "token" => ("The ID of an API token.", json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})),
-        _ => ("A name or an ID.", json!({"type": "string", "pattern": NAME_OR_ID})),
-    };
-    json!({"name": name, "in": "path", "required": true, "description": doc, "schema": schema})
-}
-
 pub fn parameter(field: &Field) -> Value {
     json!({
         "name": field.name,
-        "in": "query",
-        "required": field.required,
+        "in": if field.place == Place::Path { "path" } else { "query" },
+        "required": field.required || field.place == Place::Path,
         "description": field.doc,
         "schema": field.kind.schema(),
     })
@@ -122,18 +99,18 @@ fn body(fields: &[Field]) -> Option<Value> {
     })
 }
 
-fn success(route: &Route) -> Value {
+fn success(result: Value, is_paged: bool) -> Value {
     let mut schema = json!({
         "type": "object",
         "properties": {
             "success": {"const": true},
             "errors": {"type": "array", "maxItems": 0},
             "messages": {"type": "array", "items": {"type": "string"}},
-            "result": route.answer.schema(),
+            "result": result,
         },
         "required": ["success", "errors", "messages", "result"],
     });
-    if route.fields.iter().any(|field| field.name == "per_page") {
+    if is_paged {
         let number = json!({"type": "integer"});
         let members = ["page", "per_page", "count", "total_count", "total_pages"];
         schema["properties"]["result_info"] = json!({

@@ -21,12 +21,13 @@ use rookery_cluster::panics::catch_in;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Duration, timeout};
 
-use super::memory::{HEAD_BYTES, Open, Usage, WINDOW_BYTES};
+use super::memory::{HEAD_BYTES, Open, Usage, WINDOW_BYTES, head_bytes};
 use super::{Bounds, Protocol};
-use crate::api::awake::Awake;
 use crate::api::bearer::{ADDRESS, bearer};
 use crate::api::error::{ApiError, ApiErrorKind};
-use crate::api::{Service, grpc, rest};
+use crate::api::idle::IdleTimer;
+use crate::api::rest::{Admission, envelope};
+use crate::api::{Service, grpc};
 
 /// Most calls at one time on one connection.
 const STREAMS: u32 = 256;
@@ -56,13 +57,13 @@ impl Site {
         let (calls, address) = (Arc::new(Notify::new()), HeaderValue::try_from(from.to_string()).ok());
         let answer = service_fn(|mut request: Request<Incoming>| {
             calls.notify_one();
-            request.extensions_mut().insert(Awake(calls.clone()));
+            request.extensions_mut().insert(IdleTimer(calls.clone()));
             // Instead of what the caller wrote there.
             request.headers_mut().remove(ADDRESS);
             if let Some(address) = &address {
                 request.headers_mut().insert(ADDRESS, address.clone());
             }
-            self.clone().answer(usage.begin(request.version()), request).map(Ok::<_, Infallible>)
+            self.clone().answer(Arc::new(usage.begin(request.version())), request).map(Ok::<_, Infallible>)
         });
         let server = self.server();
         let mut served = pin!(server.serve_connection(TokioIo::new(stream), answer));
@@ -91,22 +92,26 @@ impl Site {
         if self.protocol == Protocol::Grpc { server.http2_only() } else { server }
     }
 
-    async fn answer(self: Arc<Self>, mut open: Open, mut request: Request<Incoming>) -> Response<Body> {
+    async fn answer(self: Arc<Self>, open: Arc<Open>, mut request: Request<Incoming>) -> Response<Body> {
         let is_old = request.version() <= Version::HTTP_11;
-        let uri = request.uri().clone();
         let size = if is_old { open.read_buffer().size_for(&request) } else { 0 };
         let answered = catch_in(async {
-            self.admit(&mut open, &request)?;
+            let admission = self.admission(open.clone(), &request);
+            match (self.protocol, &self.service) {
+                // The library reserves a message as soon as it has read its length.
+                (Protocol::Grpc, _) => admission.0(grpc::MAX_REQUEST_BYTES)?,
+                // Only the endpoint knows how much of the body it keeps, and how it words a refusal.
+                (Protocol::Rest, Some(_)) => drop(request.extensions_mut().insert(admission)),
+                (Protocol::Rest, None) => admission.0(0)?,
+            }
             request.extensions_mut().insert(open.connection().clone());
             let Ok(response) = TowerToHyperService::new(self.routes.clone()).call(request).await;
             Ok(response)
         });
-        let bug =
-            || ApiError::new(ApiErrorKind::Internal, "bug: the call broke off, and may or may not have taken effect");
-        let mut response = match answered.await.unwrap_or_else(|| Err(bug())) {
+        let mut response = match answered.await.unwrap_or_else(|| Err(ApiError::broke_off())) {
             Ok(response) => response,
             Err(error) if self.protocol == Protocol::Grpc => grpc::status(error).into_http(),
-            Err(error) => rest::refusal(uri.path(), error),
+            Err(error) => envelope::refusal(error),
         };
         // Many devices send one request and then leave their connection open. HTTP/2 has no such header.
         if is_old && (open.connection().should_leave() || !open.read_buffer().may_stay(size)) {
@@ -115,18 +120,16 @@ impl Site {
         response.map(|body| open.until_sent(body))
     }
 
-    /// Finds who pays for a request, and takes the memory that it may need before its body is read.
-    fn admit(&self, open: &mut Open, request: &Request<Incoming>) -> Result<(), ApiError> {
-        open.connection().admit(self.payer(request))?;
-        let body = match self.protocol {
-            // The library reserves a message as soon as it has read its length.
-            Protocol::Grpc => grpc::MAX_REQUEST_BYTES,
-            Protocol::Rest => rest::body_bytes(request),
-        };
-        open.hold(request, body).map_err(|NoMemory| {
-            let why = "the node has no memory for this request now; nothing was changed: try again";
-            ApiError::new(ApiErrorKind::Unavailable, why)
-        })
+    /// Finds who pays for a request. The result takes the memory that the request may need before its body is read.
+    fn admission(&self, open: Arc<Open>, request: &Request<Incoming>) -> Admission {
+        let (payer, head) = (self.payer(request), head_bytes(request));
+        Admission(Arc::new(move |body| {
+            open.connection().admit(payer)?;
+            open.hold(head + body).map_err(|NoMemory| {
+                let why = "the node has no memory for this request now; nothing was changed: try again";
+                ApiError::new(ApiErrorKind::Unavailable, why)
+            })
+        }))
     }
 
     /// The credentials of clients are not looked at here, because to check one may take long.

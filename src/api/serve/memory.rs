@@ -52,7 +52,7 @@ impl Usage {
             self.ahead.lock().get_or_insert_with(|| (0, charge.hold()));
         }
         self.connection.begin_request();
-        Open { usage: self.clone(), hold: charge.hold() }
+        Open { usage: self.clone(), hold: charge.hold().into() }
     }
 
     fn read(&self, bytes: usize) -> Result<(), NoMemory> {
@@ -66,7 +66,7 @@ impl Usage {
 /// A request in progress.
 pub(super) struct Open {
     usage: Arc<Usage>,
-    hold: Hold,
+    hold: Mutex<Hold>,
 }
 
 impl Open {
@@ -78,18 +78,22 @@ impl Open {
         &self.usage.read_buffer
     }
 
-    /// Takes the memory for the head of `request`, and for `body` bytes.
-    pub fn hold<B>(&mut self, request: &Request<B>, body: usize) -> Result<(), NoMemory> {
-        let url = request.uri().path_and_query().map_or("", |url| url.as_str());
-        let headers = request.headers().iter().map(|(name, value)| FIELD_BYTES + name.as_str().len() + value.len());
-        let head = 2 * url.len() + FIELD_BYTES * url.matches('&').count() + headers.sum::<usize>();
-        self.hold.resize(REQUEST_BYTES + head + body)
+    /// Takes the memory for a head and a body with so many bytes together.
+    pub fn hold(&self, bytes: usize) -> Result<(), NoMemory> {
+        self.hold.lock().resize(REQUEST_BYTES + bytes)
     }
 
     /// The same body. The request is in progress until the socket has taken all of it.
-    pub fn until_sent(self, body: Body) -> Body {
-        Body::new(Answer { body, open: Arc::new(self) })
+    pub fn until_sent(self: Arc<Self>, body: Body) -> Body {
+        Body::new(Answer { body, open: self })
     }
+}
+
+/// The memory that the head of `request` takes.
+pub(super) fn head_bytes<B>(request: &Request<B>) -> usize {
+    let url = request.uri().path_and_query().map_or("", |url| url.as_str());
+    let headers = request.headers().iter().map(|(name, value)| FIELD_BYTES + name.as_str().len() + value.len());
+    2 * url.len() + FIELD_BYTES * url.matches('&').count() + headers.sum::<usize>()
 }
 
 impl Drop for Open {

@@ -1,14 +1,10 @@
 //! Administrators cannot lock themselves out.
 
-use std::time::Duration;
-
 use rookery_cluster::clock::{Clock, UnixMillis};
-use rookery_cluster::metadata::KeyScope;
 
 use super::*;
-use crate::api::action::{DestinationFields, IngestAction, IngestFields, KeyFields};
-use crate::api::reply::IngestReply;
 use crate::auth::owner_token;
+use crate::features::ingest::actions::keys::create_key;
 
 impl World {
     async fn make_token(&self, name: &str, expiration: Option<i64>, account: &str) -> String {
@@ -84,14 +80,15 @@ async fn a_token_that_expires_makes_none_that_outlives_it() {
 #[tokio::test]
 async fn an_access_token_of_an_ingest_makes_no_key() {
     let world = World::at_latest_level().await;
-    let on = |action: IngestAction| action.on(BrokerRef::parse("demo", "hello").unwrap(), "i").unwrap();
-    let destination = Some(DestinationFields { url: "/data".into(), ..<_>::default() });
-    let create = IngestAction::Create(Box::new(IngestFields { destination, ..<_>::default() }));
-    world.run_as(&world.token, on(create)).await.unwrap();
-    let make = || on(IngestAction::CreateKey(KeyFields::parse("", &["admin".into()], Vec::new()).unwrap()));
-    let Ok(Reply::Ingest(IngestReply::NewKey(made))) = world.run_as(&world.token, make()).await else { panic!() };
-    let key = made.text.unwrap();
-    world.run_as(&key, make()).await.unwrap();
-    let token = world.service.exchange(&key, KeyScope::Admin, Duration::from_secs(60)).unwrap();
-    assert_eq!(world.run_as(&token, make()).await.unwrap_err().kind, ApiErrorKind::Forbidden);
+    world.call(&world.token).run(features::ingest::actions::create, new_ingest("i", "/data")).await.unwrap();
+    let asked =
+        ingest::CreateKeyRequest { ingest: Some(ingest_named("i")), scopes: vec!["admin".into()], ..<_>::default() };
+    let make = |shown: &str| world.call(shown).run(create_key, asked.clone());
+    let key = make(&world.token).await.unwrap().api_key;
+    make(&key).await.unwrap();
+    let wanted = serde_json::json!({"api_key": key, "scope": "admin"}).to_string();
+    let exchange = axum::http::Request::post("/v1/token/exchange").body(wanted.into()).unwrap();
+    let answer = axum::body::to_bytes(respond(&world.service, exchange).await.into_body(), usize::MAX).await.unwrap();
+    let answer: serde_json::Value = serde_json::from_slice(&answer).unwrap();
+    assert_eq!(make(answer["access_token"].as_str().unwrap()).await.unwrap_err().kind, ApiErrorKind::Forbidden);
 }

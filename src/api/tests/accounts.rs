@@ -113,8 +113,8 @@ async fn the_refused_calls_of_one_tenant_keep_those_of_no_other_out_of_the_audit
     for (account, calls) in [(1, 70), (2, 1)] {
         let viewer = world.with_role(Role::Viewer, Scope::Account(AccountId(account)), None).await;
         for _ in 0..calls {
-            let delete = Action::DeleteNamespace { namespace: Target::Name(format!("n{account}")) };
-            world.run_as(&viewer, delete).await.unwrap_err();
+            let delete = admin::DeleteNamespaceRequest { namespace: format!("n{account}"), ..<_>::default() };
+            world.call(&viewer).run(features::namespaces::actions::delete, delete).await.unwrap_err();
         }
     }
     let records = world.audit(&world.token, 0, 0).await.unwrap().records;

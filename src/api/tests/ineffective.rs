@@ -4,7 +4,13 @@ use rookery_proto::admin::logins_client::LoginsClient;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
 
 use super::*;
-use crate::api::action::KeyFields;
+use crate::features::ingest::actions::keys::create_key;
+
+async fn refusal_of_key(world: &World, scope: &str, filter: &str) -> String {
+    let (scopes, topics) = (vec![scope.into()], vec![filter.into()]);
+    let asked = ingest::CreateKeyRequest { ingest: Some(ingest_named("i")), scopes, topics, ..<_>::default() };
+    world.call(&world.token).run(create_key, asked).await.unwrap_err().message
+}
 
 fn refused<T>(answer: Result<T, Status>, why: &str) {
     let Err(status) = answer else { panic!("accepted, instead of: {why}") };
@@ -50,10 +56,9 @@ async fn rights_that_give_nothing() {
         let (namespace, broker, url) = ("demo".into(), "hello".into(), "http://127.0.0.1:1/".into());
         let login = admin::SetLoginRequest { namespace, broker, url, publish: vec![filter.into()], ..<_>::default() };
         refused(LoginsClient::new(world.channel.clone()).set(world.ask(login)).await, why);
-        assert!(KeyFields::parse("", &[], vec![filter.into()]).unwrap_err().message.contains(why));
+        assert!(refusal_of_key(&world, "ingest", filter).await.contains(why));
     }
-    let reads = KeyFields::parse("", &["metrics".into()], vec!["a/#".into()]);
-    assert!(reads.unwrap_err().message.contains("scope ingest"));
+    assert!(refusal_of_key(&world, "metrics", "a/#").await.contains("scope ingest"));
 }
 
 #[tokio::test]

@@ -5,8 +5,9 @@ use rookery_cluster::ids::RequestId;
 use rookery_proto::admin::keys_client::KeysClient;
 
 use super::*;
-use crate::api::service::Call;
 use crate::auth::{CA_KEY_PURPOSE, key_of};
+use crate::features::hubs::actions as hubs;
+use crate::features::keys::actions::sealing::change_sealing_key;
 
 impl World {
     fn keys(&self) -> KeysClient<Channel> {
@@ -112,10 +113,8 @@ async fn stored_keys_are_encrypted_with_the_newest_key() {
     world.metadata.propose(body).await.unwrap().1.into_result().unwrap();
     assert_eq!(change().await.unwrap_err().code(), Code::FailedPrecondition, "this node lacks the other key");
 
-    let tools = Tools { sealer: Sealer::new([7; 32], &[[1; 32]]), ..world.service.tools().clone() };
-    let service = Service::new(tools);
-    let changed = service.run(Call { token: Some(&world.token), ..Call::default() }, Action::ChangeSealingKey).await;
-    assert_eq!(changed, Ok(Reply::SealingKey { id: sealer.key_ids()[0].to_string(), changed: 3 }));
+    let changed = world.with_sealer(Sealer::new([7; 32], &[[1; 32]])).run(change_sealing_key, <_>::default()).await;
+    assert_eq!(changed, Ok(admin::ChangeSealingKeyReply { key_id: sealer.key_ids()[0].to_string(), changed: 3 }));
     let state = world.metadata.view();
     let sealed = state.brokers().flat_map(|broker| &broker.keys).map(|key| &key.sealed);
     let sealed: Vec<_> = sealed.chain([&state.cluster().unwrap().sealed_ca_key]).collect();
@@ -126,12 +125,8 @@ async fn stored_keys_are_encrypted_with_the_newest_key() {
 
 #[tokio::test]
 async fn access_keys_of_hubs_are_encrypted_with_the_newest_key_and_stay_the_same() {
-    use crate::api::action::HubAction;
     let world = World::at_latest_level().await;
-    let on_hub = |action: HubAction| action.on("demo", "chat").unwrap();
-    let created = world.run_as(&world.token, on_hub(HubAction::create(false, ""))).await.unwrap();
-    let with = |sealer| Service::new(Tools { sealer, ..world.service.tools().clone() });
-    let call = Call { token: Some(&world.token), ..Call::default() };
-    with(Sealer::new([8; 32], &[[7; 32]])).run(call, Action::ChangeSealingKey).await.unwrap();
-    assert_eq!(with(Sealer::new([8; 32], &[])).run(call, on_hub(HubAction::Keys)).await, Ok(created));
+    let created = world.call(&world.token).run(hubs::create, hub_named("chat")).await.unwrap();
+    world.with_sealer(Sealer::new([8; 32], &[[7; 32]])).run(change_sealing_key, <_>::default()).await.unwrap();
+    assert_eq!(world.with_sealer(Sealer::new([8; 32], &[])).run(hubs::keys, hub_named("chat")).await, Ok(created));
 }

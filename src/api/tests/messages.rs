@@ -8,7 +8,6 @@ use rookery_cluster::metadata::Role;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::rest::respond;
 use crate::client::message;
 use crate::local::testing::SECRET;
 
@@ -184,7 +183,7 @@ async fn messages_become_events() {
     let event = next().await.unwrap();
     let data = "data: {\"topic\":\"own/a\",\"payload\":\"21.5\\n\",\"qos\":1,\"retain\":false}\n\n";
     assert!(event.starts_with("id: 7-") && event.ends_with(data), "{event}");
-    world.service.messages().stop();
+    world.service.tools().messages.stop();
     assert_eq!(next().await, None);
 }
 

@@ -9,12 +9,10 @@ use rookery_proto::ingest::IngestRequest;
 use rookery_proto::ingest::ingests_client::IngestsClient;
 
 use super::*;
-use crate::api::action::{DestinationFields, HubAction, IngestAction, IngestFields, KeyFields};
 
 /// At least three rows in each list.
 async fn filled() -> World {
     let world = World::at_latest_level().await;
-    let broker = || BrokerRef::parse("demo", "hello").unwrap();
     let id = world.metadata.view().find_broker("demo", "hello").unwrap().id;
     for (n, name) in [(3, "c"), (4, "a"), (5, "b")] {
         World::token_of(&world.metadata, Scope::All).await;
@@ -22,21 +20,21 @@ async fn filled() -> World {
         let (target, named) = (PushTarget { url, dead_letter_topic: None, attempts: 2 }, Name::parse(name).unwrap());
         for command in [
             CommandBody::CreateAccount { id: AccountId(n), name: name.into(), max_namespaces: 1 },
-            CommandBody::Push(PushChange::Create { id: PushId(n), broker: id, name: named.clone(), filter, target }),
+            CommandBody::Push(PushChange::Create { id: PushId(n), broker: id, name: named, filter, target }),
         ] {
             world.metadata.propose(command).await.unwrap().1.into_result().unwrap();
         }
-        let (description, account, preset) = (String::new(), Some(AccountId(n)), <_>::default());
-        let destination = Some(DestinationFields { url: "/data".into(), ..<_>::default() });
-        for action in [
-            Action::CreateNamespace { name: named, description, account, preset },
-            Action::Revoke { broker: broker(), jtis: vec![name.into()] },
-            HubAction::create(false, "").on("demo", name).unwrap(),
-            IngestAction::Create(Box::new(IngestFields { destination, ..<_>::default() })).on(broker(), name).unwrap(),
-            IngestAction::CreateKey(KeyFields::parse("", &[], Vec::new()).unwrap()).on(broker(), "c").unwrap(),
-        ] {
-            world.run_as(&world.token, action).await.unwrap();
-        }
+        let call = || world.call(&world.token);
+        let account = AccountId(n).to_string();
+        let namespace = admin::CreateNamespaceRequest { name: name.into(), account, ..<_>::default() };
+        call().run(features::namespaces::actions::create, namespace).await.unwrap();
+        let (namespace, broker, jtis) = ("demo".into(), "hello".into(), vec![name.into()]);
+        let revoke = admin::RevokeRequest { namespace, broker, jtis, ..<_>::default() };
+        call().run(features::credentials::actions::revoke, revoke).await.unwrap();
+        call().run(features::hubs::actions::create, hub_named(name)).await.unwrap();
+        call().run(features::ingest::actions::create, new_ingest(name, "/data")).await.unwrap();
+        let key = ingest::CreateKeyRequest { ingest: Some(ingest_named("c")), ..<_>::default() };
+        call().run(features::ingest::actions::keys::create_key, key).await.unwrap();
     }
     world
 }

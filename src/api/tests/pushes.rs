@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::rest::{ask, get};
 use super::*;
-use crate::api::action::{PushAction, TargetFields};
 
 const URL: &str = "https://push.example/s3cret";
 
@@ -143,10 +142,10 @@ async fn what_cannot_work_is_refused_with_the_reason() {
 #[tokio::test]
 async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
     let world = World::at_latest_level().await;
-    let fields = TargetFields { url: Some(URL.into()), ..TargetFields::default() };
-    let create = |name| PushAction::create(name, "a".into(), fields);
-    let action = PushAction::named(BrokerRef::parse("demo", "hello").unwrap(), "stuck", create).unwrap();
-    let error = world.run_as(&world.token, action).await.unwrap_err();
+    let (admin::PushSubscriptionRequest { namespace, broker, name, .. }, filter, url) =
+        (which("stuck"), "a".into(), URL.into());
+    let asked = admin::CreatePushSubscriptionRequest { namespace, broker, name, filter, url, ..<_>::default() };
+    let error = world.call(&world.token).run(features::push::actions::create, asked).await.unwrap_err();
     assert_eq!(error.kind, ApiErrorKind::NotEverywhere);
     assert!(error.message.contains("was created, but no node runs it yet (no room)"), "{}", error.message);
     assert_eq!(world.pushes().describe(world.ask(which("stuck"))).await.unwrap().into_inner().state, "starting");

@@ -5,7 +5,6 @@ use axum::http::{Method, Request, Response};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::rest::respond;
 
 const ACCOUNT: &str = "/client/v4/accounts/00000000000000000000000000000001/pubsub/namespaces";
 
@@ -357,4 +356,83 @@ async fn passwords_over_rest() {
     let deleted = world.done(ask(Method::DELETE, &path("/stored?jti=a&jti=c"), Value::Null)).await;
     assert_eq!(deleted, json!({"not_found": ["c"]}));
     assert_eq!(world.done(get(&path("/stored?per_page=1"))).await["total"], 2);
+}
+
+#[test]
+fn every_action_is_in_rest_and_in_the_document() {
+    // A backup is a stream of binary records that only `rookery cluster backup` can make a file of.
+    let grpc_only = [std::any::type_name_of_val(&features::cluster::actions::backup)];
+    let catalog = features::catalog();
+    let document = crate::api::rest::openapi::document(&catalog);
+    for action in catalog.grpc.iter().flat_map(|service| &service.actions).filter(|it| !grpc_only.contains(it)) {
+        assert!(catalog.routes.iter().any(|route| route.action == *action), "{action} has no REST route");
+    }
+    for route in &catalog.routes {
+        let operation = &document["paths"][&route.path][route.method.to_lowercase()];
+        assert_eq!(operation["operationId"], route.id, "{} {}", route.method, route.path);
+        let parameters = operation["parameters"].as_array().unwrap().iter().filter(|it| it["in"] == "path");
+        let described: Vec<_> = parameters.map(|it| format!("{{{}}}", it["name"].as_str().unwrap())).collect();
+        assert_eq!(described, route.path.split('/').filter(|part| part.starts_with('{')).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn every_service_of_the_api_is_served() {
+    let files = <prost_types::FileDescriptorSet as prost::Message>::decode(rookery_proto::DESCRIPTORS).unwrap().file;
+    let between_nodes =
+        ["rookery.control.", "rookery.forward.", "rookery.join.", "rookery.raft.", "rookery.ingest.v1.IngestPeers"];
+    let served: Vec<_> = features::catalog().grpc.iter().map(|service| service.name).collect();
+    for file in &files {
+        for name in file.service.iter().map(|service| format!("{}.{}", file.package(), service.name())) {
+            assert_ne!(served.contains(&name.as_str()), between_nodes.iter().any(|it| name.starts_with(it)), "{name}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_cluster_and_the_limit_of_an_account() {
+    let world = World::with_live_node().await;
+    let at = |method, path: &str, body| ask_at_base(method, path, body);
+    let status = world.done(at(Method::GET, "/cluster/status", Value::Null)).await;
+    assert_eq!(
+        json!([status["ready"], status["leases"][0]["lease"], status["groups"][0]["leader"]]),
+        json!([false, "live", 1])
+    );
+    assert_eq!(world.done(at(Method::GET, "/cluster/members", Value::Null)).await[0]["name"], "a");
+    assert!(world.done(at(Method::POST, "/cluster/join_tokens", json!({"uses": 2}))).await["join_token"].is_string());
+    assert_eq!(world.metadata.view().join_tokens().map(|(_, token)| token.uses).collect::<Vec<_>>(), [2]);
+    assert_eq!(world.rest(at(Method::DELETE, "/cluster/members/b", Value::Null)).await.1["errors"][0]["code"], 1010);
+    let most = json!({"max_namespaces": 7});
+    let changed = world.done(at(Method::PATCH, &format!("/accounts/{}", AccountId(2)), most.clone())).await;
+    assert_eq!((&changed["name"], &changed["max_namespaces"]), (&json!("other"), &json!(7)));
+    assert_eq!(world.rest(at(Method::PATCH, "/accounts/", most)).await.0, 400, "no ID does not mean the first account");
+}
+
+#[tokio::test]
+async fn odd_paths_get_the_answers_of_earlier_releases() {
+    let world = World::with_broker().await;
+    let broker = format!("{ACCOUNT}/demo/brokers/hello");
+    for (path, status, said) in [
+        ("/x".to_owned(), 404, "there is no path /x: all paths begin with /client/v4/"),
+        ("/client/v4".to_owned(), 404, "all paths begin with"),
+        ("/client/v4//x".to_owned(), 404, "there is no path /client/v4/x"),
+        ("/client/v4///accounts?page=0".to_owned(), 400, "page must be"),
+        ("/client/v4/%61ccounts".to_owned(), 404, "there is no path"),
+        ("/client/v4/accounts/".to_owned(), 405, "not GET"),
+        (format!("{ACCOUNT}/"), 400, "namespace is missing"),
+        (format!("{ACCOUNT}//hubs"), 400, "namespace is missing"),
+        (format!("{ACCOUNT}/%FF"), 400, "is not UTF-8"),
+        (format!("{ACCOUNT}/%64emo/brokers/x"), 404, "in namespace demo"),
+        (format!("{broker}/"), 404, "there is no path"),
+        (format!("{broker}/clients/"), 400, "the client ID is missing"),
+        (format!("{broker}/request/a/b"), 405, "the method must be POST"),
+        ("/publish//a/".to_owned(), 405, "the method must be POST"),
+        ("/publish/".to_owned(), 405, "the method must be POST"),
+        ("/published/a".to_owned(), 404, "there is no path"),
+        ("/client/v4/publish/a".to_owned(), 404, "there is no path"),
+    ] {
+        let (found, envelope) = world.rest(Ask { path: path.clone(), ..get("") }).await;
+        let message = envelope["errors"][0]["message"].as_str().unwrap();
+        assert!(found == status && message.contains(said), "{path}: {found} {message}");
+    }
 }

@@ -1,186 +1,133 @@
 //! What each role may do, and what an API token covers.
 
+use std::any::type_name_of_val;
 use std::collections::BTreeSet;
 
 use rookery_cluster::ids::NamespaceId;
-use rookery_cluster::metadata::{Administer, Name, Preset, Role, TokenGrant};
+use rookery_cluster::metadata::Role::{Admin, User, Viewer};
+use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
-use crate::api::action::{
-    AccountAction, ClientsAction, ClientsFilter, HubAction, HubRef, IngestAction, NamesAction, PushAction, StoredPage,
-    TargetFields,
+use crate::features::{
+    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, logins, namespaces, push, tokens,
 };
-use crate::api::service::Call;
-use crate::api::{AuthChange, HookChange, Rotation, Wanted};
-use crate::auth::{Clients, Order, TopicAcl};
 
-/// What a Viewer may do.
-const VIEWER: &[&str] = &[
-    "ListNamespaces",
-    "ListAccounts",
-    "DescribeNamespace",
-    "ListBrokers",
-    "DescribeBroker",
-    "ShowRevocations",
-    "PublicKeys",
-    "DescribeLogin",
-    "Status",
-    "Members",
-    "Clients List",
-    "Clients Describe",
-    "Clients Receivers",
-    "ListStored",
-    "Push List",
-    "Push Describe",
-    "ListIngests",
-    "Ingest Describe",
-    "Ingest ListKeys",
-    "Hub List",
-    "Hub Describe",
-    "Hub Refusals",
-];
-/// What a User may do besides.
-const USER: &[&str] = &[
-    "CreateBroker",
-    "UpdateBroker",
-    "DeleteBroker",
-    "Issue",
-    "Revoke",
-    "Unrevoke",
-    "RotateKeys",
-    "RemoveKey",
-    "Clients Kick",
-    "Clients Trace",
-    "Names FreeBrokerName",
-    "IssuePasswords",
-    "DeleteStored",
-    "SetLogin",
-    "Push Create",
-    "Push Update",
-    "Push Pause",
-    "Push Resume",
-    "Push Delete",
-    "Ingest Create",
-    "Ingest Delete",
-    "Ingest RemoveView",
-    "Hub Create",
-    "Hub Keys",
-    "Hub Token",
-    "Hub Delete",
-];
-
-/// One of each kind. Nothing of what they name exists.
-fn one_of_each() -> Vec<Action> {
-    let name = || Name::parse("x").unwrap();
-    let namespace = || Target::Name("x".into());
-    let broker = || BrokerRef::parse("x", "x").unwrap();
-    let order = Order { clients: Clients::Generate(1), acl: TopicAcl::all(), lifetime: None };
-    let (description, expiration, on_publish, preset) = (String::new(), None, None, Preset::default());
-    vec![
-        Action::CreateNamespace { name: name(), description: String::new(), account: Some(AccountId(9)), preset },
-        Action::ListNamespaces { account: None },
-        Action::ListAccounts,
-        Action::Account(AccountAction::Create { name: String::new(), max_namespaces: 1 }),
-        Action::Account(AccountAction::Update { account: Some(AccountId(9)), max_namespaces: 1 }),
-        Action::Account(AccountAction::Delete(AccountId(9))),
-        Action::DescribeNamespace { namespace: namespace() },
-        Action::DeleteNamespace { namespace: namespace() },
-        Action::CreateBroker {
-            namespace: namespace(),
-            name: name(),
-            description,
-            expiration,
-            on_publish,
-            preset,
-            limits: Vec::new(),
-            auth: AuthChange::default(),
-            hook: HookChange::default(),
-        },
-        Action::UpdateBroker {
-            broker: broker(),
-            description: None,
-            expiration,
-            on_publish: None,
-            preset: None,
-            limits: Vec::new(),
-            auth: AuthChange::default(),
-            name: None,
-            hook: HookChange::default(),
-        },
-        Action::ListBrokers { namespace: namespace() },
-        Action::DescribeBroker { broker: broker() },
-        Action::DeleteBroker { broker: broker() },
-        Action::Issue { broker: broker(), order: order.clone(), wanted: Wanted::Enough },
-        Action::Revoke { broker: broker(), jtis: vec!["x".into()] },
-        Action::Unrevoke { broker: broker(), jtis: vec!["x".into()] },
-        Action::ShowRevocations { broker: broker() },
-        Action::PublicKeys { broker: broker() },
-        Action::CreateToken {
-            name: "x".into(),
-            expiration,
-            account: Some(AccountId(9)),
-            role: Role::Viewer,
-            namespace: None,
-        },
-        Action::ListTokens,
-        Action::RevokeToken { token: Target::Name("x".into()) },
-        Action::Status,
-        Action::Members,
-        Action::CreateJoinToken { seconds: 1, uses: 1 },
-        Action::RemoveNode { node: "x".into() },
-        Action::Backup(BackupAsked { seal: [0; 32], after: Bytes::new() }),
-        Action::RotateKeys { broker: broker(), rotation: Rotation::Emergency },
-        Action::RemoveKey { broker: broker(), kid: "x".into() },
-        Action::ChangeSealingKey,
-        Action::Clients(ClientsAction::List(ClientsFilter::parse(("x", "x"), "", "", "", 0).unwrap())),
-        Action::Clients(ClientsAction::Describe { broker: broker(), client: "x".into() }),
-        Action::Clients(ClientsAction::Kick { broker: broker(), client: "x".into(), session: false }),
-        Action::Clients(ClientsAction::trace(broker(), "x", "", "", 0).unwrap()),
-        Action::Clients(ClientsAction::trace(broker(), "", "", "x", 0).unwrap()),
-        Action::Names(NamesAction::RenameNamespace { namespace: namespace(), name: name() }),
-        Action::Names(NamesAction::FreeNamespaceName { namespace: namespace(), name: name() }),
-        Action::Names(NamesAction::FreeBrokerName { broker: broker(), name: name() }),
-        Action::IssuePasswords { broker: broker(), order },
-        Action::ListStored { broker: broker(), page: StoredPage::default() },
-        Action::DeleteStored { broker: broker(), named: vec!["x".into()] },
-        Action::ReadAudit { after: 0, limit: 1 },
-        Action::SetLogin { broker: broker(), rules: None },
-        Action::DescribeLogin { broker: broker() },
-        Action::Push(PushAction::create(name(), "x".into(), TargetFields::default()), broker()),
-        Action::Push(PushAction::List, broker()),
-        Action::Push(PushAction::Describe(name()), broker()),
-        Action::Push(PushAction::Update(name(), TargetFields::default().into()), broker()),
-        Action::Push(PushAction::Pause(name()), broker()),
-        Action::Push(PushAction::Resume(name()), broker()),
-        Action::Push(PushAction::Delete(name()), broker()),
-        Action::ListIngests(broker()),
-        Action::Ingest(IngestAction::Describe, broker(), name()),
-        Action::Ingest(IngestAction::ListKeys, broker(), name()),
-        Action::Ingest(IngestAction::Create(Box::default()), broker(), name()),
-        Action::Ingest(IngestAction::Delete, broker(), name()),
-        Action::Ingest(IngestAction::RemoveView("x".into()), broker(), name()),
-        Action::Hub(HubAction::create(false, ""), HubRef::default()),
-        Action::Hub(HubAction::List, HubRef::default()),
-        Action::Hub(HubAction::Describe, HubRef::default()),
-        Action::Hub(HubAction::Refusals, HubRef::default()),
-        Action::Hub(HubAction::Keys, HubRef::default()),
-        Action::Hub(HubAction::token("", "", Vec::new(), Vec::new(), 0).unwrap(), HubRef::default()),
-        Action::Hub(HubAction::Delete, HubRef::default()),
-    ]
+/// A call of an action.
+struct Case {
+    /// The least role that may make it.
+    role: Role,
+    /// Its name in the audit log; empty if it only reads.
+    audited: &'static str,
+    action: &'static str,
+    run: Box<dyn Fn(Call) -> BoxFuture<'static, ApiResult<()>>>,
 }
 
-/// The name of its variant.
-fn kind(action: &Action) -> String {
-    format!("{action:?}").chars().take_while(|letter| letter.is_alphanumeric()).collect()
+/// Fields without a value get the text `x`, which names nothing that exists.
+macro_rules! cases {
+    ($($role:ident $audited:literal $action:path, $request:path { $($field:ident $(: $value:expr)?),* };)*) => {
+        vec![$(Case {
+            role: $role,
+            audited: $audited,
+            action: type_name_of_val(&$action),
+            run: Box::new(|call| {
+                let mut _request = <$request>::default();
+                $(_request.$field = cases!(@value $($value)?);)*
+                Box::pin(async move { call.run($action, _request).await.map(drop) })
+            }),
+        }),*]
+    };
+    (@value) => { "x".into() };
+    (@value $value:expr) => { $value };
 }
 
-/// The same. Actions on clients, names, push subscriptions, hubs and ingests have a second name.
-fn kind_in_full(action: &Action) -> String {
-    let text = format!("{action:?}");
-    let mut words = text.split(|letter: char| !letter.is_alphanumeric());
-    match (words.next(), words.next()) {
-        (Some(first @ ("Clients" | "Names" | "Push" | "Ingest" | "Hub")), Some(second)) => format!("{first} {second}"),
-        _ => kind(action),
+fn one_of_each() -> Vec<Case> {
+    use features::ingest::actions as ingests;
+    use {admin as a, ingest as i};
+    fn nobody() -> String {
+        AccountId(9).to_string()
+    }
+    fn x() -> Vec<String> {
+        vec!["x".into()]
+    }
+    fn handler() -> Option<a::HubHandler> {
+        Some(a::HubHandler { name: "x".into(), user_events: x(), ..<_>::default() })
+    }
+    const VIEW: &str = super::ingests::VIEW;
+    cases! {
+        Viewer "" accounts::actions::list, a::ListAccountsRequest {};
+        Admin "create account" accounts::actions::create, a::CreateAccountRequest {};
+        Admin "update account" accounts::actions::update, a::UpdateAccountRequest { account: nobody(), max_namespaces: Some(1) };
+        Admin "delete account" accounts::actions::delete, a::DeleteAccountRequest { account: nobody() };
+        Admin "" audit::actions::read, a::ReadAuditRequest {};
+        Admin "create namespace" namespaces::actions::create, a::CreateNamespaceRequest { name, account: nobody() };
+        Viewer "" namespaces::actions::list, a::ListNamespacesRequest {};
+        Viewer "" namespaces::actions::describe, a::DescribeNamespaceRequest { namespace };
+        Admin "delete namespace" namespaces::actions::delete, a::DeleteNamespaceRequest { namespace };
+        Admin "rename namespace" namespaces::actions::rename, a::RenameNamespaceRequest { namespace, name };
+        Admin "free namespace name" namespaces::actions::free_name, a::FreeNamespaceNameRequest { namespace, name };
+        User "create broker" brokers::actions::create, a::CreateBrokerRequest { namespace, name };
+        User "update broker" brokers::actions::update, a::UpdateBrokerRequest { namespace, broker };
+        Viewer "" brokers::actions::list, a::ListBrokersRequest { namespace };
+        Viewer "" brokers::actions::describe, a::DescribeBrokerRequest { namespace, broker };
+        User "delete broker" brokers::actions::delete, a::DeleteBrokerRequest { namespace, broker };
+        User "free broker name" brokers::actions::free_name, a::FreeBrokerNameRequest { namespace, broker, name };
+        User "issue credentials" credentials::actions::issue, a::IssueRequest { namespace, broker };
+        User "issue passwords" credentials::actions::issue, a::IssueRequest { namespace, broker, r#type: "PASSWORD".into() };
+        User "revoke credentials" credentials::actions::revoke, a::RevokeRequest { namespace, broker, jtis: x() };
+        User "unrevoke credentials" credentials::actions::unrevoke, a::UnrevokeRequest { namespace, broker, jtis: x() };
+        Viewer "" credentials::actions::show_revocations, a::ShowRevocationsRequest { namespace, broker };
+        Viewer "" credentials::actions::stored::list_credentials, a::ListCredentialsRequest { namespace, broker };
+        User "delete credentials" credentials::actions::stored::delete_credentials,
+            a::DeleteCredentialsRequest { namespace, broker, credentials: x() };
+        Viewer "" keys::actions::public_keys, a::PublicKeysRequest { namespace, broker };
+        User "rotate keys" keys::actions::rotate, a::RotateKeysRequest { namespace, broker };
+        User "remove key" keys::actions::remove, a::RemoveKeyRequest { namespace, broker, kid };
+        Admin "change key of stored keys" keys::actions::sealing::change_sealing_key, a::ChangeSealingKeyRequest {};
+        Admin "create token" tokens::actions::create, a::CreateTokenRequest { name, account: nobody() };
+        Admin "" tokens::actions::list, a::ListTokensRequest {};
+        Admin "revoke token" tokens::actions::revoke, a::RevokeTokenRequest { token };
+        Viewer "" cluster::actions::status, a::StatusRequest {};
+        Viewer "" cluster::actions::members, a::MembersRequest {};
+        Admin "create join token" cluster::actions::create_join_token, a::CreateJoinTokenRequest {};
+        Admin "remove node" cluster::actions::remove_node, a::RemoveNodeRequest { node };
+        Admin "make backup" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into() };
+        Admin "" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into(), after };
+        Viewer "" clients::actions::list, a::ListClientsRequest { namespace, broker };
+        Viewer "" clients::actions::describe, a::DescribeClientRequest { namespace, broker, client_id };
+        User "disconnect client" clients::actions::kick, a::KickClientRequest { namespace, broker, client_id };
+        User "" clients::actions::trace, a::TraceRequest { namespace, broker, client_id };
+        Viewer "" clients::actions::trace, a::TraceRequest { namespace, broker, publish };
+        Viewer "" logins::actions::describe, a::DescribeLoginRequest { namespace, broker };
+        User "set login" logins::actions::set, a::SetLoginRequest { namespace, broker, url };
+        User "set login" logins::actions::remove, a::RemoveLoginRequest { namespace, broker };
+        User "create push subscription" push::actions::create, a::CreatePushSubscriptionRequest { namespace, broker, name };
+        Viewer "" push::actions::list, a::ListPushSubscriptionsRequest { namespace, broker };
+        Viewer "" push::actions::describe, a::PushSubscriptionRequest { namespace, broker, name };
+        User "update push subscription" push::actions::update, a::UpdatePushSubscriptionRequest { namespace, broker, name };
+        User "pause push subscription" push::actions::pause, a::PushSubscriptionRequest { namespace, broker, name };
+        User "resume push subscription" push::actions::resume, a::PushSubscriptionRequest { namespace, broker, name };
+        User "delete push subscription" push::actions::delete, a::PushSubscriptionRequest { namespace, broker, name };
+        User "create hub" hubs::actions::create, a::HubRequest { namespace, hub };
+        Viewer "" hubs::actions::list, a::HubRequest {};
+        Viewer "" hubs::actions::describe, a::HubRequest { hub };
+        Viewer "" hubs::actions::refusals, a::HubRequest { hub };
+        User "update hub" hubs::actions::update, a::HubRequest { hub };
+        User "delete hub" hubs::actions::delete, a::HubRequest { hub };
+        User "show hub keys" hubs::actions::keys, a::HubRequest { hub };
+        User "regenerate hub key" hubs::actions::regenerate_key, a::HubRequest { hub, key: "primary".into() };
+        User "set event handler" hubs::actions::set_handler, a::HubHandlerRequest { hub, handler: handler() };
+        User "remove event handler" hubs::actions::remove_handler, a::HubHandlerRequest { hub, handler: handler() };
+        User "issue hub token" hubs::actions::token, a::HubTokenRequest { hub };
+        User "create ingest" ingests::create, i::ChangeIngestRequest { ingest: Some(ingest_named("x")) };
+        Viewer "" ingests::list, i::IngestRequest { namespace, broker };
+        Viewer "" ingests::describe, i::IngestRequest { namespace, broker, name };
+        User "update ingest" ingests::update, i::ChangeIngestRequest { ingest: Some(ingest_named("x")) };
+        User "delete ingest" ingests::delete, i::IngestRequest { namespace, broker, name };
+        User "set view" ingests::set_view, i::IngestRequest { namespace, broker, name, subject: VIEW.into() };
+        User "remove view" ingests::remove_view, i::IngestRequest { namespace, broker, name, subject };
+        User "create ingest key" ingests::keys::create_key, i::CreateKeyRequest { ingest: Some(ingest_named("x")) };
+        Viewer "" ingests::keys::list_keys, i::IngestRequest { namespace, broker, name };
+        User "delete ingest key" ingests::keys::delete_key, i::IngestRequest { namespace, broker, name, subject };
     }
 }
 
@@ -198,21 +145,12 @@ impl World {
         self.metadata.propose(CommandBody::Administer(body)).await.unwrap().1.into_result().unwrap();
         new.text
     }
-
-    pub(super) async fn run_as(&self, token: &str, action: Action) -> Result<Reply, ApiError> {
-        self.service.run(Call { token: Some(token), ..Call::default() }, action).await
-    }
 }
 
 #[test]
 fn the_list_has_every_action() {
-    let source = include_str!("../action.rs");
-    let body = source.split("pub enum Action {").nth(1).and_then(|rest| rest.split("\n}\n").next()).unwrap();
-    let variants =
-        body.lines().filter_map(|line| line.strip_prefix("    ").filter(|it| it.starts_with(char::is_uppercase)));
-    let variants: BTreeSet<String> =
-        variants.map(|line| line.chars().take_while(|letter| letter.is_alphanumeric()).collect()).collect();
-    assert_eq!(one_of_each().iter().map(kind).collect::<BTreeSet<_>>(), variants);
+    let all: BTreeSet<_> = features::catalog().grpc.into_iter().flat_map(|service| service.actions).collect();
+    assert_eq!(one_of_each().iter().map(|case| case.action).collect::<BTreeSet<_>>(), all);
 }
 
 #[tokio::test]
@@ -220,16 +158,29 @@ async fn each_role_may_do_what_the_manual_says() {
     let world = World::at_latest_level().await;
     for role in Role::ALL {
         let token = world.with_role(role, Scope::All, None).await;
-        for action in one_of_each() {
-            let kind = kind_in_full(&action);
-            let allowed = match role {
-                Role::Viewer => VIEWER.contains(&&*kind),
-                Role::User => VIEWER.contains(&&*kind) || USER.contains(&&*kind),
-                Role::Admin => true,
-            };
-            let refused = world.run_as(&token, action).await.err().map(|error| error.kind);
-            assert_eq!(refused != Some(ApiErrorKind::Forbidden), allowed, "{kind} by {role:?}: {refused:?}");
+        for case in one_of_each() {
+            let refused = (case.run)(world.call(&token)).await.err().map(|error| error.kind);
+            let allowed = refused != Some(ApiErrorKind::Forbidden);
+            assert_eq!(allowed, role >= case.role, "{} by {role:?}: {refused:?}", case.action);
         }
+    }
+}
+
+/// These names are also part of request IDs, which nodes of different releases must agree on.
+#[tokio::test]
+async fn each_action_has_its_name_in_the_audit_log() {
+    let world = World::at_latest_level().await;
+    let viewer = world.with_role(Viewer, Scope::All, None).await;
+    for case in one_of_each() {
+        let before = world.metadata.view().newest_audit();
+        let _ = (case.run)(world.call(&viewer)).await;
+        let records = world.audit(&world.token, before, 0).await.unwrap().records;
+        assert_eq!(
+            records.into_iter().map(|record| record.action).collect::<String>(),
+            case.audited,
+            "{}",
+            case.action
+        );
     }
 }
 

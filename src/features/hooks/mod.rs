@@ -4,7 +4,10 @@
 //! `queue` decides which messages make up a request, and when it begins. `batch` writes the request's body and
 //! reads the answer. Both are pure. [`hook`] sends one request, and [`driver`] those of all brokers.
 
+pub(crate) mod actions;
+pub(crate) mod api;
 pub(crate) mod batch;
+pub(crate) mod cli;
 mod driver;
 pub(crate) mod feature;
 mod hook;

@@ -10,7 +10,10 @@
 //!   worker, and `link` drives it.
 //! - `handlers` sends events to tenants' servers.
 
+pub(crate) mod actions;
 mod admit;
+pub(crate) mod api;
+pub(crate) mod cli;
 pub(crate) mod feature;
 mod handlers;
 mod json;
@@ -42,6 +45,8 @@ use rookery_cluster::threads::LazyHandle;
 use tokio::sync::watch;
 
 pub use self::admit::endpoint;
+#[cfg(test)]
+pub(crate) use self::orders::report_of;
 pub use self::orders::{ask_for_refusals, empty_report, refusals_in};
 pub use self::records::{Counter, Refusal};
 use super::hooks::Web;

@@ -150,6 +150,12 @@ pub fn refusals_in(reports: &[Bytes]) -> Vec<Refusal> {
     all
 }
 
+/// The answer of a node that has refused one connection.
+#[cfg(test)]
+pub(crate) fn report_of(refusal: Refusal) -> Bytes {
+    encoded(&Report { refusals: vec![refusal], ..Report::default() })
+}
+
 /// Delivers `packet` to clients of one worker. Resolves with whether the worker has done so.
 async fn address(worker: &Mailbox, broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes) -> bool {
     worker.post(Mail::Address { broker, to, packet });

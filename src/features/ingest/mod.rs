@@ -1,5 +1,8 @@
 //! Ingests: logs of messages that are delivered to S3 or a folder. The crate `rookery-ingest` has the logs themselves.
 
+pub(crate) mod actions;
+pub(crate) mod api;
+pub(crate) mod cli;
 pub(crate) mod feature;
 mod peers;
 mod surroundings;

@@ -8,7 +8,10 @@
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
 //! batch.
 
+pub(crate) mod actions;
+pub(crate) mod api;
 mod backlog;
+pub(crate) mod cli;
 mod delivery;
 mod encode;
 pub(crate) mod feature;

@@ -1,0 +1,139 @@
+//! The sender of a call, and what they may see of the metadata.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId, NodeId};
+use rookery_cluster::metadata::{ApiToken, Broker, Namespace, Role, Scope, State, TokenGrant, Within};
+
+use super::parse::{BrokerRef, Target};
+use super::{ApiError, ApiResult, Call, Page, Service, Tools};
+use crate::outbound::without_secrets;
+
+/// An authenticated sender of a call, who may read. It derefs to the node's [`Tools`].
+#[derive(Clone)]
+pub struct Caller {
+    pub(super) call: Arc<Call>,
+    /// What the call covers.
+    pub scope: Scope,
+    /// How much of the scope it may use.
+    pub grant: TokenGrant,
+    /// The API token. The owner of a data folder and the holder of an ingest's key have none.
+    pub token: Option<Arc<ApiToken>>,
+    /// A state in which the token is valid. It includes everything that was acknowledged before the call (P1).
+    pub state: Arc<State>,
+}
+
+impl Deref for Caller {
+    type Target = Tools;
+
+    fn deref(&self) -> &Tools {
+        self.service().tools()
+    }
+}
+
+impl Caller {
+    pub(crate) fn service(&self) -> &Service {
+        &self.call.service
+    }
+
+    /// The same caller with a later state.
+    pub(crate) fn seeing(&self, state: Arc<State>) -> Self {
+        Self { state, ..self.clone() }
+    }
+
+    /// Whether the caller may know of the namespace.
+    pub(crate) fn covers(&self, namespace: &Namespace) -> bool {
+        self.scope.covers(namespace.account) && self.grant.namespace.is_none_or(|own| own == namespace.id)
+    }
+
+    /// Whose records the caller sees in lists.
+    pub(crate) fn within(&self) -> Within {
+        match (self.scope, self.grant.namespace) {
+            (_, Some(namespace)) => Within::Namespace(namespace),
+            (Scope::Account(account), None) => Within::Account(account),
+            (Scope::All, None) => Within::Cluster,
+        }
+    }
+
+    /// The part of a list that the caller asks for. `after` and `most` are fields of the request.
+    pub(crate) fn page<'a>(&self, after: &'a str, most: u32) -> Page<'a> {
+        self.call.page.map_or(Page::after(after, most), |(skip, most)| Page { after, skip, most })
+    }
+
+    /// Whether replies must leave out everything that may be a secret.
+    pub(crate) fn is_viewer(&self) -> bool {
+        self.grant.role == Role::Viewer
+    }
+
+    /// A tenant's URL, as much of it as the caller may see.
+    pub(crate) fn shown_url(&self, url: &str) -> String {
+        if self.is_viewer() && !url.is_empty() { without_secrets(url) } else { url.to_owned() }
+    }
+
+    /// The account for something new.
+    pub(crate) fn account(&self, asked: Option<AccountId>) -> ApiResult<AccountId> {
+        match (self.scope, asked) {
+            (scope, Some(asked)) if scope.covers(asked) => Ok(asked),
+            (_, Some(asked)) => Err(ApiError::not_found(format!("there is no account {asked}"))),
+            (Scope::Account(own), None) => Ok(own),
+            (Scope::All, None) => {
+                let first = self.state.accounts().min_by_key(|account| (account.created_on, account.id));
+                first.map(|account| account.id).ok_or_else(|| ApiError::precondition("the cluster has no account"))
+            }
+        }
+    }
+
+    /// The namespace, if this caller may see it.
+    pub(crate) fn namespace(&self, target: &Target<NamespaceId>) -> ApiResult<&Arc<Namespace>> {
+        let by_id = target.id().and_then(|id| self.state.namespace(id));
+        by_id
+            .or_else(|| self.state.find_namespace(target.text()))
+            .filter(|namespace| self.covers(namespace))
+            .ok_or_else(|| ApiError::not_found(format!("there is no namespace {:?}", target.text())))
+    }
+
+    /// The broker, if this caller may see it.
+    pub(crate) fn broker(&self, target: &BrokerRef) -> ApiResult<&Arc<Broker>> {
+        let (namespace, name) = (self.namespace(&target.namespace)?, target.broker.text());
+        let by_id = target.broker.id().and_then(|id| self.state.broker(id));
+        by_id
+            .filter(|broker| broker.namespace == namespace.id)
+            .or_else(|| self.state.find_broker(namespace.name.as_str(), name))
+            .ok_or_else(|| ApiError::not_found(format!("there is no broker {name:?} in namespace {}", namespace.name)))
+    }
+
+    /// The node with that name, or else with that number.
+    pub(crate) fn node(&self, target: &str) -> ApiResult<NodeId> {
+        let by_id = || target.parse().ok().and_then(|id| self.state.node(NodeId(id)));
+        let found = self.state.find_node(target).or_else(by_id).map(|node| node.id);
+        found.ok_or_else(|| ApiError::not_found(format!("there is no node {target:?}")))
+    }
+
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
+        self.state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
+    }
+
+    /// What all live nodes say, and the names of those that did not answer.
+    pub(crate) async fn ask_nodes(&self, asked: ClientsAsked) -> (ClientsFound, Vec<String>) {
+        let (found, silent) = self.cluster.clients(self.state.live_set().keys().copied().collect(), asked).await;
+        (found, silent.into_iter().map(|node| self.node_name(node)).collect())
+    }
+
+    /// Refuses a URL that nodes would not send requests to. `field` is its name in the request.
+    pub(crate) fn check_url(&self, field: &str, url: &str) -> ApiResult<()> {
+        self.outbound.check(url).map_err(|error| ApiError::invalid(format!("{field}: {error}")))
+    }
+}
+
+/// The broker with this id and its namespace.
+pub fn broker_by_id(state: &State, id: BrokerId) -> ApiResult<(&Arc<Namespace>, &Arc<Broker>)> {
+    let broker = state.broker(id).ok_or_else(broker_gone)?;
+    Ok((state.namespace(broker.namespace).ok_or_else(broker_gone)?, broker))
+}
+
+/// The write was committed, but the broker was deleted before it could be shown.
+pub fn broker_gone() -> ApiError {
+    ApiError::not_found("the broker was deleted meanwhile")
+}

@@ -1,0 +1,93 @@
+//! What actions need from the rest of the node.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rookery_cluster::consensus::{BoxFuture, GroupStatus};
+use rookery_cluster::distance::RoundTrip;
+use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::ids::{ClusterId, GroupId, IngestId, LogIndex, NodeId};
+use rookery_cluster::join::reach::Report;
+use rookery_cluster::membership::Member;
+use rookery_ingest::log::Log;
+use rookery_ingest::status::Progress;
+
+/// Waits until a committed change is in force on every live node (P2).
+pub trait Everywhere: Send + Sync + 'static {
+    /// Resolves when every live node has applied the metadata up to `index` or has lost its lease. An error names the
+    /// nodes that did neither in time. The change is committed in any case.
+    fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>>;
+}
+
+/// The cluster as this node sees it.
+pub trait ClusterView: Send + Sync + 'static {
+    /// This node.
+    fn me(&self) -> NodeId;
+    /// Whether this node can serve clients; if not, why.
+    fn ready(&self) -> Readiness;
+    /// Whether the Raft groups of this node have all their replicas and a leader; if not, what is missing.
+    fn settled(&self) -> Readiness;
+    /// The Raft groups, by id.
+    fn groups(&self) -> Vec<(GroupId, GroupStatus)>;
+    /// The members as the failure detector sees them.
+    fn members(&self) -> Vec<Member>;
+    /// The round trips between nodes as far as this node knows them, each with the node that measured it.
+    fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
+    /// Problems that clients may notice soon, with what to do.
+    fn warnings(&self) -> Vec<String>;
+    /// What this node and each other live node do not reach; `None` for a node that does not answer.
+    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
+        Box::pin(async { BTreeMap::new() })
+    }
+    /// What `nodes` say about clients, and which of the nodes did not answer in time.
+    fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
+        Box::pin(async { (ClientsFound::default(), nodes) })
+    }
+    /// The ingests on this node.
+    fn ingests(&self) -> Option<&dyn IngestPort> {
+        None
+    }
+    /// A part of a backup, or why it cannot be made now.
+    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
+        Box::pin(async { Err("this node makes no backups".to_owned()) })
+    }
+}
+
+/// `Ok`, or the reason why not, in a few words.
+pub type Readiness = Result<(), String>;
+
+/// The ingests on this node.
+pub trait IngestPort: Send + Sync {
+    /// The node's setting `ingest.folder`, as an absolute path.
+    fn folder(&self) -> Option<PathBuf>;
+    /// Whether this node may accept data. Without a lease, it may not know that a key was deleted (P2).
+    fn serves(&self) -> bool;
+    /// This node's log of an ingest. `None` if the ingest was deleted, or the node stops.
+    fn log(&self, id: IngestId) -> Option<Arc<Log>>;
+    /// How an ingest goes on `node`. `None` if the node does not answer in time.
+    fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>>;
+}
+
+/// The part of a backup that a caller asks for.
+pub struct BackupAsked {
+    /// The key that encrypts private keys in the backup.
+    pub seal: [u8; 32],
+    /// The `next` of the previous part; empty for the first part.
+    pub after: Bytes,
+}
+
+/// A part of a backup.
+pub struct BackupPart {
+    /// The cluster that the backup is made of.
+    pub cluster: ClusterId,
+    /// How many session shards it has.
+    pub shards: u32,
+    /// The entries for the file, see `rookery_cluster::backup`.
+    pub items: Vec<Bytes>,
+    /// Where the next part begins; empty after the last one.
+    pub next: Bytes,
+    /// The names of nodes that are down.
+    pub absent: Vec<String>,
+}

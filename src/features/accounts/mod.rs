@@ -1,0 +1,5 @@
+//! Accounts, which own namespaces.
+
+pub(crate) mod actions;
+pub(crate) mod api;
+pub(crate) mod cli;

@@ -1,0 +1,57 @@
+//! The audit log in gRPC, REST and JSON.
+
+use rookery_proto::admin;
+
+use super::actions::{MAX_AUDIT_PART, read};
+use crate::api::Catalog;
+use crate::api::grpc::grpc;
+use crate::api::rest::fields::{Kind, query};
+use crate::api::rest::{ROOT, routes};
+use crate::api::view::{OrNull, Time, view};
+
+/// Numbers up to this one are the same in every JSON library.
+const MAX_NUMBER: u64 = 1 << 53;
+
+view!(admin::AuditRecord as "AuditRecord", |it| {
+    number,
+    at: Time,
+    /// The name of the API token.
+    who,
+    /// The ID of the API token.
+    token: OrNull,
+    address: OrNull,
+    /// How they reached the cluster.
+    door,
+    action,
+    /// The name of what it is about.
+    subject,
+    details,
+    /// `done` or `refused`.
+    outcome,
+    /// Why it was refused.
+    reason,
+    /// The ID of what was created.
+    created: OrNull,
+});
+
+view!(admin::ReadAuditReply, |it| {
+    records,
+    /// `after` for the records that follow.
+    next,
+    /// How many records before these are no longer kept.
+    dropped,
+});
+
+pub fn register(catalog: &mut Catalog) {
+    grpc!(catalog, admin::audit_server::{Audit, AuditServer} {
+        read(ReadAuditRequest) -> ReadAuditReply;
+    });
+    routes! { catalog, admin:
+        /// Returns records of the audit log, oldest first.
+        GET ROOT "/audit", readAuditLog: read(ReadAuditRequest {
+            after: query("after", Kind::Number { min: 0, max: MAX_NUMBER },
+                "Begin after the record with this number: `next` of the last answer."),
+            limit: query("limit", Kind::Number { min: 1, max: MAX_AUDIT_PART as u64 }, "Most records to return."),
+        });
+    }
+}

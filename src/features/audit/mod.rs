@@ -1,0 +1,5 @@
+//! Reading the audit log. [`crate::api`] writes it.
+
+pub(crate) mod actions;
+pub(crate) mod api;
+pub(crate) mod cli;

@@ -1,0 +1,108 @@
+//! The cluster in gRPC, REST and JSON.
+
+use rookery_proto::admin;
+
+use super::actions::{backup, create_join_token, members, remove_node, status};
+use crate::api::Catalog;
+use crate::api::grpc::grpc;
+use crate::api::rest::fields::{Kind, body, path};
+use crate::api::rest::{ROOT, routes};
+use crate::api::view::{Time, view};
+
+view!(admin::StatusReply as "ClusterStatus", |it| {
+    /// The node that answers.
+    node,
+    version,
+    /// Whether that node serves clients.
+    ready,
+    not_ready_because,
+    /// Whether every node has a lease, and every Raft group its replicas and a leader.
+    settled,
+    not_settled_because,
+    /// What is wrong now; empty if all is well.
+    problems,
+    /// What clients may notice soon, each with what to do.
+    warnings,
+    /// The further losses after which the cluster still serves all clients.
+    bears,
+    leases,
+    groups,
+    round_trips,
+});
+
+view!(admin::NodeLease, |it| {
+    node,
+    name,
+    /// Rises each time the node registers with the cluster.
+    incarnation,
+    /// `live`, `expired` or `never`.
+    lease = it.state.clone(),
+    /// When the node registered last; empty if it never has.
+    since,
+});
+
+view!(admin::Group, |it| {
+    /// 0 is the metadata group.
+    group = it.id,
+    /// Null: unknown.
+    leader = (it.leader != 0).then_some(it.leader),
+    term,
+    applied,
+    voters,
+    learners,
+    /// Why the replica on the answering node stopped; empty if it runs.
+    stopped,
+});
+
+view!(admin::RoundTrip, |it| { from, to, round_trip_ms = it.milliseconds, lost_percent });
+
+view!(admin::Member as "Member", |it| {
+    id,
+    name,
+    incarnation,
+    /// Where other nodes connect.
+    address,
+    /// `alive`, `suspect`, `down` or `unknown`.
+    state,
+    /// In the metadata group: `leader`, `voter`, `learner` or `none`.
+    role,
+    leased,
+    /// Whether it is being removed.
+    leaving,
+    region,
+    zone,
+    version,
+});
+
+view!(admin::CreateJoinTokenReply, |it| {
+    /// For `rookery cluster join`. Secret.
+    join_token = it.token.clone(),
+    expires_on: Time,
+    /// SHA-256 of the cluster's certificate authority, hexadecimal.
+    ca_pin,
+});
+
+pub fn register(catalog: &mut Catalog) {
+    grpc!(catalog, admin::cluster_server::{Cluster, ClusterServer} {
+        status(StatusRequest) -> StatusReply;
+        members(MembersRequest) -> MembersReply;
+        create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenReply;
+        remove_node(RemoveNodeRequest) -> RemoveNodeReply {};
+        backup(BackupRequest) -> BackupReply;
+    });
+    routes! { catalog, admin:
+        /// Says whether the cluster is healthy, as the answering node sees it. Needs no majority.
+        GET ROOT "/cluster/status", describeCluster: status(StatusRequest {});
+        /// Lists the nodes. Needs no majority.
+        GET ROOT "/cluster/members", listMembers: members(MembersRequest {}).map(|reply| reply.members);
+        /// Removes a node. Its replicas move to other nodes first.
+        DELETE ROOT "/cluster/members/{node}", removeMember:
+        remove_node(RemoveNodeRequest { node: path("node", Kind::Any, "The name or number of a node.") });
+        /// Creates a join token, with which further nodes can join.
+        POST ROOT "/cluster/join_tokens", createJoinToken: create_join_token(CreateJoinTokenRequest {
+            expiration: body("expiration", Kind::Number { min: 1, max: 604_800 },
+                "How long it is valid, seconds; 3600 if it is not given."),
+            uses: body("uses", Kind::Number { min: 1, max: 1000 }, "How many nodes it admits; 1 if it is not given."),
+        });
+    }
+}

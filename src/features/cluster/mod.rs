@@ -1,0 +1,5 @@
+//! The cluster itself: its health, its nodes, and backups.
+
+pub(crate) mod actions;
+pub(crate) mod api;
+pub(crate) mod cli;

@@ -1,0 +1,76 @@
+//! The settings of an on-publish hook. They are changed together with its broker.
+
+use rookery_cluster::ids::{BrokerId, LogIndex};
+use rookery_cluster::metadata::{CommandBody, HookRules, Level, RulesChange, State};
+
+use crate::api::audit::About;
+use crate::api::filters::check_hooked;
+use crate::api::parse::{name_of, non_empty, word};
+use crate::api::{ApiError, ApiResult, Caller, Writer};
+
+/// What happens to messages when the hook fails, by the names that callers use: whether they are delivered.
+pub const ON_FAILURE: &[(&str, bool)] = &[("drop", false), ("deliver", true)];
+
+/// The filter that selects all messages.
+const ALL: &str = "#";
+
+/// The URL of a hook; an empty text stands for none.
+pub fn checked_url(caller: &Caller, text: &str) -> ApiResult<Option<String>> {
+    let url = non_empty(text.trim().to_owned());
+    url.iter().try_for_each(|url| caller.check_url("on_publish", url))?;
+    Ok(url)
+}
+
+/// Changes of the rules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct HookChange {
+    /// The filters of the topics whose messages go to the hook; empty: all topics.
+    pub topics: Option<Vec<String>>,
+    /// Whether messages are delivered when the hook fails.
+    pub deliver_on_failure: Option<bool>,
+}
+
+impl HookChange {
+    /// Parses changes. An empty list or text changes nothing.
+    pub fn parse(topics: Vec<String>, failure: &str) -> ApiResult<Self> {
+        topics.iter().try_for_each(|filter| check_hooked(filter))?;
+        let topics = match topics.iter().any(|topic| topic == ALL) {
+            true => Some(Vec::new()),
+            false => Some(topics).filter(|topics| !topics.is_empty()),
+        };
+        Ok(Self { topics, deliver_on_failure: word("on_publish_failure", failure, ON_FAILURE)? })
+    }
+
+    /// Adds what it changes to an audit record.
+    pub fn audit(&self, about: About) -> About {
+        let failure = self.deliver_on_failure.map(|deliver| name_of(deliver, ON_FAILURE));
+        about.secret("on_publish_topics", self.topics.is_some()).setting("on_publish_failure", failure)
+    }
+
+    /// Refuses rules that the cluster would refuse. To be asked before anything is written.
+    pub fn check(&self, state: &State) -> ApiResult<()> {
+        if *self != Self::default() && state.level() < Level::HOOKS_AND_LOGINS {
+            let why = "a hook can have rules only when every node of the cluster runs this release";
+            return Err(ApiError::precondition(why));
+        }
+        Ok(self.clone().of(HookRules::default()).check()?)
+    }
+
+    /// Changes the rules, after the broker's settings were changed at `index`. The action waits until every node follows
+    /// them (P2).
+    pub async fn write(self, caller: &Writer, broker: BrokerId, index: LogIndex) -> ApiResult<LogIndex> {
+        if self == Self::default() {
+            return Ok(index);
+        }
+        let rules = self.of(caller.after(index).await?.state.hook_rules(broker));
+        caller.write_more(Some("hook"), CommandBody::Rules(RulesChange::SetHookRules { broker, rules })).await
+    }
+
+    /// The changed rules.
+    fn of(self, rules: HookRules) -> HookRules {
+        HookRules {
+            topics: self.topics.unwrap_or(rules.topics),
+            deliver_on_failure: self.deliver_on_failure.unwrap_or(rules.deliver_on_failure),
+        }
+    }
+}

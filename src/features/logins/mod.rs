@@ -1,0 +1,17 @@
+//! Logins from elsewhere, as far as they need the network: fetches the key sets of issuers, and asks login servers.
+//!
+//! The keys are part of the metadata, so all nodes have the same ones, and keep them while the issuer is silent.
+
+pub(crate) mod actions;
+pub(crate) mod api;
+mod ask;
+pub(crate) mod cli;
+mod fetch;
+mod quotas;
+
+#[cfg(test)]
+mod tests;
+
+pub use ask::{LONGEST_ASK, ask};
+pub use fetch::{KeySets, fetch_keys};
+pub use quotas::{LoginQuotas, Waiting};

@@ -1,0 +1,5 @@
+//! Namespaces: groups of brokers.
+
+pub(crate) mod actions;
+pub(crate) mod api;
+pub(crate) mod cli;

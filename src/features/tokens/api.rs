@@ -1,0 +1,69 @@
+//! API tokens in gRPC, REST and JSON.
+
+use rookery_proto::admin;
+
+use super::actions::{Tokens, create, list, revoke};
+use crate::api::Catalog;
+use crate::api::grpc::grpc;
+use crate::api::rest::fields::{ID, Kind, body, path, required};
+use crate::api::rest::{ROOT, routes};
+use crate::api::view::{Id, OrNull, Time, view};
+
+view!(admin::ApiToken as "Token", |it| {
+    id: Id,
+    name,
+    /// What it may do: `admin`, `user` or `viewer`.
+    role,
+    /// The ID of the only account that it covers.
+    account: OrNull,
+    /// The name of the only namespace that it covers.
+    namespace: OrNull,
+    created_on: Time,
+    /// Null: it does not expire.
+    expires_on,
+    /// To about ten minutes.
+    last_used_on,
+});
+
+view!(admin::CreateTokenReply, |it| extends it.token.clone().unwrap_or_default(), {
+    /// The text to send as `Bearer`. Secret.
+    token = it.secret.clone(),
+});
+
+view!(admin::RevokeTokenReply, |it| {
+    /// Set if the last API token that can administer the whole cluster expires soon.
+    warning: OrNull,
+});
+
+impl From<Tokens> for admin::ListTokensReply {
+    fn from(Tokens { page, warning }: Tokens) -> Self {
+        Self { tokens: page.rows, next: page.next, warning }
+    }
+}
+
+pub fn register(catalog: &mut Catalog) {
+    grpc!(catalog, admin::tokens_server::{Tokens, TokensServer} {
+        create(CreateTokenRequest) -> CreateTokenReply;
+        list(ListTokensRequest) -> ListTokensReply;
+        revoke(RevokeTokenRequest) -> RevokeTokenReply;
+    });
+    routes! { catalog, admin:
+        /// Lists the API tokens by name, without their secrets.
+        GET ROOT "/tokens", listTokens: list(ListTokensRequest {}).map(|tokens| tokens.page);
+        /// Creates an API token. Only the answer has its secret.
+        POST ROOT "/tokens", createToken: create(CreateTokenRequest {
+            name: required(body("name", Kind::Text, "What it is for, 1 to 128 bytes.")),
+            role: body("role", Kind::Word(&["admin", "user", "viewer"]),
+                "What it may do with what it covers; `admin` if it is not given."),
+            account: body("account", Kind::Text,
+                "The ID of the only account that it covers. If it is not given: all that yours covers."),
+            namespace: body("namespace", Kind::Text, "The name or ID of the only namespace that it covers."),
+            expiration: body("expiration", Kind::Seconds,
+                "How long it is valid, seconds; -1 or null: it does not expire. At most as long as your API token, which is \
+                 also the default."),
+        });
+        /// Revokes an API token. After the answer, no node accepts it.
+        DELETE ROOT "/tokens/{token}", revokeToken:
+        revoke(RevokeTokenRequest { token: path("token", ID, "The ID of an API token.") });
+    }
+}
