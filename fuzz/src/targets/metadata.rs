@@ -7,8 +7,8 @@ use rookery_cluster::metadata::{
     BrokerSettings, Command, CommandBody, Kid, Name, NewKey, NodeCard, Outcome, State, apply,
 };
 
-use super::ensure;
-use super::replicas::Machine;
+use super::replicas::{self, Machine};
+use super::{backup, ensure};
 
 impl Machine for State {
     type Command = Command;
@@ -40,6 +40,11 @@ impl Machine for State {
     fn history() -> Vec<Command> {
         history()
     }
+}
+
+/// The seeds of any state machine, and a snapshot in today's format.
+pub fn seeds() -> Vec<Vec<u8>> {
+    [replicas::seeds::<State>(), vec![[&[1], &backup::snapshot()[..]].concat()]].concat()
 }
 
 fn history() -> Vec<Command> {

@@ -2,6 +2,7 @@
 
 mod admission;
 mod auth;
+mod backup;
 mod codec;
 mod control;
 mod files;
@@ -67,7 +68,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "frames", run: Plain(frames::run), seeds: frames::seeds },
     Target { name: "proxy", run: Plain(handshakes::proxy), seeds: handshakes::proxy_seeds },
     Target { name: "shard", run: Plain(replicas::run::<ShardState>), seeds: replicas::seeds::<ShardState> },
-    Target { name: "metadata", run: Plain(replicas::run::<State>), seeds: replicas::seeds::<State> },
+    Target { name: "metadata", run: Plain(replicas::run::<State>), seeds: metadata::seeds },
     Target { name: "messages", run: Plain(messages::run), seeds: messages::seeds },
     Target { name: "streams", run: Plain(streams::run), seeds: streams::seeds },
     Target { name: "control", run: Plain(control::run), seeds: control::seeds },
@@ -81,6 +82,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "request", run: Plain(admission::request), seeds: admission::request_seeds },
     Target { name: "sealed", run: Plain(admission::sealed), seeds: admission::sealed_seeds },
     Target { name: "retained", run: Plain(retained::run), seeds: retained::seeds },
+    Target { name: "backup", run: Plain(backup::file), seeds: backup::file_seeds },
     Target { name: "jwt_parts", run: Parser(logins::token_parts), seeds: logins::token_parts_seeds },
     Target { name: "login_token", run: Parser(logins::token), seeds: logins::token_seeds },
     Target { name: "login_keys", run: Parser(logins::keys), seeds: logins::keys_seeds },
@@ -94,6 +96,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "ingest_view", run: Parser(ingest::view), seeds: ingest::view_seeds },
     Target { name: "ingest_record", run: Parser(ingest::record), seeds: ingest::record_seeds },
     Target { name: "ingest_segment", run: Parser(ingest::segment), seeds: ingest::segment_seeds },
+    Target { name: "backup_item", run: Parser(backup::item), seeds: backup::item_seeds },
 ];
 
 /// An error with `why`, unless `holds`.
