@@ -28,6 +28,16 @@ fn the_corpora_are_read_without_harm() {
 }
 
 #[test]
+fn parsers_accept_their_seeds() {
+    for target in TARGETS {
+        let Run::Parser(run) = target.run else { continue };
+        for seed in (target.seeds)() {
+            assert_eq!(run(&seed), Ok(true), "{}: {}", target.name, String::from_utf8_lossy(&seed));
+        }
+    }
+}
+
+#[test]
 fn new_inputs_are_read_without_harm() {
     let mut wrong = Vec::new();
     for target in TARGETS {

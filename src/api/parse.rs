@@ -12,7 +12,7 @@ use super::{ApiError, ApiResult};
 use crate::auth::Lifetime;
 
 /// Longest lifetime, seconds: 100 years, as for all durations.
-const MAX_LIFETIME_S: i64 = 100 * 365 * 24 * 3600;
+const MAX_LIFETIME_S: i64 = crate::units::MAX_SECONDS as i64;
 
 /// Something that the caller names by its ID or its name.
 #[derive(Clone, Debug)]

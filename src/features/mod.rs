@@ -13,6 +13,7 @@ pub(crate) mod clients;
 pub(crate) mod cluster;
 mod context;
 pub(crate) mod credentials;
+pub mod fuzz;
 pub mod hooks;
 mod http;
 pub mod hubs;

@@ -534,6 +534,7 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "src/local",
             "src/outbound",
+            "src/units",
         ],
     ),
     // The parts of every resource. Actions know neither HTTP nor gRPC.
@@ -725,6 +726,7 @@ pub const MODULES: &[Module] = &[
             "src/telemetry",
         ],
     ),
+    pure("src/features/fuzz", &["serde_json"], &[CODEC, RESOURCE_API, "src/api"]),
     driver(
         "src/replicas",
         &["futures_util", "parking_lot", "tokio"],

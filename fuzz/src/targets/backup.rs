@@ -28,6 +28,9 @@ static STAGES: LazyLock<Vec<Cluster>> = LazyLock::new(|| {
         cluster.restore(item);
         stages.push(cluster.clone());
     }
+    let (entries, sessions) = cluster.contents();
+    let records = RELEASED.1.iter().filter(|item| matches!(item, Item::Metadata(_) | Item::Session(_)));
+    assert_eq!(entries.len() + sessions.len(), records.count(), "the restore skips no record");
     stages
 });
 
@@ -139,18 +142,5 @@ impl Cluster {
             Some(self.shard.copy(part.next.clone()?))
         });
         (entries, parts.flat_map(|part| part.entries).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_seeds_are_read_and_restored() {
-        assert!(item_seeds().iter().all(|seed| item(seed) == Ok(true)));
-        let (entries, sessions) = STAGES[STAGES.len() - 1].contents();
-        let restored = |item: &&Item| matches!(item, Item::Metadata(_) | Item::Session(_));
-        assert_eq!(entries.len() + sessions.len(), RELEASED.1.iter().filter(restored).count());
     }
 }

@@ -18,6 +18,7 @@ mod metadata;
 mod peer;
 mod raft;
 mod replicas;
+mod rest;
 mod retained;
 mod segments;
 mod session;
@@ -97,6 +98,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "ingest_record", run: Parser(ingest::record), seeds: ingest::record_seeds },
     Target { name: "ingest_segment", run: Parser(ingest::segment), seeds: ingest::segment_seeds },
     Target { name: "backup_item", run: Parser(backup::item), seeds: backup::item_seeds },
+    Target { name: "rest_request", run: Parser(rest::request), seeds: rest::request_seeds },
+    Target { name: "rest_line", run: Parser(rest::line), seeds: rest::line_seeds },
 ];
 
 /// An error with `why`, unless `holds`.

@@ -3,6 +3,8 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::units::MAX_SECONDS;
+
 /// Where a request has a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
@@ -96,9 +98,6 @@ pub enum Kind {
     /// True or false.
     Flag,
 }
-
-/// Longest lifetime, seconds: 100 years, as the actions accept it.
-const MAX_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
 impl Kind {
     /// The value for the actions, which does not depend on how the caller wrote it.

@@ -7,7 +7,7 @@ mod ask;
 mod body;
 mod document;
 mod fields;
-mod note;
+pub(crate) mod note;
 mod publish;
 mod subscribe;
 
