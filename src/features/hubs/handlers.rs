@@ -29,7 +29,7 @@ use crate::outbound::{Method, OutboundError, Request, Response};
 const REQUESTS: Limits = Limits { node: 1024, account: 512, broker: 64, ..Limits::NONE };
 /// Slots for the events that are on their way or wait. An event that finds none fails.
 const SLOTS: Limits = Limits { node: 65_536, account: 32_768, broker: 16_384, ..Limits::NONE };
-/// Each event takes one slot, and another for so many bytes of its body.
+/// Each event takes one slot, plus one for every `SLOT_BYTES` of the body.
 const SLOT_BYTES: usize = 16 << 10;
 /// So much of the body of an event is covered by the limit of slots, bytes.
 const SMALL_BYTES: usize = 1 << 10;
@@ -124,7 +124,8 @@ fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
 }
 
 impl Hubs {
-    /// Counts an event for its hub. It may outlive its connection, so the limits of connections do not bound it.
+    /// Counts an event for its hub. Events may outlive their connection, so the limits of connections do not bound
+    /// them.
     pub(super) fn reserve(&self, broker: BrokerId, event: Event) -> Reserved {
         let hub = self.handlers.of(&self.state(), &self.parts.budgets, broker);
         match self.handlers.admit(&hub, event.body.len()) {

@@ -96,8 +96,8 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
     Ok(subprotocol)
 }
 
-/// Connects to a worker. The session of a reliable connection outlives it, so that it can move to another node.
-/// Also returns whether the worker had the session.
+/// Connects to a worker. A reliable connection has a persistent session, which can move to another node. Also returns
+/// whether the worker had the session.
 async fn open(
     hubs: &Hubs,
     pass: &Pass,

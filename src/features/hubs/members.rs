@@ -21,7 +21,7 @@ use super::socket::WebSocket;
 const COMMANDS: usize = 16;
 /// Bytes of unacknowledged messages that the connections of one hub keep together.
 const KEPT_BYTES: usize = 256 << 20;
-/// What each of them may keep besides. So a client that acknowledges in time goes on whatever the others do.
+/// Further bytes for each connection. So slow clients cannot stall a client that acknowledges in time.
 const OWN_BYTES: usize = 64 << 10;
 
 /// A connection, or a session that waits for its client.

@@ -26,7 +26,7 @@ use super::{Hubs, properties};
 /// Most bytes of large orders on their way to other nodes. They share a connection with leases and claims, which must not
 /// wait behind them for long (R18).
 const ORDER_BYTES: Limits = Limits { node: 8 << 20, ..Limits::NONE };
-/// A larger order is counted as this size, so that it still fits while another hub uses its whole share.
+/// Most bytes that one order counts. So even a large order fits beside another hub's full share.
 const LARGEST_BYTES: u64 = ORDER_BYTES.node / 8;
 /// Most orders on their way that nobody waits for. Without one, the older session of a client ends for its event handler
 /// only when it expires.

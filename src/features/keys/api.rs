@@ -47,7 +47,7 @@ pub fn register(catalog: &mut Catalog) {
             now: body("now", Kind::Flag,
                 "In an emergency: replaces all keys at once. All tokens issued so far end, and connections that use them too."),
         });
-        /// Removes a retired key. Credentials that it signed end, and connections that use them too.
+        /// Removes a retired key. Its credentials and their connections end.
         DELETE BROKER_PATH "/publickeys", removeKey: remove(RemoveKeyRequest {
             namespace: NAMESPACE, broker: BROKER, kid: required(query("kid", Kind::Text, "The ID of the key.")),
         });

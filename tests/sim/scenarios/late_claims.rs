@@ -7,8 +7,8 @@ use crate::world::Sabotage;
 /// How long a slow claim is on its way, ms. Its connection has ended long before.
 const LATE: u64 = 20_000;
 
-/// Node 1 sends a claim that is slow. So are its later proposals, unless they `overtake` it. Then the client leaves and
-/// connects at node 2. Returns when the claim has arrived.
+/// Node 1 sends a claim that is slow. Later proposals wait behind the claim, unless `overtake` is set. Then the client
+/// leaves and connects at node 2. Returns when the claim has arrived.
 fn claim_comes_late(sabotage: Sabotage, overtake: bool) -> (Scene, SockId) {
     let mut s = Scene::of(3, Config { sabotage, ..Config::calm(3) });
     s.0.net.slow.insert(("propose", ONE), ms(LATE));

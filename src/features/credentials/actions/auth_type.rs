@@ -112,7 +112,7 @@ impl AuthChange {
     }
 }
 
-/// A state in which the broker has an authority for certificates. If it had none, it gets one of its own.
+/// A state in which the broker has an authority for certificates. Creates the broker's own authority if there is none.
 pub(super) async fn with_authority(caller: &Writer, broker: BrokerId) -> ApiResult<Arc<State>> {
     if caller.state.client_auth(broker).is_some_and(|auth| auth.authority.is_some()) {
         return Ok(caller.state.clone());

@@ -65,7 +65,7 @@ impl Away {
                 Some(command) = self.member.inbox.recv() => self.obey(command),
                 () = async { self.events.finish().await; vanished.as_mut().await } => break,
                 () = &mut expires => break,
-                // What this node knows of the session ends with it, so the handler is told now.
+                // The node forgets the session when it stops, so the handler is told now.
                 () = async { drop(stops.wait_for(|stops| *stops).await) } => break,
             }
         }

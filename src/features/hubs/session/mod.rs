@@ -140,8 +140,8 @@ pub struct Wants {
     pub deadline: Option<Moment>,
 }
 
-/// What a session sees while it handles one input, and where its output goes. MQTT packets are no effects: the session
-/// encodes them straight into the driver's buffers.
+/// The context and the output buffers for one input of a session. MQTT packets are no effects: the session encodes them
+/// straight into the driver's buffers.
 pub struct Step<'a> {
     pub now: Moment,
     /// The user, roles and groups of the connection. The REST API changes them between steps.

@@ -21,8 +21,8 @@ use crate::outbound::Response;
 
 /// The QoS of the subscriptions to groups that the client has not asked for itself.
 pub const GROUP_QOS: QoS = QoS::AtLeastOnce;
-/// Replaces a topic or a filter that the roles do not allow. No client may use it, so the worker refuses the packet as it
-/// refuses those of other clients, and its answers keep their order.
+/// Replaces a topic or a filter that the roles do not allow. No client may use this topic, so the worker refuses the
+/// packet in the usual way, and the answers stay in order.
 const FORBIDDEN: &str = "$forbidden";
 /// Messages for the client that share the cost of one step.
 const PUBLISHES_AT_ONCE: usize = 16;
