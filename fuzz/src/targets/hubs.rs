@@ -126,7 +126,6 @@ pub fn filter_seeds() -> Vec<Vec<u8>> {
         &["userId in ('ann', 'bob', null) or length(groups) ge 2"],
         &["startswith(tolower(userId), 'a') and endswith(toupper(connectionId), '1')"],
         &["contains(concat(userId, trim(connectionId)), 'nc') or indexof(userId, 'n') gt 0"],
-        &["substring(connectionId, 1, 2) lt substring(userId, 1) eq true"],
         &["substring(connectionId, 1, 2) le substring(userId, 1) or length(userId) lt 4"],
     ])
 }
