@@ -135,6 +135,11 @@ impl Trail {
         Some(CommandBody::Administer(Administer::Note { event, ended: Ended::Done }))
     }
 
+    /// Whether the call has a record that was not proposed yet.
+    pub fn is_pending(&self) -> bool {
+        self.record.get().is_some() && !self.told.load(Ordering::Relaxed)
+    }
+
     /// The log has the call, or gets it with the change. So a later refusal is not written as well.
     pub fn mark_told(&self) {
         self.told.store(true, Ordering::Relaxed);
@@ -169,7 +174,7 @@ impl Service {
         use ApiErrorKind::{AlreadyExists, Changed, Forbidden, Invalid, LimitReached, NotFound, Precondition};
         let refused = [Invalid, Forbidden, NotFound, AlreadyExists, Precondition, Changed, LimitReached]
             .contains(&error.kind)
-            && !trail.told.load(Ordering::Relaxed);
+            && trail.is_pending();
         let Some((tenant, mut event)) = trail.record.get().filter(|_| refused).cloned() else { return };
         let Some(missing) = self.0.refusals.turn(tenant, self.tools().clock.now()) else { return };
         if missing > 0 {

@@ -54,6 +54,7 @@ impl Call {
     {
         let (service, trail) = (self.service.clone(), self.trail.clone());
         let error = match action(self, request).await {
+            Ok(_) if trail.is_pending() => ApiError::internal("bug: the action has not written its audit record"),
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
@@ -94,7 +95,7 @@ impl Call {
     }
 
     /// Admits an action that has an audit record but no request ID, such as one that hands out a secret. It calls
-    /// [`Writer::note`] before it answers.
+    /// [`Writer::note`] before it answers, or else its caller gets an error instead of the reply.
     pub(crate) async fn audited(
         self,
         access: Access,

@@ -87,9 +87,8 @@ impl Caller {
 
     /// The namespace, if this caller may see it.
     pub(crate) fn namespace(&self, target: &Target<NamespaceId>) -> ApiResult<&Arc<Namespace>> {
-        let by_id = target.id().and_then(|id| self.state.namespace(id));
-        by_id
-            .or_else(|| self.state.find_namespace(target.text()))
+        target
+            .find(&self.state)
             .filter(|namespace| self.covers(namespace))
             .ok_or_else(|| ApiError::not_found(format!("there is no namespace {:?}", target.text())))
     }
@@ -97,10 +96,8 @@ impl Caller {
     /// The broker, if this caller may see it.
     pub(crate) fn broker(&self, target: &BrokerRef) -> ApiResult<&Arc<Broker>> {
         let (namespace, name) = (self.namespace(&target.namespace)?, target.broker.text());
-        let by_id = target.broker.id().and_then(|id| self.state.broker(id));
-        by_id
-            .filter(|broker| broker.namespace == namespace.id)
-            .or_else(|| self.state.find_broker(namespace.name.as_str(), name))
+        target
+            .find(&self.state)
             .ok_or_else(|| ApiError::not_found(format!("there is no broker {name:?} in namespace {}", namespace.name)))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId, RequestId};
-use rookery_cluster::metadata::{Broker, Name, Preset, State};
+use rookery_cluster::metadata::{Broker, Name, Namespace, Preset, State};
 
 use super::time::from_rfc3339;
 use super::{ApiError, ApiResult};
@@ -44,6 +44,13 @@ impl<Id: FromStr + Copy> Target<Id> {
     }
 }
 
+impl Target<NamespaceId> {
+    /// The namespace, whoever may see it.
+    pub fn find<'a>(&self, state: &'a State) -> Option<&'a Arc<Namespace>> {
+        self.id.and_then(|id| state.namespace(id)).or_else(|| state.find_namespace(&self.text))
+    }
+}
+
 /// A broker and its namespace.
 #[derive(Clone, Debug)]
 pub struct BrokerRef {
@@ -59,8 +66,7 @@ impl BrokerRef {
 
     /// The broker, whoever may see it.
     pub(super) fn find<'a>(&self, state: &'a State) -> Option<&'a Arc<Broker>> {
-        let by_id = self.namespace.id().and_then(|id| state.namespace(id));
-        let namespace = by_id.or_else(|| state.find_namespace(self.namespace.text()))?;
+        let namespace = self.namespace.find(state)?;
         let by_id = self.broker.id().and_then(|id| state.broker(id)).filter(|it| it.namespace == namespace.id);
         by_id.or_else(|| state.find_broker(namespace.name.as_str(), self.broker.text()))
     }

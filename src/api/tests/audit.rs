@@ -173,3 +173,14 @@ async fn each_part_of_the_log_says_how_many_records_are_missing_in_it() {
         assert_eq!((read.next, read.dropped), (next, dropped), "after {after}");
     }
 }
+
+#[tokio::test]
+async fn a_secret_is_not_handed_out_if_the_action_forgets_to_write_its_record() {
+    let world = World::at_latest_level().await;
+    let forgetful =
+        async |call: Call, ()| call.audited(Access::USER, "show secret", Caller::about).await.map(|_| "secret");
+    assert_eq!(
+        world.call(&world.token).run(forgetful, ()).await.map_err(|error| error.kind),
+        Err(ApiErrorKind::Internal)
+    );
+}

@@ -86,7 +86,7 @@ fn preflight() -> Response {
 }
 
 /// A request whose sender may publish or subscribe.
-struct Visit<'a> {
+struct AdmittedRequest<'a> {
     request: &'a Routed,
     messages: &'a Local,
     by: Admitted,
@@ -114,11 +114,11 @@ async fn answer(operation: Operation, request: &Routed, body: Body) -> Result<Re
     if let Some(connection) = request.parts.extensions.get::<Arc<Connection>>() {
         connection.admit(Some(Payer::Broker(by.broker)))?;
     }
-    let visit = Visit { request, messages: &request.service.tools().messages, by, topic, given, from };
+    let admitted = AdmittedRequest { request, messages: &request.service.tools().messages, by, topic, given, from };
     match operation {
-        Operation::Publish => publish::publish(visit, body).await,
-        Operation::Subscribe => subscribe::subscribe(visit).await,
-        Operation::Ask => ask::ask(visit, body).await,
+        Operation::Publish => publish::publish(admitted, body).await,
+        Operation::Subscribe => subscribe::subscribe(admitted).await,
+        Operation::Ask => ask::ask(admitted, body).await,
     }
 }
 

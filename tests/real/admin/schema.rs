@@ -9,25 +9,25 @@ use crate::harness::{folder, start, tool};
 const REQUESTS: &str = "50";
 
 /// Some operations refuse what no schema can describe: names in use, limits that do not exist, client IDs that are longer
-/// than the broker allows, positions in a list that no answer had, what can be no credential, and names of API tokens that
-/// do not fit into a table.
+/// than the broker allows, positions in a list that no answer had, what can be no credential, names of API tokens that do
+/// not fit into a table, definitions of views, and a second request for a secret with the same `Idempotency-Key`.
 const SETTINGS: &str = r#"
 [parameters]
 account = "ACCOUNT"
 "header.If-Match" = "*"
 
 [[operations]]
-include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken"]
+include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken", "updateAccount", "setIngestView", "createIngestKey", "createJoinToken"]
 checks.positive_data_acceptance.enabled = false
 
-# It would revoke the API token of these requests.
+# They would revoke the API token of these requests, and remove the node.
 [[operations]]
-include-operation-id = "revokeToken"
+include-operation-id = ["revokeToken", "removeMember"]
 enabled = false
 
-# Streams that never end, bodies and answers of any kind, and requests to whatever host a made-up URL names.
+# Streams that never end, bodies and answers of any kind, and requests to whatever host or folder a made-up URL names.
 [[operations]]
-include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription", "setHubHandler"]
+include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription", "setHubHandler", "createIngest", "updateIngest"]
 enabled = false
 "#;
 

@@ -85,9 +85,7 @@ fn refusal(denied: Denied) -> Failure {
 /// The host name of a broker. If it does not exist, neither does the name.
 fn host_name(service: &Service, account: Option<AccountId>, target: &BrokerRef) -> String {
     let state = service.view();
-    let by_id = target.namespace.id().and_then(|id| state.namespace(id));
-    let namespace = by_id.or_else(|| state.find_namespace(target.namespace.text()));
-    let namespace = namespace.filter(|it| account.is_none_or(|account| it.account == account));
+    let namespace = target.namespace.find(&state).filter(|it| account.is_none_or(|account| it.account == account));
     let broker = target.broker.id().and_then(|id| state.broker(id)).map_or(target.broker.text(), |it| it.name.as_str());
     format!("{broker}.{}.{}", namespace.map_or("", |it| it.name.as_str()), service.tools().endpoint.domain)
 }

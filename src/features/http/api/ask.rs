@@ -8,7 +8,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, X
 use axum::response::Response;
 use rookery_broker::mqtt::codec::Publish;
 
-use super::Visit;
+use super::AdmittedRequest;
 use super::fields::PATIENCE;
 use super::publish::message;
 use crate::api::rest::codes::{Failure, INVALID, MAYBE_PUBLISHED, NO_ANSWER, NOBODY};
@@ -17,15 +17,15 @@ use crate::local::Asked;
 /// The type of an answer that does not say what it is.
 const BYTES: &str = "application/octet-stream";
 
-pub async fn ask(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
-    if visit.topic.is_empty() {
+pub async fn ask(admitted: AdmittedRequest<'_>, body: Body) -> Result<Response, Failure> {
+    if admitted.topic.is_empty() {
         return Err(Failure::new(INVALID, "the path must end with the topic of the request"));
     }
-    let patience = Duration::from_secs(visit.given.number("timeout").unwrap_or(PATIENCE));
-    let mut memory = visit.messages.body_memory(visit.by.broker, &visit.by.client);
-    let message = message(&visit, body, &mut memory).await?;
+    let patience = Duration::from_secs(admitted.given.number("timeout").unwrap_or(PATIENCE));
+    let mut memory = admitted.messages.body_memory(admitted.by.broker, &admitted.by.client);
+    let message = message(&admitted, body, &mut memory).await?;
     let topic = message.topic.clone();
-    match visit.messages.ask(&visit.by, message, memory, patience, visit.from).await {
+    match admitted.messages.ask(&admitted.by, message, memory, patience, admitted.from).await {
         Asked::Answered(answer) => Ok(response(*answer)),
         Asked::Nobody => Err(Failure::new(NOBODY, format!("nobody subscribes to {topic}"))),
         Asked::Late => Err(Failure::new(NO_ANSWER, format!("no client answered within {} s", patience.as_secs()))),

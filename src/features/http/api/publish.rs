@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::body::read;
 use super::note::{Note, usual};
-use super::{Visit, code};
+use super::{AdmittedRequest, code};
 use crate::api::rest::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, TOO_LARGE, UNAVAILABLE};
 use crate::api::rest::envelope;
 use crate::local::{BodyMemory, Checked, Published, Refused};
@@ -27,11 +27,11 @@ const MAX_LISTED: usize = 100;
 /// What `curl --data` sends if it is not told what the data is.
 const FORM: &str = "application/x-www-form-urlencoded";
 
-pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> {
-    let mut memory = visit.messages.body_memory(visit.by.broker, &visit.by.client);
-    if !visit.topic.is_empty() {
-        let message = message(&visit, body, &mut memory).await?;
-        let outcomes = visit.messages.publish(&visit.by, vec![message]).await.map_err(|(_, why)| why)?;
+pub async fn publish(admitted: AdmittedRequest<'_>, body: Body) -> Result<Response, Failure> {
+    let mut memory = admitted.messages.body_memory(admitted.by.broker, &admitted.by.client);
+    if !admitted.topic.is_empty() {
+        let message = message(&admitted, body, &mut memory).await?;
+        let outcomes = admitted.messages.publish(&admitted.by, vec![message]).await.map_err(|(_, why)| why)?;
         return match outcomes.into_iter().next() {
             Some(Published::Taken(reason)) => Ok(envelope::result(outcome(reason))),
             Some(Published::Refused(refused)) => Err(refused.into()),
@@ -39,28 +39,32 @@ pub async fn publish(visit: Visit<'_>, body: Body) -> Result<Response, Failure> 
         };
     }
     let body = read(body, MAX_LINES_BYTES, &mut memory).await?;
-    let (lines, packets) = lines(&visit, &body, &mut memory).await?;
+    let (lines, packets) = lines(&admitted, &body, &mut memory).await?;
     drop(body);
-    let outcomes = visit.messages.publish_checked(&visit.by, &packets).await;
+    let outcomes = admitted.messages.publish_checked(&admitted.by, &packets).await;
     summary(&lines, outcomes)
 }
 
 /// The message that the body is the payload of. It is in `memory`.
-pub async fn message(visit: &Visit<'_>, body: Body, memory: &mut BodyMemory) -> Result<Publish, Failure> {
-    let payload = read(body, visit.by.settings.max_packet, memory).await?;
-    let mut message = usual(&visit.given, visit.by.settings.qos());
-    let content_type = visit.request.header(CONTENT_TYPE.as_str()).filter(|kind| *kind != FORM);
+pub async fn message(admitted: &AdmittedRequest<'_>, body: Body, memory: &mut BodyMemory) -> Result<Publish, Failure> {
+    let payload = read(body, admitted.by.settings.max_packet, memory).await?;
+    let mut message = usual(&admitted.given, admitted.by.settings.qos());
+    let content_type = admitted.request.header(CONTENT_TYPE.as_str()).filter(|kind| *kind != FORM);
     let says_text = content_type.is_some_and(|kind| kind.starts_with("text/") || kind.contains("json"));
     let is_text = says_text && std::str::from_utf8(&payload).is_ok();
     message.properties.payload_format = is_text.then_some(PayloadFormat::Utf8);
     message.properties.content_type = content_type.map(str::to_owned);
-    Ok(Publish { topic: visit.topic.clone(), payload, ..message })
+    Ok(Publish { topic: admitted.topic.clone(), payload, ..message })
 }
 
 /// The numbers of the lines, and their messages. Each message is checked, and counted in `memory`, before the
 /// next line is read.
-async fn lines(visit: &Visit<'_>, body: &[u8], memory: &mut BodyMemory) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
-    let usual = usual(&visit.given, visit.by.settings.qos());
+async fn lines(
+    admitted: &AdmittedRequest<'_>,
+    body: &[u8],
+    memory: &mut BodyMemory,
+) -> Result<(Vec<usize>, Vec<Checked>), Failure> {
+    let usual = usual(&admitted.given, admitted.by.settings.qos());
     let (mut numbers, mut packets, mut bytes) = (Vec::new(), Vec::new(), 0);
     for (number, line) in (1..).zip(body.split(|byte| *byte == b'\n')) {
         if line.trim_ascii().is_empty() {
@@ -72,7 +76,8 @@ async fn lines(visit: &Visit<'_>, body: &[u8], memory: &mut BodyMemory) -> Resul
         let wrong = |code, why: &str| Failure::new(code, format!("line {number}: {why}; nothing was published"));
         let note: Note = serde_json::from_slice(line).map_err(|error| wrong(NOT_JSON, &error.to_string()))?;
         let message = note.into_message(&usual).map_err(|why| wrong(NOT_JSON, &why))?;
-        let packet = Checked::new(&visit.by, message).map_err(|Refused { reason, what }| wrong(code(reason), &what))?;
+        let packet =
+            Checked::new(&admitted.by, message).map_err(|Refused { reason, what }| wrong(code(reason), &what))?;
         bytes += packet.bytes();
         if bytes > MAX_PACKETS_BYTES {
             let why = format!("with the properties of the URL, the messages have more than {MAX_PACKETS_BYTES} bytes");

@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 use rookery_broker::mqtt::codec::QoS;
 use serde_json::json;
 
-use super::Visit;
+use super::AdmittedRequest;
 use super::fields::KEPT;
 use super::note::Note;
 use crate::api::idle::IdleTimer;
@@ -37,11 +37,11 @@ const GREETING_AFTER_GAP: &[u8] = b": subscribed\n\nevent: gap\nid:\n\
 /// When a browser is to try again after a temporary refusal, milliseconds.
 const RETRY_MS: u32 = 2000;
 
-pub async fn subscribe(visit: Visit<'_>) -> Result<Response, Failure> {
-    let wanted = wanted(&visit)?;
-    let messages = visit.messages.clone();
-    let subscription = messages.subscribe(&visit.by, &wanted, visit.from).await.map_err(refused)?;
-    let idle = visit.request.parts.extensions.get::<IdleTimer>().cloned();
+pub async fn subscribe(admitted: AdmittedRequest<'_>) -> Result<Response, Failure> {
+    let wanted = wanted(&admitted)?;
+    let messages = admitted.messages.clone();
+    let subscription = messages.subscribe(&admitted.by, &wanted, admitted.from).await.map_err(refused)?;
+    let idle = admitted.request.parts.extensions.get::<IdleTimer>().cloned();
     let events = Events { subscription: Some(subscription), ended: None, idle, messages, greeted: false };
     let body = futures_util::stream::unfold(events, |mut events| async move {
         let part = events.next().await?;
@@ -77,25 +77,25 @@ pub fn refusal(request: &Routed, failure: &Failure) -> Response {
     stream(Body::from(format!(": {why}\nretry: {RETRY_MS}\n\n")))
 }
 
-fn wanted(visit: &Visit<'_>) -> Result<Wanted, Failure> {
-    let path = Some(visit.topic.clone()).filter(|filter| !filter.is_empty());
-    let filters: Vec<String> = path.into_iter().chain(visit.given.texts("topic")).collect();
+fn wanted(admitted: &AdmittedRequest<'_>) -> Result<Wanted, Failure> {
+    let path = Some(admitted.topic.clone()).filter(|filter| !filter.is_empty());
+    let filters: Vec<String> = path.into_iter().chain(admitted.given.texts("topic")).collect();
     if filters.is_empty() {
         return Err(Failure::new(
             INVALID,
             "no topic: the path must end with a topic filter, or the URL must have ?topic=FILTER",
         ));
     }
-    let name = visit.given.text("session");
+    let name = admitted.given.text("session");
     if name.len() > MAX_NAME {
         return Err(Failure::new(INVALID, format!("session has more than {MAX_NAME} bytes")));
     }
-    let last = visit.request.header("last-event-id").map(str::to_owned);
-    let last = last.or_else(|| visit.given.optional("last_event_id")).filter(|last| !last.is_empty());
-    let expiry = visit.given.number("expiry").and_then(|seconds| seconds.try_into().ok()).unwrap_or(KEPT);
+    let last = admitted.request.header("last-event-id").map(str::to_owned);
+    let last = last.or_else(|| admitted.given.optional("last_event_id")).filter(|last| !last.is_empty());
+    let expiry = admitted.given.number("expiry").and_then(|seconds| seconds.try_into().ok()).unwrap_or(KEPT);
     let kept = (!name.is_empty()).then(|| Kept { name: name.to_owned(), expiry, last });
-    let qos = if visit.given.number("qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
-    Ok(Wanted { filters, qos: qos.min(visit.by.settings.qos()), kept })
+    let qos = if admitted.given.number("qos") == Some(0) { QoS::AtMostOnce } else { QoS::AtLeastOnce };
+    Ok(Wanted { filters, qos: qos.min(admitted.by.settings.qos()), kept })
 }
 
 /// The events of a response.
