@@ -89,7 +89,7 @@ impl Streams {
         Self { context, runtime, by_group: Mutex::default(), tasks: Mutex::new(tasks) }
     }
 
-    /// Queues an urgent proposal of the incarnation `incarnation`.
+    /// Queues an urgent proposal of `incarnation`.
     pub(super) fn propose(
         &self,
         incarnation: Incarnation,
@@ -103,7 +103,7 @@ impl Streams {
         Ok(PendingProposal { stream, ticket, answer })
     }
 
-    /// Queues a proposal of the incarnation `incarnation`.
+    /// Queues a proposal of `incarnation`.
     ///
     /// # Errors
     /// The proposal was not queued, and `waiter` is not called.

@@ -65,7 +65,7 @@ fn serving(workers: &[WorkerId]) -> Output {
     Output::Serving { broker: B, workers: workers.to_vec() }
 }
 
-/// A exchange with two workers and peer 2. Both links are up, and both snapshots were acknowledged.
+/// An exchange with two workers and peer 2. Both links are up, and both snapshots were acknowledged.
 fn settled() -> Exchange {
     let mut exchange = Exchange::new(2);
     for input in [

@@ -99,7 +99,7 @@ impl<W> Outbox<W> {
         self.len() == 0
     }
 
-    /// Starts over with the incarnation `incarnation`. Forgets the proposals of the earlier one, and drops their
+    /// Starts over with `incarnation`. Forgets the proposals of the earlier one, and drops their
     /// waiters.
     pub fn renew(&mut self, incarnation: Incarnation) {
         let (round, ticket) = (Round(self.round.0 + 1), self.ticket);

@@ -36,7 +36,7 @@ impl Awaited {
 
 impl Moves {
     /// Waits for the state of the client's session, which `home` has. `key`: the connection under which the state is
-    /// requested. `incarnation`: this node's incarnation.
+    /// requested. `incarnation` is this node's own.
     pub fn await_state(&mut self, key: ConnKey, client: &Client, home: Home, incarnation: Incarnation) {
         if let Some(asked) = ask(client, true, incarnation) {
             self.awaited.insert(key, Awaited { home, asked, waits: true });

@@ -142,7 +142,7 @@ impl Registry {
 
     // ---- events from workers ----
 
-    /// A connection claims its client ID. `incarnation` is this node's incarnation.
+    /// A connection claims its client ID. `incarnation` is this node's own.
     pub fn claim(&mut self, now: Moment, incarnation: Option<Incarnation>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
         let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient } =

@@ -113,7 +113,7 @@ enum Queued {
 }
 
 impl<W> Stream<W> {
-    /// The stream of a node in its incarnation `incarnation`. It has at most `window` proposals in flight, and refuses
+    /// The stream of a node in `incarnation`. It has at most `window` proposals in flight, and refuses
     /// more than `max_waiting` in its queue.
     pub fn new(incarnation: Incarnation, window: usize, max_waiting: usize) -> Self {
         let outbox = Outbox::new(incarnation, window, max_waiting);
