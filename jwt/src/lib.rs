@@ -3,8 +3,9 @@
 //! It knows no algorithm and no claim. A caller picks a key, checks the signature with that key's algorithm, and only
 //! then reads the claims.
 //!
-//! The crate `jsonwebtoken` would refuse tokens of other issuers that Rookery accepts: those with the algorithm
-//! `Ed25519`, with a number as `kid`, or with padding. The fuzz target `jwt_parts` compares the two parsers.
+//! It serves the tokens of other issuers and of hubs. The crate `jsonwebtoken`, which writes and checks the cluster's own
+//! credentials, refuses some of them: those with the algorithm `Ed25519`, with a number as `kid`, or with padding. The
+//! fuzz target `jwt_parts` compares the two.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

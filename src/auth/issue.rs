@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use jsonwebtoken::{Algorithm, Header};
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, is_generated_client_id};
 use rookery_cluster::limits::MAX_CREDENTIALS_PER_CALL;
 use rookery_cluster::metadata::{Broker, State};
 use rookery_cluster::rng::Rng;
 use rookery_cluster::topics::BadAcl;
-use serde_json::json;
 use ulid::Ulid;
 
 use super::expiration::{Lifetime, effective_lifetime};
-use super::jwt::{ALGORITHM, Claims, MAX_TOKEN_BYTES, TopicAcl};
+use super::jwt::{Claims, MAX_TOKEN_BYTES, TopicAcl};
 use super::keys::{SigningKey, signing_key};
+use super::provider;
 use super::revoking::credential_id;
 use super::sealing::Sealer;
 
@@ -122,6 +123,7 @@ pub fn issue(
     let key = signing_key(sealer, key).map_err(|_| IssueError::Sealed)?;
     let lifetime = effective_lifetime(broker.settings.expiration, order.lifetime);
     let exp = lifetime.map(|seconds| now.seconds().saturating_add(seconds));
+    provider::install();
     let make = |client_id: String| {
         let jti = credential_id(state, broker.id, &client_id, now, rng);
         credential(&key, client_id, jti, &order.acl, exp, now)
@@ -138,11 +140,13 @@ fn credential(
     now: UnixMillis,
 ) -> Result<Credential, IssueError> {
     // `kid` and no `typ`: the header has the same bytes as in the samples of Cloudflare's documentation.
-    let header = json!({"alg": ALGORITHM, "kid": key.kid.as_str()});
+    let header = Header { typ: None, kid: Some(key.kid.as_str().to_owned()), ..Header::new(Algorithm::EdDSA) };
     acl.resolve(&client_id)?;
     let (sub, topic_acl) = (client_id.clone(), acl.clone());
     let claims = Claims { iat: now.seconds(), exp, nbf: None, sub, jti: jti.clone(), topic_acl };
-    let token = rookery_jwt::write(&header, &claims, |signed| key.sign(signed.as_bytes()));
+    let encoding_key = key.encoding_key().ok_or_else(|| IssueError::Signing("no PKCS#8 form".into()))?;
+    let token = jsonwebtoken::encode(&header, &claims, &encoding_key);
+    let token = token.map_err(|error| IssueError::Signing(error.to_string()))?;
     if token.len() > MAX_TOKEN_BYTES {
         return Err(IssueError::TooLong(token.len()));
     }

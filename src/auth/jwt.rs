@@ -3,26 +3,23 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ed25519_dalek::{Signature, Verifier as _, VerifyingKey};
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use parking_lot::Mutex;
 use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{Kid, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
 use rookery_cluster::topics::{Acl, BadAcl};
-use rookery_jwt::{Malformed, Token};
 use serde::{Deserialize, Serialize};
 
 use super::admits::{Denied, Verified};
 use super::cache::{Cache, Signed};
 use super::passwords::{self, is_password};
+use super::provider;
 
 /// Longest token, bytes (the limit of passwords on Cloudflare's page "Limits"). Checked before anything is decoded.
 pub const MAX_TOKEN_BYTES: usize = 4096;
-/// The algorithm of the tokens that the cluster issues.
-pub(super) const ALGORITHM: &str = "EdDSA";
-/// Why a token is refused that needs an extension (RFC 7515 §4.1.11).
-pub(super) const CRITICAL: &str = "its header has `crit`, which is not supported";
 
 /// The claim `topicAcl`: topic filters in which `${clientid}` stands for the token's client ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,14 +62,6 @@ impl TopicAcl {
             Self::Apart(Rights { publish, subscribe }) => Acl::new(publish, subscribe, client),
         }
     }
-}
-
-/// The members of a token's header that matter.
-#[derive(Deserialize)]
-struct Header {
-    alg: String,
-    kid: Option<String>,
-    crit: Option<Vec<String>>,
 }
 
 /// The claims of a token, in the order in which they are encoded.
@@ -206,36 +195,26 @@ pub(super) fn identify(state: &State, token: &str) -> Result<Verified, Denied> {
 
 /// Checks what never changes about a token: signature and claims.
 fn check_signature(state: &State, token: &str) -> Result<Signed, Denied> {
-    let token = Token::split(token)?;
-    let malformed = |why: &str| Err(Denied::Malformed(why.into()));
-    if token.claims.0.contains('.') {
-        return Err(Malformed::Parts.into());
-    }
-    let header: Header = token.header.json()?;
+    provider::install();
+    let malformed = |error: jsonwebtoken::errors::Error| Denied::Malformed(error.to_string());
+    let header = jsonwebtoken::decode_header(token).map_err(malformed)?;
     if header.crit.is_some() {
-        return malformed(CRITICAL);
+        return Err(Denied::Malformed("its header has `crit`, which is not supported".into()));
     }
-    let Some(kid) = header.kid else { return malformed("its header has no `kid`") };
+    let Some(kid) = header.kid else { return Err(Denied::Malformed("its header has no `kid`".into())) };
     let broker = state.broker_of_key(&kid).ok_or(Denied::UnknownKey)?;
     let key = broker.key(&kid).ok_or(Denied::UnknownKey)?;
     // The key decides the algorithm, never the token.
-    if header.alg != ALGORITHM {
-        return malformed("its algorithm is not EdDSA");
-    }
-    let signature = Signature::from_slice(&token.signature.bytes()?).map_err(|_| Denied::BadSignature)?;
-    let verified =
-        VerifyingKey::from_bytes(&key.public).and_then(|key| key.verify(token.signed.as_bytes(), &signature));
-    verified.map_err(|_| Denied::BadSignature)?;
-    match token.claims.json() {
-        Err(Malformed::Json(why)) => Err(Denied::BadClaims(why.to_string())),
-        claims => signed(broker.id, key.kid.clone(), claims?),
-    }
-}
-
-impl From<Malformed> for Denied {
-    fn from(why: Malformed) -> Self {
-        Self::Malformed(why.to_string())
-    }
+    let mut validation = Validation::new(Algorithm::EdDSA);
+    validation.required_spec_claims.clear();
+    (validation.validate_exp, validation.validate_nbf, validation.validate_aud) = (false, false, false);
+    let decoded = jsonwebtoken::decode::<Claims>(token, &DecodingKey::from_ed_der(&key.public), &validation);
+    let claims = decoded.map_err(|error| match error.kind() {
+        ErrorKind::InvalidSignature => Denied::BadSignature,
+        ErrorKind::Json(why) => Denied::BadClaims(why.to_string()),
+        _ => malformed(error),
+    })?;
+    signed(broker.id, key.kid.clone(), claims.claims)
 }
 
 fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> {

@@ -6,6 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ed25519_dalek::Signer;
+use ed25519_dalek::pkcs8::EncodePrivateKey;
+use jsonwebtoken::EncodingKey;
 use rookery_cluster::metadata::{Broker, Key, Kid, NewKey, State};
 use rookery_cluster::rng::Rng;
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,11 @@ impl SigningKey {
     /// The Ed25519 signature of `message`.
     pub fn sign(&self, message: &[u8]) -> [u8; 64] {
         self.key.sign(message).to_bytes()
+    }
+
+    pub(super) fn encoding_key(&self) -> Option<EncodingKey> {
+        let der = self.key.to_pkcs8_der().ok()?;
+        Some(EncodingKey::from_ed_der(der.as_bytes()))
     }
 }
 

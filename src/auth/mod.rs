@@ -16,6 +16,7 @@ mod jwt;
 mod keys;
 mod logins;
 mod passwords;
+mod provider;
 mod revoking;
 mod sealing;
 mod tokens;

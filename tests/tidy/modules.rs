@@ -330,7 +330,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/auth",
-        &["base64", "ed25519_dalek", "parking_lot", "ring", "serde_json", "ulid"],
+        &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
         &[CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
     ),
     driver(

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{LoginFrom, LoginKey, State, TokenRules};
-use rookery_jwt::Token;
+use rookery_jwt::{Malformed, Token};
 use serde_json::{Map, Value};
 
 use super::keys::{has_name, verifies};
 use super::{LoginRequest, client_id, rights, time};
 use crate::auth::admits::{Denied, Verified};
-use crate::auth::jwt::{CRITICAL, sha256};
+use crate::auth::jwt::sha256;
 use crate::auth::revoking::id_of;
 
 /// How far the issuer's clock may be ahead, milliseconds.
@@ -79,12 +79,18 @@ fn id(broker: BrokerId, token: &str, issued: Option<UnixMillis>) -> String {
     id_of(broker, issued, hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
 }
 
+impl From<Malformed> for Denied {
+    fn from(why: Malformed) -> Self {
+        Self::Malformed(why.to_string())
+    }
+}
+
 /// The key that signed the token, and the token's claims.
 fn check_signature<'a>(rules: &'a TokenRules, token: &str) -> Result<(&'a LoginKey, Map<String, Value>), Denied> {
     let token = Token::split(token)?;
     let header: Map<String, Value> = token.header.json()?;
     if header.contains_key("crit") {
-        return Err(Denied::Malformed(CRITICAL.into()));
+        return Err(Denied::Malformed("its header has `crit`, which is not supported".into()));
     }
     let text = |name: &str| header.get(name).and_then(Value::as_str);
     // The key decides the algorithm. The token can only name the same one.
