@@ -12,7 +12,7 @@ use super::sessions::InUse;
 use super::subscriber::Subscriber;
 use super::{Local, Refused};
 
-/// Most such connections at one time. The API's port accepts more connections than this, so other requests still get one.
+/// Most such connections at one time. The API's port has a higher limit, which leaves room for other requests.
 pub(super) const CONNECTIONS: Limits = Limits { node: 1536, client: 32, ..Limits::NONE };
 /// A program that reads nothing for one and a half times as long is disconnected, seconds.
 const KEEP_ALIVE: u16 = 60;

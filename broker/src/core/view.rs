@@ -50,7 +50,7 @@ pub trait View {
     /// The addresses of other nodes for `transport`, separated by spaces, as Server Reference has them (MQTT 5 §4.11). `None`
     /// if there are no others.
     fn elsewhere(&self, transport: Transport) -> Option<String>;
-    /// Checks that an admitted client may stay: that its broker exists, and that its principal is still valid.
+    /// Checks that an admitted client may stay. Its broker must exist, and its principal must still be valid.
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;

@@ -253,8 +253,8 @@ impl CommandBody {
         }
     }
 
-    /// The first release that knows the limits which this command names, if 0.1.0 does not. They are texts here, so the
-    /// encoding does not see them as fields.
+    /// The first release that knows the limits which this command names, if 0.1.0 does not. The command names limits
+    /// by text, so the encoder cannot tell that one is new.
     fn release_of_limits(&self) -> Option<Release> {
         const LIMITS: (&str, &str) = (released::LIMITS, "");
         match self {

@@ -65,7 +65,7 @@ pub struct ApiToken {
 }
 
 impl ApiToken {
-    /// The namespace that it covers, if it covers only one.
+    /// The namespace to which the token is limited, if any.
     pub(super) fn namespace(&self) -> Option<NamespaceId> {
         self.grant?.namespace
     }

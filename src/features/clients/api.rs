@@ -81,7 +81,7 @@ view!(admin::MessageStep as "MessageStep", |it| {
     node,
     /// Identifies a message with QoS 1 or 2 on all nodes; empty for QoS 0.
     message,
-    /// Who published the message, or to whom this step delivers it.
+    /// The publisher; in the steps of a delivery, the subscriber.
     client_id,
     topic,
     /// What happened, as one word.

@@ -23,7 +23,7 @@ use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupP
 use crate::features::tokens::actions::{made_before, warning_of_expiry};
 
 const OPERATOR: Access = Access::ADMIN.of_cluster();
-/// The status and the members show only what this node knows, so they need no majority.
+/// The status and the list of members come from this node's own state, and need no majority.
 const OBSERVER: Access = Access::VIEWER.of_cluster().local();
 
 /// What encrypted positions in a backup are for.

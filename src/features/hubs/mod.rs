@@ -4,8 +4,8 @@
 //! for it as for any client. The task adds what MQTT does not have: users, roles, events, and orders of the REST API.
 //!
 //! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
-//! - `members` knows this node's connections. `orders` acts on them, for this node and for others, and `select` applies
-//!   its filters.
+//! - `members` knows this node's connections. `orders` carries out the REST calls of any node on them. `select`
+//!   applies the filters of those calls.
 //! - `mqtt` and `json` admit clients and run their tasks. A pure `session` translates between a client's `socket` and its
 //!   worker, and `link` drives it.
 //! - `handlers` sends events to tenants' servers.

@@ -36,7 +36,7 @@ impl Clients {
         self.served.get(client).copied()
     }
 
-    /// The client's connection, or else its session that is kept here without one.
+    /// The client's connection. If the client is offline, its parked session.
     pub fn serving_or_parked(&self, client: &ClientKey) -> Option<ConnKey> {
         self.served.get(client).or_else(|| self.parked.get(client)).copied()
     }

@@ -119,7 +119,7 @@ pub(in crate::core) struct Published {
     pub reason: ReasonCode,
     /// How many workers, nodes and stores have yet to accept it.
     pub waiting: u16,
-    /// For a retained message: how many other nodes must confirm it, and the record that they store (P9).
+    /// For a retained message: the number of confirmations needed from other nodes, and the record to store (P9).
     pub confirmations: Option<(u16, Arc<Retained>)>,
 }
 

@@ -3,7 +3,7 @@
 //!
 //! A driver calls `start` once. Then it repeats three things, until `handle` returns an exit:
 //!
-//! 1. It asks the session what it [`Wants`], and waits for such an [`Input`].
+//! 1. It waits for an [`Input`] of a kind that the session accepts now ([`Wants`]).
 //! 2. It passes the input to `handle`, with a [`Step`].
 //! 3. It performs the step's [`Effect`]s in order, also those of the last step.
 
@@ -65,7 +65,7 @@ pub enum Input {
     Broken(Broken),
     /// The client has a new socket.
     Attached,
-    /// PUBLISH packets of the worker. They are not decoded, so that their payloads need not be copied.
+    /// PUBLISH packets of the worker. They stay encoded, which saves a copy of each payload.
     Publishes(BytesMut),
     /// Any other packet of the worker.
     Packet(Packet),
