@@ -52,7 +52,7 @@ impl Link {
         let (events, mut views) = (Events::new(&member, source), member.hubs.parts.state.clone());
         views.mark_changed();
         let ((socket, effects, orders, timer), limits) = (Default::default(), ((0, 0), views));
-        Self {
+        let mut link = Self {
             member,
             client,
             socket,
@@ -63,7 +63,10 @@ impl Link {
             limits,
             timer,
             client_first: true,
-        }
+        };
+        // Packets may have come in the same frame as the CONNECT.
+        link.update_limits();
+        link
     }
 
     /// Runs one step of the session, and performs its effects.

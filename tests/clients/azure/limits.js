@@ -1,7 +1,7 @@
 // The broker's rate limits, and what administrators see of a hub's clients.
 const assert = require("node:assert/strict");
 const { test } = require("node:test");
-const { RELIABLE, dev, hub, rookery } = require("./support.js");
+const { RELIABLE, dev, hub, rookery, socket } = require("./support.js");
 
 const TOO_FAST = "more packets per second than allowed";
 const limit = (name, setting) => rookery("broker", "update", name, "--namespace", dev.namespace, "--set", setting);
@@ -29,6 +29,16 @@ test("packets_per_s ends an MQTT client", async (t) => {
   const client = await made.device(1);
   const published = Promise.all(times(500, () => client.publishAsync("g", "x", { qos: 1 }))).catch(() => client.dismissed);
   assert.equal((await Promise.race([client.dismissed, published])).reasonCode, 0x96);
+});
+
+test("packets_per_s counts packets in the frame of the CONNECT", async (t) => {
+  const made = await hub(t, "packets4");
+  await limit("packets4", "packets_per_s=10");
+  const ws = await socket(t, await made.url(1, { clientProtocol: "mqtt" }), "mqtt");
+  const [connect, publish, ping, pong] = ["100e00044d5154540502003c00000161", "30050001670078", "c000", "d000"];
+  ws.send(Buffer.from(connect + publish.repeat(500) + ping, "hex"));
+  const last = await ws.frames.find((frame) => frame.includes(TOO_FAST) || frame.toString("hex").endsWith(pong));
+  assert.ok(last.includes(TOO_FAST));
 });
 
 test("packets_per_s does not count what the node sends for a client", async (t) => {
