@@ -117,7 +117,7 @@ impl Call {
             Some(account) => return Err(ApiError::not_found(format!("there is no account {account}"))),
         };
         let (grant, token) = (identity.grant, identity.token.clone());
-        Ok((Caller { call: Arc::new(self), scope, grant, token, state }, identity))
+        Ok((Caller { call: Arc::new(self), scope, own_scope: identity.scope, grant, token, state }, identity))
     }
 }
 

@@ -17,6 +17,8 @@ pub struct Caller {
     pub(super) call: Arc<Call>,
     /// What the call covers.
     pub scope: Scope,
+    /// What the credential covers. That is more than `scope` if the path of the request names an account.
+    pub(super) own_scope: Scope,
     /// How much of the scope it may use.
     pub grant: TokenGrant,
     /// The API token. The owner of a data folder and the holder of an ingest's key have none.
@@ -41,6 +43,11 @@ impl Caller {
     /// The same caller with a later state.
     pub(crate) fn seeing(&self, state: Arc<State>) -> Self {
         Self { state, ..self.clone() }
+    }
+
+    /// Whether the credential is that of an administrator of the whole cluster.
+    pub(crate) fn administers_cluster(&self) -> bool {
+        self.own_scope == Scope::All && self.grant.namespace.is_none() && self.grant.role == Role::Admin
     }
 
     /// Whether the caller may know of the namespace.

@@ -67,7 +67,8 @@ async fn settings_views_and_status() {
     assert!(changed.get("api_key").is_none() && !changed.to_string().contains(SECRET), "{changed}");
     assert_eq!(world.done(get(&path(""))).await, json!([changed]));
     let (status, refused) = world.rest(ask(Method::PATCH, &path("/i"), json!({"s3_region": "us"}))).await;
-    assert_eq!(status, 400, "a destination is replaced as a whole: {refused}");
+    assert_eq!(status, 400, "{refused}");
+    assert!(refused.to_string().contains("replaced as a whole"), "{refused}");
 
     let views = world.done(ask(Method::POST, &path("/i/views"), json!({"definition": VIEW}))).await;
     assert_eq!(views, json!([{"name": "v", "version": 2, "definition": VIEW}]));
@@ -107,4 +108,14 @@ async fn keys_and_what_they_allow() {
     let (text, world) = (holder.token.clone(), World { token: admin, ..holder });
     world.done(ask(Method::DELETE, &path(&format!("/i/keys/{}", key["id"].as_str().unwrap())), Value::Null)).await;
     assert_eq!(World { token: text, ..world }.rest(get(&path("/i/status"))).await.1["errors"][0]["code"], 10_000);
+}
+
+#[tokio::test]
+async fn only_an_administrator_of_the_cluster_chooses_a_folder() {
+    let world = World::with_live_node().await;
+    let create = |name: &str| ask(Method::POST, &path(""), json!({"name": name, "destination": "/lake"}));
+    assert_eq!(world.done(create("i")).await["destination"], "/lake");
+    let token = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
+    let (status, refused) = World { token, ..world }.rest(create("other")).await;
+    assert!(status == 403 && refused.to_string().contains("may choose a folder"), "{refused}");
 }

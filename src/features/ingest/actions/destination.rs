@@ -4,7 +4,7 @@
 //! cluster may choose them. Tenants bring an access key, and their endpoints follow the rule for all their URLs.
 
 use rookery_cluster::ids::{BrokerId, IngestId};
-use rookery_cluster::metadata::{Bucket, BucketAccess, Destination, Name, Role, Scope};
+use rookery_cluster::metadata::{Bucket, BucketAccess, Destination, Name};
 use rookery_proto::ingest;
 
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Caller, broker_by_id};
@@ -67,7 +67,7 @@ fn invalid(why: &str) -> ApiError {
 }
 
 fn operates(caller: &Caller, what: &str) -> ApiResult<()> {
-    if caller.scope == Scope::All && caller.grant.namespace.is_none() && caller.grant.role == Role::Admin {
+    if caller.administers_cluster() {
         return Ok(());
     }
     let why = format!(
@@ -78,6 +78,9 @@ fn operates(caller: &Caller, what: &str) -> ApiResult<()> {
 
 fn folder(fields: &ingest::Destination) -> ApiResult<Destination> {
     let path = &fields.url;
+    if path.is_empty() {
+        return Err(invalid("give its URL or folder too, because a destination is replaced as a whole"));
+    }
     if !path.starts_with('/') || path.len() > MAX_TEXT_BYTES || path.contains(char::is_control) {
         return Err(invalid("it must be s3://BUCKET/PREFIX, or the absolute path of a folder"));
     }
