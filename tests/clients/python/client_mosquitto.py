@@ -28,6 +28,7 @@ class Link:
     """Connects with the first operation, because these programs cannot connect without one."""
 
     present, filters = None, {}
+    connects_for_each_message = True
 
     def __init__(self, options):
         self.options, self.process, self.wire, self.passed = options, None, None, []

@@ -104,10 +104,13 @@ def round_trip(qos):
         subscriber, publisher = await stage.connect("a", 1), await stage.connect("b", 0)
         await step(subscriber.subscribe(topic, qos))
         payloads = [b"first", bytes(range(32, 127)) * 100, "dernière".encode()]
-        for payload in payloads:
-            await step(publisher.publish(topic, payload, qos))
-        for payload in payloads:
-            await receives(subscriber, topic, payload, qos)
+        # QoS 0 keeps its order only within one connection (P7).
+        singly = qos == 0 and getattr(publisher, "connects_for_each_message", False)
+        for batch in [[payload] for payload in payloads] if singly else [payloads]:
+            for payload in batch:
+                await step(publisher.publish(topic, payload, qos))
+            for payload in batch:
+                await receives(subscriber, topic, payload, qos)
 
     return run
 

@@ -26,14 +26,18 @@ async fn a_removed_node_is_out_and_its_clients_are_served_elsewhere() {
     connect(&cluster, 1, &client).await;
     said(&cluster, 3, "node 3 was removed from its cluster").await;
 
-    let status = cluster.cli(2, &["cluster", "status", "--output", "json"]).await.expect("answers");
-    let status: serde_json::Value = serde_json::from_str(&status).expect("json");
-    let groups = status["groups"].as_array().expect("groups");
-    assert_eq!(groups.len(), 17);
-    for group in groups {
-        let members = [&group["voters"], &group["learners"]].map(|m| m.as_array().expect("a list").clone()).concat();
-        assert!(!members.contains(&3.into()), "{group}");
-    }
+    // It stays a learner of the metadata group until it has heard of its removal, so that group drops it last.
+    let is_in_no_group = async || {
+        let status = cluster.cli(2, &["cluster", "status", "--output", "json"]).await.expect("answers");
+        let status: serde_json::Value = serde_json::from_str(&status).expect("json");
+        let groups = status["groups"].as_array().expect("groups");
+        assert_eq!(groups.len(), 17);
+        let has_it = |members: &serde_json::Value| members.as_array().expect("a list").contains(&3.into());
+        assert!(!groups.iter().any(|group| has_it(&group["voters"])), "{status}");
+        assert!(!groups[1..].iter().any(|group| has_it(&group["learners"])), "{status}");
+        !has_it(&groups[0]["learners"])
+    };
+    until("node 3 is in no group", is_in_no_group).await.unwrap_or_else(|error| panic!("{error}"));
     let again = serve(&cluster.folder().join("node-3.toml")).await;
     let stderr = String::from_utf8_lossy(&again.stderr).into_owned();
     assert_eq!(again.status.code(), Some(GONE), "{stderr}");
