@@ -88,6 +88,7 @@ fn crate_root(name: &str) -> Option<&'static str> {
         "rookery_raft" => "cluster/raft/src",
         "rookery_proto" => "proto/src",
         "rookery_jepsen" => "jepsen/src",
+        "rookery_check" => "jepsen/check/src",
         "rookery_fuzz" => "fuzz/src",
         _ => return None,
     })

@@ -70,6 +70,7 @@ pub const CIRCLES: &[(&str, &str, &str)] = &[(
 const ACTIONS: &str = "src/features/*/actions";
 const BACKOFF: &str = "cluster/src/backoff";
 const BACKUP: &str = "cluster/src/backup";
+const CHECK: &str = "jepsen/check/src";
 const CLAIMS_PROTOCOL: &str = "cluster/src/claims/protocol";
 const CLOCK: &str = "cluster/src/clock";
 const CONDITIONS: &str = "cluster/src/conditions";
@@ -929,6 +930,7 @@ pub const MODULES: &[Module] = &[
         &[RESOURCE_CLI, "src/bench", "src/cli", "src/plain", "src/telemetry"],
     ),
     driver("src/main", &[], &["src/cli"]),
+    pure(CHECK, &[], &[]),
     // Tests of real clusters with faults.
     driver(
         "jepsen/src",

@@ -1,0 +1,104 @@
+//! Which faults were active when, and what they leave of the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::history::{Effect, Entry, Event, Node, Time};
+
+/// How many of so many nodes may fail while the rest is certain to be a majority. The metadata has at most five voters.
+pub fn bearable(nodes: usize) -> usize {
+    (nodes.saturating_sub(1) / 2).min(2)
+}
+
+/// One fault, from its injection until it was healed.
+#[derive(Clone, Debug)]
+#[expect(missing_docs, reason = "as in `Event::Fault`")]
+pub struct Span<'a> {
+    /// The index of its entry.
+    pub position: usize,
+    pub from: Time,
+    /// The end of the history if it was never healed.
+    pub until: Time,
+    pub kind: &'a str,
+    pub nodes: &'a [Node],
+    pub effect: Effect,
+    pub detail: &'a str,
+}
+
+/// The faults of a history, in the order of their injection.
+pub fn spans(entries: &[Entry]) -> Vec<Span<'_>> {
+    let end = entries.last().map_or(0, |entry| entry.at);
+    let mut spans = BTreeMap::new();
+    for (position, entry) in entries.iter().enumerate() {
+        match &entry.event {
+            &Event::Fault { fault, ref kind, ref nodes, effect, ref detail } => {
+                spans.insert(fault, Span { position, from: entry.at, until: end, kind, nodes, effect, detail });
+            }
+            Event::Healed { fault } => spans.get_mut(fault).into_iter().for_each(|span| span.until = entry.at),
+            _ => {}
+        }
+    }
+    spans.into_values().collect()
+}
+
+/// A time in which no fault began or ended, and the members stayed the same.
+pub struct Period<'a> {
+    /// The entry that began it.
+    pub position: usize,
+    pub from: Time,
+    pub until: Time,
+    pub members: &'a [Node],
+    pub faults: Vec<Span<'a>>,
+}
+
+impl Period<'_> {
+    /// The members that a fault has given one of these effects.
+    pub fn affected(&self, counts: impl Fn(Effect) -> bool) -> BTreeSet<Node> {
+        let nodes = self.faults.iter().filter(|fault| counts(fault.effect)).flat_map(|fault| fault.nodes);
+        nodes.copied().filter(|node| self.members.contains(node)).collect()
+    }
+
+    /// Whether the node is well, and part of a majority that is well.
+    pub fn must_serve(&self, node: Node) -> bool {
+        let affected = self.affected(|effect| effect != Effect::None);
+        self.members.contains(&node) && !affected.contains(&node) && affected.len() <= bearable(self.members.len())
+    }
+
+    /// Whether the node runs, and is certain to reach no majority.
+    pub fn must_refuse(&self, node: Node) -> bool {
+        let (down, cut_off) = (self.affected(|it| it == Effect::Down), self.affected(|it| it == Effect::CutOff));
+        let on_its_side = |other: &&Node| !down.contains(other) && cut_off.contains(other) == cut_off.contains(&node);
+        let side = self.members.iter().filter(on_its_side).count();
+        let too_few = if self.members.len() == 2 { 1 } else { bearable(self.members.len()) };
+        self.members.contains(&node) && !down.contains(&node) && side <= too_few
+    }
+}
+
+/// The faults of a history.
+pub struct Faults<'a> {
+    pub spans: Vec<Span<'a>>,
+    pub periods: Vec<Period<'a>>,
+}
+
+impl<'a> Faults<'a> {
+    pub fn of(entries: &'a [Entry]) -> Self {
+        let spans = spans(entries);
+        let end = entries.last().map_or(0, |entry| entry.at);
+        let mut periods: Vec<Period<'a>> = Vec::new();
+        for (position, &Entry { at, ref event }) in entries.iter().enumerate() {
+            let members = match event {
+                Event::Members { nodes } => nodes.as_slice(),
+                Event::Fault { .. } | Event::Healed { .. } => periods.last().map_or(&[][..], |last| last.members),
+                _ => continue,
+            };
+            periods.last_mut().into_iter().for_each(|last| last.until = at);
+            let faults = spans.iter().filter(|span| span.position <= position && at < span.until).cloned().collect();
+            periods.push(Period { position, from: at, until: end, members, faults });
+        }
+        Self { spans, periods }
+    }
+
+    /// The faults that were active at some time in this range.
+    pub fn between(&self, from: Time, until: Time) -> impl Iterator<Item = &Span<'a>> {
+        self.spans.iter().filter(move |span| span.from <= until && from <= span.until)
+    }
+}

@@ -1,0 +1,140 @@
+//! P4, P5 and P8: subscribers get each acknowledged message. P6: at QoS 2 they get it once.
+
+use std::collections::BTreeMap;
+
+use super::Finding;
+use crate::facts::{Connection, Facts, Published, Subscribers, Subscription, shared_filter};
+use crate::history::{End, Event, Message, SECOND, Time};
+
+/// A message that is published so soon after a SUBACK tests P8, and a later one P4.
+const JUST_SUBSCRIBED: Time = SECOND;
+/// MQTT does not order the messages of different publishers. But a connection that gets a message which was published
+/// so long after the acknowledgement of another one has outlived the delivery of that one.
+const OUTLIVED: Time = SECOND;
+
+pub fn connected(facts: &Facts<'_>, finding: &mut Finding) {
+    without_session(facts, finding, |since_suback| since_suback > JUST_SUBSCRIBED);
+    for (position, event) in facts.events() {
+        match event {
+            Event::Receive { message, topic, .. }
+                if facts.messages.get(message).is_none_or(|it| it.topic != topic || it.sent > position) =>
+            {
+                finding.broken("invented", [position], format!("nobody published message {message} to {topic}"));
+            }
+            Event::Closed { end: End::Malformed(error), .. } => {
+                finding.broken("malformed", [position], format!("a node sent a malformed packet: {error}"));
+            }
+            _ => {}
+        }
+    }
+}
+
+pub fn just_subscribed(facts: &Facts<'_>, finding: &mut Finding) {
+    without_session(facts, finding, |since_suback| since_suback <= JUST_SUBSCRIBED);
+}
+
+/// The connection's subscriptions of QoS 1 and 2 that are not shared.
+fn own_subscriptions<'a>(connection: &Connection<'a>) -> impl Iterator<Item = Subscription<'a>> {
+    connection.subscriptions.iter().copied().filter(|it| it.qos > 0 && shared_filter(it.filter).is_none())
+}
+
+/// A subscriber without a session is owed a message only if its connection lasted long enough.
+fn without_session(facts: &Facts<'_>, finding: &mut Finding, counts: fn(Time) -> bool) {
+    let connections = facts.connections.values().filter(|connection| !connection.persistent);
+    let subscribers: Subscribers<'_> = connections.flat_map(own_subscriptions).collect();
+    for (id, message, acknowledged) in facts.acknowledged() {
+        for subscription in subscribers.of(message) {
+            if !counts(facts.time(message.sent).saturating_sub(facts.time(subscription.granted))) {
+                continue;
+            }
+            let connection = &facts.connections[&subscription.conn];
+            if message.live().any(|receipt| receipt.conn == subscription.conn) {
+                finding.checked += 1;
+            } else if let Some(witness) = outlived(facts, connection, message, acknowledged) {
+                finding.checked += 1;
+                let text = format!("{} at node {} never got message {id}", connection.client, connection.node);
+                finding.broken("lost", [subscription.granted, message.sent, acknowledged, witness], text);
+            }
+        }
+    }
+}
+
+/// An entry that shows that the connection lasted until the message was due.
+fn outlived(
+    facts: &Facts<'_>,
+    connection: &Connection<'_>,
+    message: &Published<'_>,
+    acknowledged: usize,
+) -> Option<usize> {
+    let newer = connection.newest.filter(|newest| {
+        let newest = &facts.messages[&newest.message];
+        let is_ordered = (newest.conn, newest.topic, newest.qos) == (message.conn, message.topic, message.qos);
+        !newest.is_will
+            && newest.sent > acknowledged
+            && (is_ordered || facts.time(newest.sent) > facts.time(acknowledged) + OUTLIVED)
+    });
+    newer.map(|receipt| receipt.position).or(facts.drained.filter(|drained| connection.is_open_at(*drained)))
+}
+
+/// A client that keeps its session is owed every message since its first SUBACK. Clients never end such a session.
+pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
+    let clients = facts.by_client();
+    let mut first: BTreeMap<(&str, &str), Subscription<'_>> = BTreeMap::new();
+    for (client, connections) in &clients {
+        let mut since = None;
+        for (_, connection) in connections.iter().filter(|(_, connection)| connection.persistent) {
+            if let (Some(since), Some(admitted)) = (since, connection.admitted())
+                && !connection.clean
+                && !connection.session_present
+            {
+                finding.broken(
+                    "session-lost",
+                    [since, connection.opened, admitted],
+                    format!("{client} lost its session"),
+                );
+            }
+            for subscription in own_subscriptions(connection) {
+                since = Some(subscription.granted);
+                first.entry((client, subscription.filter)).or_insert(subscription);
+            }
+        }
+    }
+    let subscribers: Subscribers<'_> = first.into_values().collect();
+    for (id, message, acknowledged) in facts.acknowledged() {
+        for subscription in subscribers.of(message) {
+            let client = facts.client(subscription.conn);
+            let is_back = |drained: &usize| clients[client].iter().any(|(_, it)| it.is_open_at(*drained));
+            if message.live().any(|receipt| facts.client(receipt.conn) == client) {
+                finding.checked += 1;
+            } else if let Some(drained) = facts.drained.filter(is_back) {
+                finding.checked += 1;
+                // The first connection that should have brought the message narrows down when it was lost.
+                let due = clients[client].iter().find_map(|(_, it)| outlived(facts, it, message, acknowledged));
+                let evidence = [message.sent, acknowledged, due.unwrap_or(drained)];
+                finding.broken("lost", evidence, format!("{client} never got message {id} to {}", message.topic));
+            } else {
+                finding.undecided += 1;
+            }
+        }
+    }
+}
+
+pub fn once(facts: &Facts<'_>, finding: &mut Finding) {
+    for (id, message) in facts.messages.iter().filter(|(_, message)| message.qos == 2) {
+        once_for_each_client(facts, finding, *id, message);
+    }
+}
+
+fn once_for_each_client(facts: &Facts<'_>, finding: &mut Finding, id: Message, message: &Published<'_>) {
+    let mut first = BTreeMap::new();
+    for receipt in message.live().filter(|receipt| receipt.qos == 2) {
+        let client = facts.client(receipt.conn);
+        match first.insert(client, receipt.position) {
+            None => finding.checked += 1,
+            Some(earlier) => {
+                let evidence = [message.sent, message.last_sent, earlier, receipt.position];
+                finding.broken("twice", evidence, format!("{client} got the QoS 2 message {id} twice"));
+            }
+        }
+    }
+}

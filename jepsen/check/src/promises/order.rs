@@ -1,0 +1,40 @@
+//! P7: each subscriber gets the messages of one publisher, topic and QoS in order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Finding;
+use crate::facts::{Facts, Receipt, shared_filter};
+
+pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
+    let shares =
+        |it: &&crate::facts::Connection<'_>| it.subscriptions.iter().any(|it| shared_filter(it.filter).is_some());
+    let members: BTreeSet<&str> = facts.connections.values().filter(shares).map(|it| it.client).collect();
+    // Messages are numbered in the order of sending. Going backwards, keep the earliest arrival of a later message.
+    let mut earliest: BTreeMap<_, Receipt> = BTreeMap::new();
+    for (id, message) in facts.messages.iter().rev().filter(|(_, it)| !it.is_will && !it.was_sent_again()) {
+        let publisher = &facts.connections[&message.conn];
+        let mut seen = BTreeSet::new();
+        for receipt in message.live() {
+            let subscriber = facts.client(receipt.conn);
+            if !seen.insert(subscriber) || receipt.dup || members.contains(subscriber) {
+                continue;
+            }
+            let stream = (subscriber, publisher.client, message.topic, message.qos, receipt.qos);
+            let Some(later) = earliest.get(&stream).copied().filter(|later| later.position < receipt.position) else {
+                finding.checked += usize::from(earliest.insert(stream, *receipt).is_some());
+                continue;
+            };
+            let overtaker = &facts.messages[&later.message];
+            let is_finished = message.acknowledged.is_some_and(|acknowledged| acknowledged < overtaker.sent);
+            let kind = match () {
+                () if overtaker.conn == message.conn || is_finished => "reordered",
+                () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
+                // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
+                () => continue,
+            };
+            finding.checked += 1;
+            let text = format!("{subscriber} got message {id} of {} after message {}", publisher.client, later.message);
+            finding.broken(kind, [message.sent, overtaker.sent, later.position, receipt.position], text);
+        }
+    }
+}
