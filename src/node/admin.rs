@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -69,8 +70,6 @@ pub struct Admin {
     /// `None` until the node has an incarnation.
     pub members: RwLock<Option<Members>>,
     pub distances: SharedDistances,
-    /// Whether the ports for clients are open.
-    pub serving: RwLock<bool>,
     /// Answers calls for backups.
     pub(super) backups: Backups,
 }
@@ -114,7 +113,7 @@ impl ClusterView for Admin {
         if !self.lease.may_serve() {
             return Err("this node has no lease: it cannot reach the leader of the metadata group".to_owned());
         }
-        if !*self.serving.read() {
+        if !self.links.ports_open.load(Ordering::Relaxed) {
             return Err("the ports for clients are not open yet".to_owned());
         }
         let unserved = self.links.shards.unserved();

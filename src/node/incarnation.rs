@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
@@ -67,7 +68,7 @@ impl Node {
             retained: self.stores.retained.clone(),
         });
         self.serving = Some(begun);
-        *self.admin.serving.write() = true;
+        self.admin.links.ports_open.store(true, Ordering::Relaxed);
         tracing::info!(%incarnation, "serving");
         // An error means that the lease's driver has ended, and then nothing renews the lease.
         let over = status

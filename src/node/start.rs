@@ -201,7 +201,6 @@ impl Node {
             links,
             members: RwLock::default(),
             distances: peers.distances(),
-            serving: RwLock::default(),
             backups: Backups {
                 metadata: metadata.clone(),
                 lease: lease.clone(),
@@ -305,7 +304,7 @@ fn links(
     shards: Arc<Shards>,
 ) -> Arc<Links> {
     let (clock, metadata, peers) = (clock.clone(), metadata.clone(), peers.clone());
-    Arc::new(Links { own, clock, metadata, peers, shards, found: Default::default() })
+    Arc::new(Links { own, clock, metadata, peers, shards, found: Default::default(), ports_open: false.into() })
 }
 
 /// What sends requests to URLs of tenants.

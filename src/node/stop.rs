@@ -1,5 +1,6 @@
 //! Stops a node in an order that keeps the clients of the other nodes from waiting.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_broker::mqtt::codec::ReasonCode;
@@ -18,7 +19,7 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 impl Node {
     pub(super) async fn stop(mut self, end: &Result<End, NodeError>) {
-        *self.admin.serving.write() = false;
+        self.admin.links.ports_open.store(false, Ordering::Relaxed);
         if let Some(api) = self.api.take() {
             api.close().await;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -35,6 +36,8 @@ pub struct Links {
     pub peers: Arc<TlsPeerChannels>,
     pub shards: Arc<Shards>,
     pub found: Mutex<Found>,
+    /// Whether the ports for clients are open.
+    pub ports_open: AtomicBool,
 }
 
 /// What the tasks of [`Links`] have found.
@@ -58,7 +61,8 @@ impl Links {
             Some(BrokenLink { to, address: self.peers.address(to)?, fault })
         };
         let links = view.nodes().filter_map(|node| link(node.id)).collect();
-        Report { links, unserved: self.shards.unserved(), disk_hangs: self.shards.disk_hangs() }
+        let ports_closed = !self.ports_open.load(Ordering::Relaxed);
+        Report { links, unserved: self.shards.unserved(), disk_hangs: self.shards.disk_hangs(), ports_closed }
     }
 
     /// The reports of this node and of the other live ones; `None` for a node that does not answer.

@@ -45,6 +45,8 @@ pub struct Report {
     pub unserved: Vec<GroupId>,
     /// Whether its disk hangs.
     pub disk_hangs: bool,
+    /// Whether its ports for clients are closed, because it is starting or stopping.
+    pub ports_closed: bool,
 }
 
 /// A node that is not reached as it should be.
@@ -199,7 +201,12 @@ pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report>
         BrokenLink { to: NodeId(to), address, fault }
     };
     let unserved = reply.unserved.into_iter().map(GroupId).collect();
-    Some(Report { links: reply.links.into_iter().map(link).collect(), unserved, disk_hangs: reply.disk_hangs })
+    Some(Report {
+        links: reply.links.into_iter().map(link).collect(),
+        unserved,
+        disk_hangs: reply.disk_hangs,
+        ports_closed: reply.ports_closed,
+    })
 }
 
 /// Answers other nodes.
@@ -258,7 +265,7 @@ impl Reach for ReachService {
     }
 
     async fn report(&self, _: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
-        let Report { links, unserved, disk_hangs } = (self.report)();
+        let Report { links, unserved, disk_hangs, ports_closed } = (self.report)();
         let link = |BrokenLink { to, address, fault }| {
             let (failure, relay) = match fault {
                 Fault::Tcp(why) => (why, 0),
@@ -268,6 +275,11 @@ impl Reach for ReachService {
             proto::BrokenLink { to: to.0, address, failure, relay }
         };
         let unserved = unserved.into_iter().map(|group| group.0).collect();
-        Ok(Response::new(proto::ReportReply { links: links.into_iter().map(link).collect(), unserved, disk_hangs }))
+        Ok(Response::new(proto::ReportReply {
+            links: links.into_iter().map(link).collect(),
+            unserved,
+            disk_hangs,
+            ports_closed,
+        }))
     }
 }

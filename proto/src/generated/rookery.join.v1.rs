@@ -29,6 +29,9 @@ pub struct ReportReply {
     /// Whether its disk has finished no write for seconds.
     #[prost(bool, tag = "3")]
     pub disk_hangs: bool,
+    /// Whether its ports for clients are closed, because it is starting or stopping.
+    #[prost(bool, tag = "4")]
+    pub ports_closed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokenLink {

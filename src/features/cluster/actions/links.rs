@@ -8,7 +8,7 @@ use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
 use crate::api::health::{Seen, shards_named};
 
 impl Seen<'_> {
-    /// Broken links, shards whose leader does not answer, and disks that hang.
+    /// Broken links, shards whose leader does not answer, disks that hang, and nodes that are starting or stopping.
     pub(super) fn unreached(&self) -> Vec<String> {
         let links = self.reported(|report| report.links.clone()).into_iter().filter_map(|(link, from)| {
             let Fault::Tcp(why) = &link.fault else { return None };
@@ -26,7 +26,9 @@ impl Seen<'_> {
                 self.nodes(&[*node])
             )
         });
-        links.chain(shards).chain(disks).collect()
+        let closed = self.reported(|report| report.ports_closed.then_some(())).into_values();
+        let closed = closed.map(|nodes| format!("the ports for clients are not open at {}", self.nodes(&nodes)));
+        links.chain(shards).chain(disks).chain(closed).collect()
     }
 
     /// The links that work only in part.

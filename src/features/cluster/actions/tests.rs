@@ -106,6 +106,13 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     let (problems, _) = said(&[], [well(), lost, well()]);
     assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader answers"]);
 
+    let (problems, _) = said(&[], [well(), Some(Report { ports_closed: true, ..Report::default() }), well()]);
+    assert_eq!(
+        problems,
+        ["the ports for clients are not open at node b"],
+        "it has a lease, but still loads its sessions"
+    );
+
     let (problems, _) = said(&[], [well(), Some(Report { disk_hangs: true, ..Report::default() }), well()]);
     assert!(matches!(&problems[..], [hangs] if hangs.starts_with("the disk of node b hangs")), "{problems:?}");
     let bears = |disk_hangs| {
