@@ -24,6 +24,7 @@ pub mod limits;
 pub mod log;
 pub mod membership;
 pub mod metadata;
+pub mod mutants;
 pub mod names;
 pub mod net;
 pub mod panics;

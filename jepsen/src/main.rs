@@ -1,76 +1,98 @@
-//! Kills the nodes of a real cluster again and again: `cargo run -p rookery-jepsen -- --program target/release/rookery
-//! --rounds 10`. With `--failover 10`, it measures how long writes through the administration API fail when the leader
-//! of the metadata group is killed.
+//! The chaos suite. docs/operations/chaos.md is its manual, and `scripts/chaos` builds and runs it.
+
+mod admin;
+mod cluster;
+mod commands;
+mod dice;
+mod hosts;
+mod machine;
+mod monitor;
+mod mqtt;
+mod nemesis;
+mod options;
+mod recorder;
+mod report;
+mod run;
+mod servers;
+mod suites;
+mod workloads;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::Parser;
-use rookery_jepsen::cluster::HarnessError;
-use rookery_jepsen::report::Report;
-use rookery_jepsen::workload::{Plan, Workload};
-use rookery_jepsen::{Cluster, History, failover, nemesis};
+use clap::{Parser, Subcommand};
+use rookery_check::Outcome;
 
-/// Kills each node of a cluster in turn under load, and checks what its clients saw.
-///
-/// Exit codes: 0: every promise was kept; 1: a promise was broken; 2: the test harness failed.
-#[derive(Debug, Parser)]
+use self::commands::Judging;
+use self::options::RunOptions;
+use self::suites::{Batch, SweepOptions};
+
+/// Breaks real clusters of Rookery, and checks that they keep their promises.
+#[derive(Parser)]
+#[command(name = "scripts/chaos", bin_name = "scripts/chaos")]
+#[command(after_help = "Exit codes: 0 ok, 1 failed, 2 wrong arguments, 3 unknown, 4 failure of the harness")]
 struct Arguments {
-    /// The path of the program `rookery`.
-    #[arg(long, default_value = "target/debug/rookery")]
-    program: PathBuf,
-    /// The folder for the cluster's data; deleted at the end.
-    #[arg(long, default_value = "target/jepsen")]
-    data_dir: PathBuf,
-    /// The number of nodes.
-    #[arg(long, default_value_t = 3)]
-    nodes: u64,
-    /// How often each node is killed.
-    #[arg(long, default_value_t = 1)]
-    rounds: u32,
-    /// Instead of the above: kill the leader of the metadata group this many times, and measure how long writes through
-    /// the administration API fail. Exit code 1 if that takes longer than 3 s.
-    #[arg(long, value_name = "KILLS")]
-    failover: Option<u32>,
-    /// Keep the data and the logs.
-    #[arg(long)]
-    keep: bool,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Builds a cluster, drives it, injects faults, heals it, and checks what its clients saw
+    Run {
+        /// The folder for the history, the logs, the verdict and the report [default: a new one in target/chaos-runs]
+        #[arg(long, value_name = "FOLDER")]
+        out: Option<PathBuf>,
+        #[command(flatten)]
+        judging: Judging,
+        #[command(flatten)]
+        options: Box<RunOptions>,
+    },
+    /// Runs all workloads under each fault, and mixes of both, on clusters of many shapes
+    Sweep(SweepOptions),
+    /// Judges a stored history again, and writes its verdict and report beside it
+    Check {
+        /// The folder of a run, or its history
+        path: PathBuf,
+        #[command(flatten)]
+        judging: Judging,
+    },
+    /// Says which faults this machine and this user can inject
+    Doctor,
+    /// Removes the processes, disks and network namespaces that killed runs have left
+    Clean,
+    /// Shows that the suite catches each mutant, a program that breaks a promise on purpose
+    Mutants(Batch),
+    /// Shows that each known violation still occurs
+    Known(Batch),
+    /// A few short runs, the mutants and the known violations
+    Quick(Batch),
+    /// The mutants, the known violations, and a sweep of two hours
+    Nightly(Batch),
 }
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let outcome = tokio::runtime::Runtime::new()
-        .map_err(|error| HarnessError::Io { what: "runtime".to_owned(), error })
-        .and_then(|runtime| runtime.block_on(run(&arguments)));
-    match outcome {
-        Ok((report, kept)) => {
-            print!("{report}");
-            ExitCode::from(u8::from(!kept))
-        }
+    // It fails only if a provider is installed already.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let outcome = match Arguments::parse().command {
+        Command::Run { out, judging, options } => commands::run(&options, &judging, out),
+        Command::Sweep(options) => suites::sweep(&options),
+        Command::Check { path, judging } => commands::check(&path, &judging),
+        Command::Doctor => Ok(commands::doctor()),
+        Command::Clean => Ok(commands::clean()),
+        Command::Mutants(batch) => suites::mutants(&batch),
+        Command::Known(batch) => suites::known(&batch),
+        Command::Quick(batch) => suites::quick(&batch),
+        Command::Nightly(batch) => suites::nightly(&batch),
+    };
+    ExitCode::from(match outcome {
+        Ok(Outcome::Ok) => 0,
+        Ok(Outcome::Failed) => 1,
+        Ok(Outcome::Unknown) => 3,
+        Ok(Outcome::HarnessFailure) => 4,
         Err(error) => {
-            eprintln!("harness failure: {error}");
-            ExitCode::from(2)
+            eprintln!("chaos: {error:#}");
+            2
         }
-    }
-}
-
-/// Runs the test. Returns the text to print, and whether every promise was kept.
-async fn run(arguments: &Arguments) -> Result<(String, bool), HarnessError> {
-    let plan = Plan::default();
-    let mut cluster = Cluster::start(&arguments.program, &arguments.data_dir, arguments.nodes).await?;
-    if arguments.keep {
-        cluster.keep();
-    }
-    if let Some(kills) = arguments.failover {
-        let failovers = failover::kill_leaders(&mut cluster, kills).await?;
-        return Ok((failovers.to_string(), failovers.in_time()));
-    }
-    let history = History::default();
-    let workload = Workload::start(cluster.info(), plan, cluster.issue(plan.credentials()).await?, &history);
-    for _ in 0..arguments.rounds {
-        nemesis::kill_each(&mut cluster, &history).await?;
-    }
-    workload.finish().await?;
-    let report = Report::of(&history);
-    Ok((report.to_string(), report.violations.is_empty()))
+    })
 }

@@ -6,6 +6,7 @@ use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::State;
+use rookery_cluster::mutants::Mutant;
 use rookery_cluster::topics::Acl;
 
 use super::logins;
@@ -212,7 +213,7 @@ pub fn admits(
     if state.broker(broker).is_none() {
         return Err(Denied::NoBroker);
     }
-    if state.is_revoked(broker, jti) {
+    if state.is_revoked(broker, jti) && !Mutant::ForgetRevocation.is_on() {
         return Err(Denied::Revoked);
     }
     if expires.is_some_and(|expires| now >= expires) {

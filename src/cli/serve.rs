@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use rookery_cluster::clock::{SharedClock, SystemClock, wait_for_slot};
+use rookery_cluster::mutants::Mutant;
 use rookery_cluster::rng::{SharedRng, SystemRng};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -44,6 +45,9 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
     let mut config = load(command.config.as_deref(), &command.settings)?;
     crate::telemetry::start_log(&config.log).map_err(Failure::refused)?;
     crate::telemetry::end_on_panic();
+    if let Some(mutant) = Mutant::chosen() {
+        tracing::error!(?mutant, "this node breaks a promise on purpose, because CHAOS_MUTANT is set");
+    }
     let files = most_files();
     let (wanted, most) = (config.limits.connections, connections_within(files));
     if wanted > most {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use rookery_jepsen::Cluster;
+use crate::dev::Cluster;
 use tokio::sync::Mutex;
 
 use crate::play::{Node, Stage, play};

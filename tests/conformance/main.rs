@@ -8,6 +8,9 @@
 
 mod clusters;
 mod decode;
+#[path = "../real/dev/mod.rs"]
+#[expect(dead_code, reason = "these tests only start clusters")]
+mod dev;
 mod encode;
 mod peer;
 mod play;

@@ -7,11 +7,11 @@ use std::process::{Output, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use crate::dev::Cluster;
+use crate::dev::{DEADLINE, until};
 use rookery::client::{Client, ClientError, Event};
 use rookery::dev::PortClaims;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::{DEADLINE, until};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};

@@ -2,9 +2,11 @@
 //! `cargo nextest` runs two of them at a time (.config/nextest.toml), `cargo test` one.
 
 mod admin;
+mod chaos;
 mod clients;
 mod cluster;
 mod credentials;
+mod dev;
 mod features;
 mod harness;
 mod mqtt;

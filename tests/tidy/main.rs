@@ -87,7 +87,6 @@ fn crate_root(name: &str) -> Option<&'static str> {
         "rookery_jwt" => "jwt/src",
         "rookery_raft" => "cluster/raft/src",
         "rookery_proto" => "proto/src",
-        "rookery_jepsen" => "jepsen/src",
         "rookery_check" => "jepsen/check/src",
         "rookery_fuzz" => "fuzz/src",
         _ => return None,

@@ -91,6 +91,7 @@ const LIMITS: &str = "cluster/src/limits";
 const LOG: &str = "cluster/src/log";
 const LEVEL: &str = "cluster/src/level";
 const METADATA: &str = "cluster/src/metadata";
+const MUTANTS: &str = "cluster/src/mutants";
 const NAMES: &str = "cluster/src/names";
 const NET: &str = "cluster/src/net";
 const NET_BOOK: &str = "cluster/src/net/book";
@@ -145,6 +146,7 @@ pub const MODULES: &[Module] = &[
     driver(RNG, &["ring"], &[]),
     driver(BLOCKING, &["tokio"], &[]),
     driver(PANICS, &[], &[]),
+    driver(MUTANTS, &[], &[]),
     // cluster: for the log of a process
     pure(CONDITIONS, &[], &[CLOCK]),
     driver(NAMES, &["parking_lot"], &[IDS]),
@@ -931,10 +933,28 @@ pub const MODULES: &[Module] = &[
     ),
     driver("src/main", &[], &["src/cli"]),
     pure(CHECK, &[], &[]),
-    // Tests of real clusters with faults.
+    // The chaos suite. Of the product it knows only the generated messages, so it shares no mistake with it.
     driver(
         "jepsen/src",
-        &["clap", "parking_lot", "rustix", "serde_json", "tokio", "tonic"],
-        &[CLOCK, PROTO, RNG, "src/client", CODEC],
+        &[
+            "anyhow",
+            "axum",
+            "clap",
+            "futures_util",
+            "mqttbytes",
+            "parking_lot",
+            "rand",
+            "reqwest",
+            "rustix",
+            "rustls",
+            "serde_json",
+            "tokio",
+            "tokio_rustls",
+            "toml",
+            "tonic",
+            "tun_rs",
+            "zstd",
+        ],
+        &[CHECK, PROTO],
     ),
 ];

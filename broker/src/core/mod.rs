@@ -58,6 +58,7 @@ use bytes::Bytes;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
 use rookery_cluster::ids::{Incarnation, WorkerId};
+use rookery_cluster::mutants::Mutant;
 
 pub use self::backup::CopyCursor;
 use self::clients::Clients;
@@ -214,7 +215,7 @@ impl Core {
     /// Handles one input, and appends the resulting effects to `out`.
     pub fn step(&mut self, now: Moment, input: Input<'_>, view: &dyn View, out: &mut Vec<Effect>) {
         self.clock = now;
-        self.lapsed = now >= view.serving_until();
+        self.lapsed = now >= view.serving_until() && !Mutant::SkipLeaseCheck.is_on();
         if self.lapsed && self.clients.len() > 0 {
             // Other nodes may serve the same client IDs already, so nothing more may be read or acknowledged. Clients
             // that have not sent their CONNECT yet are refused when they do (P13).

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rookery_cluster::ids::BrokerId;
+use rookery_cluster::mutants::Mutant;
 use rookery_cluster::topics::{name_hash, validate_filter};
 
 use super::clients::{Answer, Client};
@@ -85,7 +86,7 @@ impl Core {
             let (reason, barrier) = held.unwrap_or_else(|refused| (refused, None));
             answer.reasons.push(reason);
             let waiter = BarrierWaiter::Suback { conn: key, packet_id, slot };
-            if barrier.is_some_and(|token| self.await_barrier(token, waiter)) {
+            if barrier.is_some_and(|token| !Mutant::DropBarrier.is_on() && self.await_barrier(token, waiter)) {
                 answer.waiting += 1;
             }
         }

@@ -1,4 +1,4 @@
-//! Violations that today's release is known to have.
+//! Faults that today's program is known to have.
 
 use serde::Deserialize;
 
@@ -7,21 +7,22 @@ use crate::promises::{Promise, Violation};
 /// The fault of a run whose cluster somebody else breaks. It may be any fault.
 const EXTERNAL: &str = "external";
 
-/// One kind of violation under certain faults.
-#[derive(Clone, Debug, Deserialize)]
+/// One cause of violations.
+#[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Known {
     /// A short name.
     pub name: String,
     /// What happens, for people.
     pub what: String,
-    /// The promise that is broken.
-    pub promise: Promise,
-    /// As in [`Violation::kind`].
-    pub kinds: Vec<String>,
+    /// The promises that it breaks, each with a [`Violation::kind`].
+    pub breaks: Vec<(Promise, String)>,
+    /// The same for what it breaks too rarely for one run to show.
+    #[serde(default)]
+    pub rarely_breaks: Vec<(Promise, String)>,
     /// The faults, or families of faults, of which one must have been active. Empty: it needs no fault.
     pub during: Vec<String>,
-    /// The arguments of a run that shows it.
+    /// The arguments of a run that shows all of `breaks`.
     pub shown_by: String,
 }
 
@@ -32,8 +33,7 @@ impl Known {
             let family = fault.split('-').next();
             fault == EXTERNAL || self.during.iter().any(|listed| listed == fault || Some(listed.as_str()) == family)
         };
-        promise == self.promise
-            && self.kinds.iter().any(|kind| kind == violation.kind)
+        self.breaks.iter().chain(&self.rarely_breaks).any(|(broken, kind)| *broken == promise && kind == violation.kind)
             && (self.during.is_empty() || violation.during.iter().any(is_listed))
     }
 }

@@ -17,5 +17,5 @@ mod testing;
 
 pub use faults::{Span, bearable, spans};
 pub use known::Known;
-pub use promises::{Finding, Promise, RECOVERY, Violation, check};
+pub use promises::{AFTERMATH, Finding, Promise, RECOVERY, Violation, check};
 pub use verdict::{Outcome, Verdict};

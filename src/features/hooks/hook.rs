@@ -6,6 +6,7 @@ use rookery_broker::core::{HookMessage, Verdict};
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{Level, State};
+use rookery_cluster::mutants::Mutant;
 use rookery_cluster::quota::{Limits, Quota};
 
 use super::Parts;
@@ -148,6 +149,9 @@ impl Hook {
     ) -> Vec<Verdict> {
         let decisions = match decided {
             Ok(decisions) => decisions,
+            Err((Outcome::Timeout, _)) if Mutant::PassHookOnTimeout.is_on() => {
+                return vec![Verdict::Publish(None); count];
+            }
             Err((_, error)) => {
                 let fate = if self.deliver_on_failure { "delivered without it" } else { "dropped" };
                 tracing::warn!(broker = %self.host, %error, "the on-publish hook failed; its messages are {fate}");

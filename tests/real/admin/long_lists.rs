@@ -1,6 +1,6 @@
 //! The command line shows lists that are larger than gRPC's usual limit of 4 MiB.
 
-use rookery_jepsen::cluster::until;
+use crate::dev::until;
 use serde_json::Value;
 
 use crate::harness::start;

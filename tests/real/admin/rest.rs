@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rookery_jepsen::Cluster;
+use crate::dev::Cluster;
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -1,7 +1,7 @@
 //! Administrators see the clients of all nodes from any node, and disconnect them.
 
+use crate::dev::Cluster;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::Cluster;
 use serde_json::{Value, json};
 
 use crate::credentials::revocation::jti;

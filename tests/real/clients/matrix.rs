@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use crate::dev::Cluster;
+use crate::dev::Node;
 use futures_util::StreamExt;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::Node;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;

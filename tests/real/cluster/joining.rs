@@ -3,10 +3,10 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::process::{Child, Command};

@@ -1,10 +1,6 @@
-//! The leader of the metadata group is killed. Writes through another node succeed, no acknowledged write is lost (P1),
-//! and clients of the other nodes stay connected.
-
-use std::time::Instant;
+//! The leader of the metadata group is killed, and clients of the other nodes stay connected.
 
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::until;
 
 use crate::harness::{Running, connect, credentials, next_message, three};
 
@@ -12,28 +8,6 @@ async fn leader(cluster: &Running) -> u64 {
     let status = cluster.status(1).await.expect("has a status");
     let metadata = status.groups.iter().find(|group| group.group == 0).expect("group 0 is there");
     metadata.leader.expect("has a leader")
-}
-
-#[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "measures a real cluster")]
-async fn writes_go_on_through_another_node_when_the_leader_dies() {
-    let mut cluster = three().await;
-    let leader = leader(&cluster).await;
-    let other = cluster.nodes().into_iter().find(|id| *id != leader).expect("there are others");
-    cluster.cli(leader, &["namespace", "create", "before"]).await.expect("creates");
-    cluster.kill(leader).await.expect("dies");
-    let killed = Instant::now();
-    let write = async || cluster.cli(other, &["namespace", "create", "after"]).await.is_ok();
-    until("a write through another node", write).await.expect("writes go on");
-    println!("first write {:?} after the leader's death", killed.elapsed());
-    let listed = cluster.cli(other, &["namespace", "list", "--output", "json"]).await.expect("lists");
-    assert!(listed.contains("\"before\"") && listed.contains("\"after\""), "{listed}");
-    cluster.restart(leader).await.expect("comes back");
-    let seen = async || {
-        let listed = cluster.cli(leader, &["namespace", "list", "--output", "json"]).await;
-        listed.is_ok_and(|listed| listed.contains("\"after\""))
-    };
-    until("the old leader has what it missed", seen).await.expect("catches up");
 }
 
 /// The death of this node takes longest to confirm. Requests that wait for the dead node must wait that long, and their

@@ -2,7 +2,6 @@
 
 mod every_shard;
 mod joining;
-mod kill_each;
 mod leader_killed;
 mod region_lost;
 mod removed_node;

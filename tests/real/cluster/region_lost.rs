@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use crate::dev::until;
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::until;
 
 use crate::harness::{connect, credentials, next_message, start};
 

@@ -6,9 +6,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Output;
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, connect, credentials, ended, free_address, run, three};
@@ -78,8 +78,7 @@ async fn a_copy_of_a_node_does_not_take_turns_with_it() {
             ended = two.wait() => ended,
         }
     };
-    let status =
-        tokio::time::timeout(rookery_jepsen::cluster::DEADLINE, ended).await.expect("one ends").expect("waits");
+    let status = tokio::time::timeout(crate::dev::DEADLINE, ended).await.expect("one ends").expect("waits");
     assert_eq!(status.code(), Some(GONE));
     let alive = [one.id().is_some(), two.id().is_some()];
     assert_eq!(alive.iter().filter(|alive| **alive).count(), 1, "the other goes on");

@@ -2,8 +2,8 @@
 
 use std::fs;
 
+use crate::dev::until;
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::until;
 
 use crate::harness::{connect, credentials, free_address, next_message, refusal, three};
 
@@ -87,7 +87,7 @@ async fn nodes_find_each_other_though_several_have_moved() {
 }
 
 /// Replaces the section `cluster` in the settings of node `id`.
-fn set_cluster_section(cluster: &rookery_jepsen::Cluster, id: u64, section: &str) {
+fn set_cluster_section(cluster: &crate::dev::Cluster, id: u64, section: &str) {
     let settings = cluster.folder().join(format!("node-{id}.toml"));
     let text = fs::read_to_string(&settings).expect("is there");
     let (before, rest) = text.split_once("[cluster]\n").expect("a section");
@@ -96,7 +96,7 @@ fn set_cluster_section(cluster: &rookery_jepsen::Cluster, id: u64, section: &str
 }
 
 /// The things that an administrator sees and that must not change.
-async fn state(cluster: &rookery_jepsen::Cluster) -> [String; 3] {
+async fn state(cluster: &crate::dev::Cluster) -> [String; 3] {
     let list = async |arguments: &[&str]| cluster.cli(1, arguments).await.expect("lists");
     [
         list(&["namespace", "list", "--output", "json"]).await,

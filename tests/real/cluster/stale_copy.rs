@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use rookery_jepsen::cluster::until;
+use crate::dev::until;
 use tokio::process::Command;
 use tokio::time::timeout;
 

@@ -3,8 +3,8 @@
 
 use std::fs;
 
+use crate::dev::until;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 
 use crate::harness::{Talker, connect, credentials, ended, refusal, script, split, three};

@@ -1,8 +1,8 @@
 //! P2: a request whose body arrives after the revocation of its credential is refused, at every entrance.
 
+use crate::dev::Cluster;
+use crate::dev::{DEADLINE, until};
 use rookery_cluster::clock::{Clock as _, SystemClock};
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::{DEADLINE, until};
 use rookery_webpubsub::token::{Identity, Key, issue};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

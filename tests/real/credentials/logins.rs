@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::Engine;
@@ -10,8 +12,6 @@ use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rookery::client::{Client, ClientError, Scheme};
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use crate::dev::until;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::cluster::until;
 use serde_json::Value;
 
 use crate::harness::{connect, ended, refusal, three};

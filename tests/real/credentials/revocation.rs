@@ -1,8 +1,8 @@
 //! P2: the revocation of a token closes its connection on any node. No node admits the token until the revocation is
 //! withdrawn.
 
+use crate::dev::until;
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_jepsen::cluster::until;
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, connect, credentials, ended, output, refusal, start, three};

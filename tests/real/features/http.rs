@@ -8,7 +8,7 @@ use crate::admin::rest::examples;
 use crate::harness::{Talker, connect, credentials, output, three};
 
 /// `command` of the manual, for node `id`.
-fn shell(cluster: &rookery_jepsen::Cluster, id: u64, token: &str, command: &str) -> Command {
+fn shell(cluster: &crate::dev::Cluster, id: u64, token: &str, command: &str) -> Command {
     let mut shell = Command::new("bash");
     let node = format!("http://{}", cluster.info().node(id).rest);
     shell.args(["-euo", "pipefail", "-c", command]).env("NODE", node).env("TOKEN", token);

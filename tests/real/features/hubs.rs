@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use rookery_jepsen::cluster::DEADLINE;
+use crate::dev::DEADLINE;
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, script, three, tool};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::dev::{Cluster, until};
 use rookery::client::{Client, ClientError, Scheme};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_cluster::rng::{Rng as _, SystemRng};
-use rookery_jepsen::cluster::{Cluster, until};
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::dev::until;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -13,7 +14,6 @@ use ed25519_dalek::{Signature, VerifyingKey};
 use parking_lot::Mutex;
 use rookery::client::{Client, Event, message};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_jepsen::cluster::until;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

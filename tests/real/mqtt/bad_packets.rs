@@ -1,7 +1,7 @@
 //! A malformed packet ends its own connection and no other, with the standard's reason code if there is one.
 
+use crate::dev::DEADLINE;
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::DEADLINE;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;

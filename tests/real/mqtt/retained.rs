@@ -1,8 +1,8 @@
 //! Retained messages: published on one node, delivered to subscribers on another, also after nodes were killed.
 
+use crate::dev::DEADLINE;
 use rookery::client::{Client, Event};
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::DEADLINE;
 use tokio::time::timeout;
 
 use crate::harness::{Running, connect, credentials, three};

@@ -1,9 +1,9 @@
 //! Sessions that outlive their connections, on whichever node the client returns. And wills, whichever node dies.
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use rookery::client::{Client, Options, Scheme};
 use rookery_broker::mqtt::codec::{Connack, MessageProperties, QoS, ReasonCode, Will};
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 
 use crate::harness::{connect, credentials, ended, next_message, three};
 

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::dev::DEADLINE;
 use rookery::client::{Client, Event};
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::cluster::DEADLINE;
 
 use crate::harness::{Running, connect, next_message, three};
 

@@ -5,10 +5,10 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::QoS;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 

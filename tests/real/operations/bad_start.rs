@@ -4,7 +4,7 @@ use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 
-use rookery_jepsen::cluster::until;
+use crate::dev::until;
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, folder, free_address, get, output, run};

@@ -5,12 +5,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::dev::Cluster;
+use crate::dev::{DEADLINE, until};
 use rookery_cluster::clock::{Clock, SystemClock};
 use rookery_cluster::ids::ClusterId;
 use rookery_cluster::pki::ClusterCa;
 use rookery_cluster::rng::SystemRng;
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::{DEADLINE, until};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};

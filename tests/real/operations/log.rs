@@ -2,9 +2,9 @@
 
 use std::fs;
 
+use crate::dev::until;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use rookery_jepsen::cluster::until;
 
 use crate::harness::{Running, start, three};
 

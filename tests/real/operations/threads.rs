@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use rookery_jepsen::cluster::until;
+use crate::dev::until;
 
 use crate::harness::start;
 

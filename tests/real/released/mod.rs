@@ -5,9 +5,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::dev::Cluster;
+use crate::dev::until;
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_jepsen::Cluster;
-use rookery_jepsen::cluster::until;
 use serde_json::Value;
 use tokio::process::Command;
 

@@ -12,6 +12,7 @@ use super::open::{Current, Files, newest, path};
 use super::{Durable, Item, Shared, StoreConfig};
 use crate::disk::{self, DiskLock, SharedDisk};
 use crate::ids::BrokerId;
+use crate::mutants::Mutant;
 use crate::retained::Pages;
 
 /// Approximate size of a batch, bytes.
@@ -291,7 +292,7 @@ fn write(to: &mut Current, body: &[u8], synced: bool) -> io::Result<()> {
     let mut batch = Vec::with_capacity(body.len() + 64);
     put_batch(&mut batch, to.salt, to.next_batch, body);
     to.file.write_at(to.len, &batch)?;
-    if synced {
+    if synced && !Mutant::SkipSync.is_on() {
         to.file.sync_data()?;
     }
     to.len += batch.len() as u64;

@@ -10,6 +10,8 @@ use crate::history::{Effect, Event, Node, SECOND, Time};
 /// While a majority is well, a node that is well serves each client ID within this time. And for no longer may a node
 /// say "ready" or "healthy" when that is not true.
 pub const RECOVERY: Time = 15 * SECOND;
+/// The same for a node that a fault has hit, while it says that it is not ready. It loads its saved sessions first.
+const RETURN: Time = 45 * SECOND;
 /// A node without a majority serves nobody after this time: its lease of 4 seconds, and the time to inject the fault.
 const LEASE_END: Time = 6 * SECOND;
 /// By this time its clients have noticed that it closed their connections.
@@ -45,8 +47,7 @@ fn outages<'a>(facts: &Facts<'a>) -> Vec<(Stretch, &'a str, &'a str)> {
         ended.extend(other);
         if let Some(failure) = failure {
             let (from, first) = continued.map_or((began, position), |it| (it.from, it.evidence[0]));
-            // An attempt that fails late may have failed for a reason that is long gone, so only its start counts.
-            let stretch = Stretch { node, from, until: began, evidence: [first, position] };
+            let stretch = Stretch { node, from, until: facts.time(position), evidence: [first, position] };
             open.insert(client, (stretch, client.as_str(), failure.as_str()));
         }
     }
@@ -56,8 +57,10 @@ fn outages<'a>(facts: &Facts<'a>) -> Vec<(Stretch, &'a str, &'a str)> {
 pub fn majority(facts: &Facts<'_>, finding: &mut Finding) {
     finding.checked = facts.events().filter(|(_, event)| matches!(event, Event::Probe { .. })).count();
     for (outage, client, failure) in outages(facts) {
+        let was_hit = facts.faults.between(outage.from, outage.until).any(|fault| fault.nodes.contains(&outage.node));
+        let limit = if was_hit { RETURN } else { RECOVERY };
         let is_too_long =
-            |it: &&Period<'_>| it.must_serve(outage.node) && outage.shared_with(it.from, it.until) > RECOVERY;
+            |it: &&Period<'_>| it.must_serve(outage.node) && outage.shared_with(it.from, it.until) > limit;
         for period in facts.faults.periods.iter().filter(is_too_long) {
             let failed = period.affected(|effect| effect != Effect::None).len();
             let kind = if failed < 2 { "refused" } else { "refused-after-two-failures" };

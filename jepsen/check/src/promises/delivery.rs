@@ -80,6 +80,8 @@ fn outlived(
 pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
     let clients = facts.by_client();
     let mut first: BTreeMap<(&str, &str), Subscription<'_>> = BTreeMap::new();
+    // For each client, the times in which it lost a session: from its last SUBACK until the next one.
+    let mut gaps: BTreeMap<&str, Vec<(usize, usize)>> = BTreeMap::new();
     for (client, connections) in &clients {
         let mut since = None;
         for (_, connection) in connections.iter().filter(|(_, connection)| connection.persistent) {
@@ -94,7 +96,7 @@ pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
                 );
             }
             for subscription in own_subscriptions(connection) {
-                since = Some(subscription.granted);
+                gaps.entry(client).or_default().extend(since.replace(subscription.granted).zip(since));
                 first.entry((client, subscription.filter)).or_insert(subscription);
             }
         }
@@ -110,7 +112,9 @@ pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
                 finding.checked += 1;
                 // The first connection that should have brought the message narrows down when it was lost.
                 let due = clients[client].iter().find_map(|(_, it)| outlived(facts, it, message, acknowledged));
-                let evidence = [message.sent, acknowledged, due.unwrap_or(drained)];
+                let gap = gaps[client].iter().find(|(from, until)| (*from..*until).contains(&message.sent));
+                let evidence =
+                    [message.sent, acknowledged, due.unwrap_or(drained)].into_iter().chain(gap.map(|gap| gap.0));
                 finding.broken("lost", evidence, format!("{client} never got message {id} to {}", message.topic));
             } else {
                 finding.undecided += 1;

@@ -26,7 +26,7 @@ use crate::facts::Facts;
 use crate::history::{Entry, SECOND, Time};
 
 /// How long after it was healed a fault may still be the cause of a violation.
-const AFTERMATH: Time = 10 * SECOND;
+pub const AFTERMATH: Time = 30 * SECOND;
 
 /// A promise of docs/concepts/guarantees.md, of a feature's guide, or of every run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
-use crate::facts::{Facts, Receipt, shared_filter};
+use crate::facts::{Connection, Facts, Receipt, shared_filter};
 
 pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
-    let shares =
-        |it: &&crate::facts::Connection<'_>| it.subscriptions.iter().any(|it| shared_filter(it.filter).is_some());
+    let shares = |it: &&Connection<'_>| it.subscriptions.iter().any(|it| shared_filter(it.filter).is_some());
     let members: BTreeSet<&str> = facts.connections.values().filter(shares).map(|it| it.client).collect();
     // Messages are numbered in the order of sending. Going backwards, keep the earliest arrival of a later message.
     let mut earliest: BTreeMap<_, Receipt> = BTreeMap::new();
@@ -26,12 +25,15 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
             };
             let overtaker = &facts.messages[&later.message];
             let is_finished = message.acknowledged.is_some_and(|acknowledged| acknowledged < overtaker.sent);
-            let kind = match () {
-                () if overtaker.conn == message.conn || is_finished => "reordered",
-                () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
-                // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
-                () => continue,
-            };
+            let kind =
+                match () {
+                    () if overtaker.conn == message.conn || is_finished => {
+                        if facts.connections[&receipt.conn].persistent { "reordered-in-session" } else { "reordered" }
+                    }
+                    () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
+                    // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
+                    () => continue,
+                };
             finding.checked += 1;
             let text = format!("{subscriber} got message {id} of {} after message {}", publisher.client, later.message);
             finding.broken(kind, [message.sent, overtaker.sent, later.position, receipt.position], text);

@@ -198,6 +198,12 @@ fn a_majority_serves_everybody() {
     let s = Script::new();
     assert_eq!(after!(s, Availability, s.probe(1, 14, false).probe(1, 1, true).probe(1, 14, false)), NOTHING);
     assert_eq!(after!(s, Availability, s.probe(1, 17, false)), ["refused"]);
+    let returns = s.and(|s| {
+        let fault = s.fault("kill", &[1], Effect::Down);
+        s.probe(1, 30, false).add(Event::Healed { fault }).probe(1, 40, false);
+    });
+    assert_eq!(returns.found(Availability), NOTHING);
+    assert_eq!(after!(returns, Availability, returns.probe(1, 7, false)), ["refused"]);
     for (down, wanted) in
         [(&[2][..], &["refused"][..]), (&[2, 3], &["refused-after-two-failures"]), (&[2, 3, 4], &[]), (&[1], &[])]
     {
@@ -326,8 +332,7 @@ fn only_a_whole_run_that_tested_something_is_ok() {
 fn a_known_violation_excuses_only_its_own_kind_under_its_own_faults() {
     let lost = run(P5, &[]).and(|s| _ = s.publish(1, "t", 1, false));
     let known = |promise, kind: &str, during: &str| {
-        let (name, what, shown_by) = Default::default();
-        [Known { name, what, promise, kinds: vec![kind.into()], during: vec![during.into()], shown_by }]
+        [Known { breaks: vec![(promise, kind.into())], during: vec![during.into()], ..Known::default() }]
     };
     assert_eq!(outcome(&lost, &known(P5, "lost", "kill")), Outcome::Ok);
     assert_eq!(outcome(&lost, &known(P5, "lost", "kill-one")), Outcome::Ok);

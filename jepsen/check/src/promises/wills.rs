@@ -4,9 +4,12 @@
 
 use std::collections::BTreeMap;
 
-use super::{AFTERMATH, Finding};
+use super::Finding;
 use crate::facts::{Connection, Facts, Published};
-use crate::history::{Conn, Effect, End, Message};
+use crate::history::{Conn, Effect, End, Message, SECOND, Time};
+
+/// A fault within this time of a DISCONNECT may keep the other nodes from hearing of it.
+const NEAR: Time = 10 * SECOND;
 
 pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
     let mut first_message: BTreeMap<Conn, &Published<'_>> = BTreeMap::new();
@@ -43,9 +46,8 @@ fn published_if_due(facts: &Facts<'_>, finding: &mut Finding, connection: &Conne
             None => finding.undecided += 1,
         },
         (Some(disconnected), Some(first)) if *end == End::Closed => {
-            // If a node fails right after a DISCONNECT, the others may not have heard of it.
             let at = facts.time(disconnected);
-            let mut faults = facts.faults.between(at.saturating_sub(AFTERMATH), at + AFTERMATH);
+            let mut faults = facts.faults.between(at.saturating_sub(NEAR), at + NEAR);
             if faults.all(|fault| fault.effect == Effect::None) {
                 let text = format!("the will of {client} was published after its DISCONNECT");
                 finding.broken("after-disconnect", [admitted, disconnected, closed, first.position], text);

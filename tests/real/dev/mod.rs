@@ -61,7 +61,6 @@ fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> HarnessError {
 
 /// A node as `rookery dev` describes it. Addresses are `host:port`.
 #[derive(Clone, Debug, Deserialize)]
-#[expect(missing_docs, reason = "named after the settings")]
 pub struct Node {
     pub id: u64,
     pub pid: i32,
@@ -138,7 +137,6 @@ pub struct Status {
 
 /// One Raft group.
 #[derive(Clone, Debug, Deserialize)]
-#[expect(missing_docs, reason = "as the status has it")]
 pub struct Group {
     pub group: u32,
     pub leader: Option<u64>,
@@ -154,7 +152,6 @@ pub struct Cluster {
     dev: Child,
     /// The nodes that this harness has restarted.
     own: BTreeMap<u64, Child>,
-    keep: bool,
 }
 
 impl Cluster {
@@ -167,7 +164,7 @@ impl Cluster {
         let whole = |path: &Path| path.canonicalize().map_err(io_error(path.display().to_string()));
         let (program, folder) = (whole(program)?, whole(folder)?);
         let (dev, info) = start_dev(&program, &folder, nodes).await?;
-        let cluster = Self { program, folder, info, dev, own: BTreeMap::new(), keep: false };
+        let cluster = Self { program, folder, info, dev, own: BTreeMap::new() };
         cluster.settled()?;
         Ok(cluster)
     }
@@ -198,11 +195,6 @@ impl Cluster {
     /// The folder with the cluster's data, settings and logs.
     pub fn folder(&self) -> &Path {
         &self.folder
-    }
-
-    /// Keeps the folder when this is dropped.
-    pub fn keep(&mut self) {
-        self.keep = true;
     }
 
     /// The numbers of the nodes.
@@ -352,7 +344,7 @@ impl Drop for Cluster {
             self.show_logs();
         } else if let Some(line) = self.panic_in_logs() {
             panic!("{line}");
-        } else if !self.keep {
+        } else {
             let _ = fs::remove_dir_all(&self.folder);
         }
     }

@@ -1,0 +1,48 @@
+//! Faults that the program has on purpose, so that the chaos suite can show that it finds them.
+//!
+//! They exist only with the build feature `mutants`, which tests have and releases do not. The variable `CHAOS_MUTANT`
+//! then turns one of them on.
+
+/// One deliberate fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mutant {
+    /// Workers go on serving after the node's lease has ended.
+    SkipLeaseCheck,
+    /// SUBACK does not wait until the other nodes know the filter.
+    DropBarrier,
+    /// A revoked token stays valid.
+    ForgetRevocation,
+    /// Messages are delivered if the hook does not answer in time.
+    PassHookOnTimeout,
+    /// Retained messages are acknowledged without a sync.
+    SkipSync,
+}
+
+impl Mutant {
+    /// Whether this process has the fault.
+    #[inline]
+    pub fn is_on(self) -> bool {
+        Self::chosen() == Some(self)
+    }
+
+    /// The fault that this process has.
+    #[cfg(not(feature = "mutants"))]
+    #[inline]
+    pub fn chosen() -> Option<Self> {
+        None
+    }
+
+    /// The fault that this process has.
+    #[cfg(feature = "mutants")]
+    pub fn chosen() -> Option<Self> {
+        static CHOSEN: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
+        *CHOSEN.get_or_init(|| match std::env::var("CHAOS_MUTANT").ok()?.as_str() {
+            "skip-lease-check" => Some(Self::SkipLeaseCheck),
+            "drop-barrier" => Some(Self::DropBarrier),
+            "forget-revocation" => Some(Self::ForgetRevocation),
+            "pass-hook-on-timeout" => Some(Self::PassHookOnTimeout),
+            "skip-sync" => Some(Self::SkipSync),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,215 @@
+//! The faults that the nemesis knows.
+
+use crate::machine::abilities::Ability;
+use crate::servers::Mode;
+
+/// How many nodes a fault hits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Share {
+    One,
+    /// As many as the cluster promises to bear.
+    Minority,
+    All,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Partition {
+    One,
+    Halves,
+    Region,
+    OneWay,
+    Ring,
+    Flapping,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quality {
+    Delay,
+    Jitter,
+    Loss,
+}
+
+/// A fault that lasts until the nemesis heals it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lasting {
+    Kill(Share),
+    Pause(Share),
+    Stop(Share),
+    Power(Share),
+    Vanish,
+    Partition(Partition),
+    Network(Quality),
+    Clock,
+    DiskFull,
+    DiskSlow,
+    DiskHung,
+    Server(Mode),
+}
+
+/// A fault that ends with steps of the manual, which need a healthy cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Procedure {
+    FlipBit,
+    OldCopy,
+    Grow,
+    Shrink,
+    Replace,
+    RollingRestart,
+    Upgrade,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    Lasting(Lasting),
+    Procedure(Procedure),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fault {
+    /// The name begins with that of its family.
+    pub name: &'static str,
+    pub action: Action,
+}
+
+const fn lasting(name: &'static str, fault: Lasting) -> Fault {
+    Fault { name, action: Action::Lasting(fault) }
+}
+
+const fn procedure(name: &'static str, fault: Procedure) -> Fault {
+    Fault { name, action: Action::Procedure(fault) }
+}
+
+pub const FAULTS: [Fault; 35] = [
+    lasting("kill-one", Lasting::Kill(Share::One)),
+    lasting("kill-minority", Lasting::Kill(Share::Minority)),
+    lasting("kill-all", Lasting::Kill(Share::All)),
+    lasting("pause-one", Lasting::Pause(Share::One)),
+    lasting("pause-minority", Lasting::Pause(Share::Minority)),
+    lasting("pause-all", Lasting::Pause(Share::All)),
+    lasting("stop-one", Lasting::Stop(Share::One)),
+    lasting("stop-all", Lasting::Stop(Share::All)),
+    procedure("stop-rolling", Procedure::RollingRestart),
+    lasting("partition-one", Lasting::Partition(Partition::One)),
+    lasting("partition-halves", Lasting::Partition(Partition::Halves)),
+    lasting("partition-region", Lasting::Partition(Partition::Region)),
+    lasting("partition-one-way", Lasting::Partition(Partition::OneWay)),
+    lasting("partition-ring", Lasting::Partition(Partition::Ring)),
+    lasting("partition-flapping", Lasting::Partition(Partition::Flapping)),
+    lasting("partition-vanish", Lasting::Vanish),
+    lasting("network-delay", Lasting::Network(Quality::Delay)),
+    lasting("network-jitter", Lasting::Network(Quality::Jitter)),
+    lasting("network-loss", Lasting::Network(Quality::Loss)),
+    lasting("clock", Lasting::Clock),
+    lasting("power-one", Lasting::Power(Share::One)),
+    lasting("power-minority", Lasting::Power(Share::Minority)),
+    lasting("power-all", Lasting::Power(Share::All)),
+    lasting("disk-full", Lasting::DiskFull),
+    lasting("disk-slow", Lasting::DiskSlow),
+    lasting("disk-hung", Lasting::DiskHung),
+    procedure("disk-flip", Procedure::FlipBit),
+    procedure("disk-old-copy", Procedure::OldCopy),
+    procedure("members-grow", Procedure::Grow),
+    procedure("members-shrink", Procedure::Shrink),
+    procedure("members-replace", Procedure::Replace),
+    procedure("upgrade", Procedure::Upgrade),
+    lasting("server-down", Lasting::Server(Mode::Down)),
+    lasting("server-slow", Lasting::Server(Mode::Slow)),
+    lasting("server-wrong", Lasting::Server(Mode::Wrong)),
+];
+
+/// The family of a fault with this name.
+pub fn family(name: &str) -> &str {
+    name.split('-').next().unwrap_or(name)
+}
+
+/// The families, in the order of [`FAULTS`].
+pub fn families() -> Vec<&'static str> {
+    let mut families: Vec<_> = FAULTS.iter().map(|fault| family(fault.name)).collect();
+    families.dedup();
+    families
+}
+
+impl Fault {
+    /// What the machine must be able to do for it.
+    pub fn needs(self) -> Option<Ability> {
+        match self.action {
+            Action::Lasting(Lasting::Vanish | Lasting::Partition(_) | Lasting::Network(_)) => Some(Ability::Network),
+            Action::Lasting(Lasting::DiskFull | Lasting::DiskSlow | Lasting::DiskHung) => Some(Ability::Disk),
+            Action::Lasting(Lasting::Power(_)) => Some(Ability::Power),
+            Action::Lasting(Lasting::Clock) => Some(Ability::Clock),
+            _ => None,
+        }
+    }
+
+    /// The fewest nodes with which it makes sense.
+    pub fn least_nodes(self) -> u32 {
+        use Lasting::{Kill, Pause, Power};
+        match self.action {
+            Action::Lasting(Kill(Share::Minority) | Pause(Share::Minority) | Power(Share::Minority)) => 3,
+            Action::Lasting(Lasting::Partition(Partition::Ring)) => 3,
+            Action::Procedure(Procedure::FlipBit | Procedure::OldCopy | Procedure::Replace) => 3,
+            Action::Lasting(Lasting::Partition(_) | Lasting::Network(_)) => 2,
+            _ => 1,
+        }
+    }
+
+    /// Whether `second` can begin and end while this fault lasts.
+    pub fn goes_with(self, second: Fault) -> bool {
+        use Lasting::{Clock, Network, Partition, Server};
+        match (self.action, second.action) {
+            (_, Action::Procedure(_)) => false,
+            (Action::Procedure(_), Action::Lasting(second)) => matches!(second, Server(_)),
+            (Action::Lasting(first), Action::Lasting(second)) => !matches!(
+                (first, second),
+                (Partition(_), Partition(_)) | (Network(_), Network(_)) | (Server(_), Server(_)) | (Clock, Clock)
+            ),
+        }
+    }
+
+    pub fn needs_regions(self) -> bool {
+        self.action == Action::Lasting(Lasting::Partition(Partition::Region))
+    }
+
+    /// Whether it makes a node lose data that it had synced.
+    pub fn damages_data(self) -> bool {
+        matches!(self.action, Action::Procedure(Procedure::FlipBit | Procedure::OldCopy))
+    }
+}
+
+/// One word of `--faults`: a fault, a family of faults, `all` or `none`. Or two faults with a `+` between them.
+#[derive(Clone, Debug)]
+pub struct Choice {
+    pub word: String,
+    /// They take turns, or go together if `is_pair`.
+    pub faults: Vec<Fault>,
+    pub is_pair: bool,
+}
+
+impl std::str::FromStr for Choice {
+    type Err = String;
+
+    fn from_str(word: &str) -> Result<Self, String> {
+        let word = word.trim().to_lowercase();
+        if let Some((first, second)) = word.split_once('+') {
+            return match (&first.parse::<Self>()?.faults[..], &second.parse::<Self>()?.faults[..]) {
+                (&[first], &[second]) if first.goes_with(second) => {
+                    Ok(Self { word, faults: vec![first, second], is_pair: true })
+                }
+                ([_], [_]) => Err("the second fault cannot begin while the first one lasts".to_owned()),
+                _ => Err("a + needs the name of one fault on each side".to_owned()),
+            };
+        }
+        let is_meant = |fault: &Fault| {
+            ["all", fault.name, family(fault.name)].contains(&word.as_str())
+                || fault.name.strip_prefix("network-") == Some(&word)
+        };
+        let faults: Vec<Fault> = FAULTS.into_iter().filter(is_meant).collect();
+        if faults.is_empty() && word != "none" {
+            return Err(format!(
+                "no such fault; the families are {}, and `doctor` lists their faults",
+                families().join(", ")
+            ));
+        }
+        Ok(Self { word, faults, is_pair: false })
+    }
+}

@@ -1,0 +1,118 @@
+//! Faults that an operator causes or mends by following the manual.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rookery_check::history::{Effect, Node};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use super::kinds::Procedure;
+use super::{Hit, Nemesis};
+use crate::cluster::MAX_NODES;
+
+/// A cluster shrinks no further, so that the run's other faults still apply.
+const LEAST_NODES: usize = 3;
+
+impl Nemesis<'_> {
+    pub(super) async fn carry_out(&self, kind: &str, procedure: Procedure, hold: Duration) -> Result<()> {
+        self.cluster.settle().await?;
+        match procedure {
+            Procedure::Grow => {
+                if self.cluster.hosts.nodes().len() == MAX_NODES as usize {
+                    self.shrink("members-shrink").await?;
+                }
+                self.grow(kind).await
+            }
+            Procedure::Shrink => {
+                while self.cluster.hosts.nodes().len() <= LEAST_NODES {
+                    self.grow("members-grow").await?;
+                }
+                self.shrink(kind).await
+            }
+            Procedure::Replace => self.replace(kind, hold).await,
+            Procedure::FlipBit => self.flip_bit(kind).await,
+            Procedure::OldCopy => self.old_copy(kind, hold).await,
+            Procedure::RollingRestart | Procedure::Upgrade => {
+                self.restart_each(kind, procedure == Procedure::Upgrade).await
+            }
+        }
+    }
+
+    fn begin_at(&self, kind: &str, node: Node, effect: Effect) -> u64 {
+        self.begin(kind, Hit { nodes: vec![node], effect, detail: String::new() })
+    }
+
+    /// Ends a fault as soon as the cluster is healthy.
+    async fn finish(&self, number: u64) -> Result<()> {
+        self.cluster.settle().await?;
+        self.end(number);
+        self.cluster.announce();
+        Ok(())
+    }
+
+    async fn grow(&self, kind: &str) -> Result<()> {
+        let node = (1..=MAX_NODES).find(|node| self.cluster.hosts.get(*node).is_none()).context("no free machine")?;
+        let number = self.begin_at(kind, node, Effect::Unreliable);
+        self.cluster.add(node).await?;
+        self.finish(number).await
+    }
+
+    async fn shrink(&self, kind: &str) -> Result<()> {
+        let node = self.targets()[0];
+        let number = self.begin_at(kind, node, Effect::Failing);
+        self.cluster.remove(node).await?;
+        self.finish(number).await
+    }
+
+    /// A machine dies with its disk. A new node takes its name and its address.
+    async fn replace(&self, kind: &str, hold: Duration) -> Result<()> {
+        let node = self.targets()[0];
+        let number = self.begin_at(kind, node, Effect::Failing);
+        self.cluster.end(&[node], Some(Signal::KILL)).await?;
+        sleep(hold).await;
+        self.cluster.remove(node).await?;
+        self.cluster.add(node).await?;
+        self.finish(number).await
+    }
+
+    /// If the node refuses its damaged data, it is replaced.
+    async fn flip_bit(&self, kind: &str) -> Result<()> {
+        let node = self.targets()[0];
+        let stopping = self.begin_at(kind, node, Effect::Failing);
+        self.cluster.end(&[node], Some(Signal::TERM)).await?;
+        let detail = self.cluster.flip_bit(node, &self.dice)?;
+        self.end(stopping);
+        let number = self.begin(kind, Hit { nodes: vec![node], effect: Effect::Failing, detail });
+        if !self.cluster.try_start(node).await? {
+            self.cluster.end(&[node], Some(Signal::KILL)).await?;
+            self.cluster.remove(node).await?;
+            self.cluster.add(node).await?;
+        }
+        self.finish(number).await
+    }
+
+    /// A node's data is copied, and after `hold` the node goes back to that copy.
+    async fn old_copy(&self, kind: &str, hold: Duration) -> Result<()> {
+        let node = self.targets()[0];
+        let number = self.begin_at(kind, node, Effect::Failing);
+        self.cluster.end(&[node], Some(Signal::TERM)).await?;
+        let copy = self.cluster.copy_data(node).await?;
+        self.cluster.start(node)?;
+        self.cluster.settle().await?;
+        sleep(hold).await;
+        self.cluster.end(&[node], Some(Signal::KILL)).await?;
+        self.cluster.put_back(node, copy).await?;
+        self.cluster.start(node)?;
+        self.finish(number).await
+    }
+
+    async fn restart_each(&self, kind: &str, upgrade: bool) -> Result<()> {
+        for node in self.targets() {
+            let number = self.begin_at(kind, node, Effect::Unreliable);
+            self.cluster.restart(node, upgrade).await?;
+            self.finish(number).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,308 @@
+//! The options of a run, and the choices that its seed makes for those that are left out.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use clap::{Args, Parser, ValueEnum, value_parser};
+
+use crate::cluster::MAX_NODES;
+use crate::dice::Dice;
+use crate::machine::abilities::Ability;
+use crate::nemesis::{Action, Choice, Fault, Procedure, family};
+use crate::workloads::Workload;
+
+/// The messages a second of all workloads together, unless `--rate` says otherwise, and the most for one.
+const TOTAL_RATE: u64 = 400;
+const MOST_RATE: u64 = 200;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Start {
+    /// all nodes join one right after the other
+    Formed,
+    /// the cluster settles with three nodes, and again after each further one
+    Grown,
+}
+
+/// The programs under test.
+#[derive(Args, Clone, Debug, Default)]
+pub struct Programs {
+    /// The program `rookery` [default: the one beside this program]
+    #[arg(long, value_name = "PATH")]
+    pub program: Option<PathBuf>,
+    /// The last release, with which the nodes begin if there is the fault `upgrade`
+    #[arg(long, value_name = "PATH", env = "CHAOS_OLD_PROGRAM")]
+    pub old_program: Option<PathBuf>,
+}
+
+/// A cluster that somebody else runs and breaks.
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "On your own cluster")]
+pub struct Foreign {
+    /// The MQTT address of each node, such as mqtts://a.example.com:8883
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["api", "api_token_file"])]
+    #[arg(conflicts_with_all = ["faults", "nodes", "regions", "start", "hold", "mutant", "program"])]
+    pub hosts: Vec<String>,
+    /// The gRPC address of each node, or one for all, such as https://a.example.com:7947
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "hosts")]
+    pub api: Vec<String>,
+    /// A file with an API token for the whole cluster. The run creates a namespace, and deletes it again
+    #[arg(long, value_name = "FILE", requires = "hosts")]
+    pub api_token_file: Option<PathBuf>,
+    /// A PEM file with the authority of the nodes' certificates
+    #[arg(long, value_name = "FILE", requires = "hosts")]
+    pub ca: Option<PathBuf>,
+    /// The monitoring address of each node, to check `/readyz`
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "hosts")]
+    pub monitor: Vec<String>,
+    /// The REST address of each node, or one for all, for the workload `ingest`
+    #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "hosts")]
+    pub rest: Vec<String>,
+    /// This machine's address, for `hook`, `push` and `ingest`. It must be in the nodes' `outbound.allow`
+    #[arg(long, value_name = "IP", requires = "hosts")]
+    pub callback: Option<std::net::IpAddr>,
+}
+
+/// What to run. The seed chooses the shape of the cluster where no option does.
+#[derive(Parser, Clone, Debug)]
+pub struct RunOptions {
+    /// The workloads, with commas
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', ignore_case = true, default_value = "all")]
+    pub workload: Vec<Workload>,
+    /// Faults or their families, with commas, or `all` or `none`; `doctor` lists them. `A+B` begins B while A lasts [default: kill,partition]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub faults: Vec<Choice>,
+    /// The number of nodes at the start
+    #[arg(long, value_parser = value_parser!(u32).range(1..=i64::from(MAX_NODES)))]
+    pub nodes: Option<u32>,
+    /// The number of regions, with round trips of 80 to 150 ms between them
+    #[arg(long, value_parser = value_parser!(u32).range(1..=3))]
+    pub regions: Option<u32>,
+    /// How the cluster gets its nodes
+    #[arg(long)]
+    pub start: Option<Start>,
+    /// The number of persistent sessions
+    #[arg(long, value_parser = value_parser!(u32).range(1..=50_000))]
+    pub sessions: Option<u32>,
+    /// Seconds of faults. The last fault is finished, and each word of --faults has a turn
+    #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=3600))]
+    pub time: u64,
+    /// Seconds that each fault lasts [default: 0.3 to 24, by the seed]
+    #[arg(long, value_parser = value_parser!(u64).range(0..=600))]
+    pub hold: Option<u64>,
+    /// Messages a second for each workload [default: 400 for all together, at most 200 each]
+    #[arg(long, value_parser = value_parser!(u64).range(1..=10_000))]
+    pub rate: Option<u64>,
+    /// Chooses the shape, the faults and their times [default: a random one]
+    #[arg(long)]
+    pub seed: Option<u64>,
+    /// Makes the nodes break a promise on purpose. The program must have the feature `mutants`
+    #[arg(long, value_name = "NAME")]
+    pub mutant: Option<String>,
+    #[command(flatten)]
+    pub programs: Programs,
+    #[command(flatten)]
+    pub foreign: Foreign,
+}
+
+/// A run in which everything is decided.
+#[derive(Debug)]
+pub struct Plan {
+    pub workloads: Vec<Workload>,
+    /// The faults that will be injected, and those that this machine cannot inject, with the reason.
+    pub faults: Vec<Choice>,
+    pub skipped: Vec<(String, String)>,
+    pub nodes: u32,
+    pub regions: u32,
+    pub start: Start,
+    pub sessions: u32,
+    pub time: Duration,
+    pub hold: Option<Duration>,
+    pub rate: u64,
+    pub seed: u64,
+    /// The arguments that repeat the run.
+    pub arguments: Vec<String>,
+}
+
+impl Plan {
+    pub fn has(&self, is: impl Fn(Fault) -> bool) -> bool {
+        self.faults.iter().flat_map(|choice| &choice.faults).copied().any(is)
+    }
+
+    pub fn upgrades(&self) -> bool {
+        self.has(is_upgrade)
+    }
+}
+
+fn is_upgrade(fault: Fault) -> bool {
+    fault.action == Action::Procedure(Procedure::Upgrade)
+}
+
+impl RunOptions {
+    /// Decides what the options leave open. `can` says why the machine lacks an ability, if it does.
+    pub fn plan(&self, seed: u64, mut can: impl FnMut(Ability) -> Result<(), String>) -> Result<Plan> {
+        let mut faults = match (self.faults.is_empty(), self.foreign.hosts.is_empty()) {
+            (true, true) => ["kill", "partition"].iter().flat_map(|word| word.parse()).collect(),
+            _ => self.faults.clone(),
+        };
+        let asked: Vec<&str> = faults.iter().map(|choice| choice.word.as_str()).collect();
+        let asked = asked.join(",");
+        let (nodes, mut regions, start, sessions) = self.shape(&faults, seed);
+        let mut skipped = Vec::new();
+        if regions > 1
+            && let Err(why) = can(Ability::Network)
+        {
+            skipped.extend(self.regions.map(|_| ("the delay between regions".to_owned(), why)));
+            regions = self.regions.unwrap_or(1);
+        }
+        for choice in faults.iter_mut().filter(|choice| !choice.faults.is_empty()) {
+            let least = if choice.is_pair { 2 } else { 1 };
+            choice.faults.retain(|fault| fault.least_nodes() <= nodes && (regions > 1 || !fault.needs_regions()));
+            ensure!(choice.faults.len() >= least, "the fault {} needs more nodes or regions", choice.word);
+            choice.faults.retain(|fault| {
+                let has_release = !is_upgrade(*fault) || self.programs.old_program.is_some();
+                let able = if has_release {
+                    fault.needs().map_or(Ok(()), &mut can)
+                } else {
+                    Err("it needs --old-program".to_owned())
+                };
+                able.map_err(|why| skipped.push((fault.name.to_owned(), why))).is_ok()
+            });
+        }
+        let (time, hold) = (Duration::from_secs(self.time), self.hold.map(Duration::from_secs));
+        let (workloads, arguments) = Default::default();
+        let mut plan =
+            Plan { workloads, faults, skipped, nodes, regions, start, sessions, time, hold, rate: 0, seed, arguments };
+        plan.workloads = self.workloads(&plan)?;
+        plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(MOST_RATE));
+        plan.arguments = self.arguments(&plan, &asked);
+        Ok(plan)
+    }
+
+    /// Nodes, regions, start and sessions. Each is drawn whether or not an option overrides it, so the others stay.
+    fn shape(&self, faults: &[Choice], seed: u64) -> (u32, u32, Start, u32) {
+        let dice = Dice::new(seed, "shape");
+        let least =
+            faults.iter().filter_map(|choice| choice.faults.iter().map(|fault| fault.least_nodes()).min()).max();
+        let needs_regions =
+            faults.iter().any(|it| !it.faults.is_empty() && it.faults.iter().all(|it| it.needs_regions()));
+        let nodes = dice.choose(&[1, 2, 3, 3, 3, 4, 5, 5, 5, 5, 5, 6, 7]).max(least.unwrap_or(1));
+        let nodes = self.nodes.unwrap_or(if needs_regions { nodes.max(3) } else { nodes });
+        let regions = if (dice.one_in(2) || needs_regions) && nodes >= 3 { 3 } else { 1 };
+        let (start, sessions) = (dice.choose(&[Start::Formed, Start::Grown]), dice.choose(&[10, 100, 1000, 5000]));
+        let regions = if self.foreign.hosts.is_empty() { self.regions.unwrap_or(regions) } else { 1 };
+        (nodes, regions, self.start.unwrap_or(start), self.sessions.unwrap_or(sessions))
+    }
+
+    fn workloads(&self, plan: &Plan) -> Result<Vec<Workload>> {
+        let Foreign { hosts, callback, rest, .. } = &self.foreign;
+        let obstacle = |workload: Workload| match workload {
+            Workload::Ingest if plan.has(Fault::damages_data) => {
+                Some("promises nothing if a disk loses what was synced")
+            }
+            _ if hosts.is_empty() => None,
+            Workload::Backup => Some("needs the suite's own cluster"),
+            Workload::Ingest if rest.is_empty() => Some("needs --rest"),
+            _ if workload.has_server() && callback.is_none() => Some("needs --callback"),
+            _ => None,
+        };
+        if let Some((workload, why)) = self.workload.iter().find_map(|it| Some((it, obstacle(*it)?))) {
+            bail!("the workload {} {why}", workload.name());
+        }
+        let is_asked = |it: &Workload| self.workload.contains(it) || self.workload.contains(&Workload::All);
+        let workloads: Vec<Workload> = Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
+        let only_servers = |choice: &Choice| family(&choice.word) == "server";
+        ensure!(
+            workloads.iter().any(|workload| workload.has_server()) || !plan.faults.iter().any(only_servers),
+            "faults of servers need the workload hook, push or ingest"
+        );
+        Ok(workloads)
+    }
+
+    fn arguments(&self, plan: &Plan, faults: &str) -> Vec<String> {
+        let Foreign { hosts, api, api_token_file, ca, monitor, rest, callback } = &self.foreign;
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+        let list = |list: &[String]| (!list.is_empty()).then(|| list.join(","));
+        let own = |value: String| hosts.is_empty().then_some(value);
+        let options = [
+            ("workload", list(&self.workload.iter().map(|workload| workload.name()).collect::<Vec<_>>())),
+            ("faults", own(faults.to_owned())),
+            ("nodes", own(plan.nodes.to_string())),
+            ("regions", own(plan.regions.to_string())),
+            ("start", own(format!("{:?}", plan.start).to_lowercase())),
+            ("sessions", Some(plan.sessions.to_string())),
+            ("time", Some(self.time.to_string())),
+            ("hold", self.hold.map(|hold| hold.to_string())),
+            ("rate", self.rate.map(|rate| rate.to_string())),
+            ("seed", Some(plan.seed.to_string())),
+            ("mutant", self.mutant.clone()),
+            ("program", path(&self.programs.program)),
+            ("old-program", path(&self.programs.old_program).filter(|_| plan.upgrades())),
+            ("hosts", list(hosts)),
+            ("api", list(api)),
+            ("api-token-file", path(api_token_file)),
+            ("ca", path(ca)),
+            ("monitor", list(monitor)),
+            ("rest", list(rest)),
+            ("callback", callback.map(|ip| ip.to_string())),
+        ];
+        options.into_iter().filter_map(|(name, value)| Some([format!("--{name}"), value?])).flatten().collect()
+    }
+}
+
+/// A word as a shell reads it.
+pub fn quoted(word: &str) -> String {
+    let is_plain = !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "-_./,:=@+".contains(it));
+    if is_plain { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(arguments: &str, seed: u64, is_root: bool) -> Result<Plan> {
+        let can = |ability| if is_root || ability == Ability::Clock { Ok(()) } else { Err("it needs root".to_owned()) };
+        RunOptions::try_parse_from(["run"].into_iter().chain(arguments.split_whitespace()))?.plan(seed, can)
+    }
+
+    #[test]
+    fn the_printed_command_makes_the_same_plan() {
+        let mut nodes = std::collections::BTreeSet::new();
+        for seed in 0..100 {
+            let first = plan("--faults kill,disk", seed, true).unwrap();
+            let again = plan(&first.arguments.join(" "), seed, true).unwrap();
+            assert_eq!(format!("{first:?}"), format!("{again:?}"));
+            nodes.insert(first.nodes);
+        }
+        assert_eq!(nodes, (1..=MAX_NODES).collect());
+    }
+
+    #[test]
+    fn what_the_machine_cannot_do_is_listed_as_skipped() {
+        let plan = plan("--faults kill-one,power-all,upgrade --regions 3 --nodes 3", 1, false).unwrap();
+        let skipped: Vec<&str> = plan.skipped.iter().map(|(fault, _)| fault.as_str()).collect();
+        assert_eq!(skipped, ["the delay between regions", "power-all", "upgrade"]);
+        assert!(plan.has(|fault| fault.name == "kill-one") && !plan.has(|fault| fault.name != "kill-one"));
+    }
+
+    #[test]
+    fn a_run_that_could_not_do_what_was_asked_is_refused() {
+        for (arguments, error) in [
+            ("--faults kill-minority --nodes 2", "needs more nodes"),
+            ("--faults server --workload queue", "need the workload hook"),
+            ("--faults disk --workload ingest --nodes 3", "promises nothing"),
+            ("--faults kil", "no such fault"),
+            ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),
+            ("--hosts mqtt://a --api http://a --api-token-file t --faults kill", "cannot be used with"),
+        ] {
+            let said = plan(arguments, 1, true).unwrap_err().to_string();
+            assert!(said.contains(error), "{said}");
+        }
+    }
+
+    #[test]
+    fn a_shell_reads_a_quoted_word_as_it_is() {
+        assert_eq!(quoted("target/a,b"), "target/a,b");
+        assert_eq!(quoted("it's $HOME"), r"'it'\''s $HOME'");
+    }
+}

@@ -1,0 +1,182 @@
+//! The runs of each suite, and what each must show.
+
+use std::collections::BTreeMap;
+
+use rookery_check::{Known, Outcome, Promise};
+
+use crate::dice::Dice;
+use crate::nemesis::{FAULTS, Fault, families};
+use crate::report::Summary;
+use crate::workloads::Workload;
+
+/// Each mutant, the promise that it breaks, and a run that shows it.
+const MUTANTS: [(&str, Promise, &str); 5] = [
+    ("skip-lease-check", Promise::P13, "--workload minority,takeover --faults partition-one --hold 10"),
+    ("drop-barrier", Promise::P8, "--workload subscribe --faults network-delay --hold 4"),
+    ("forget-revocation", Promise::P2, "--workload revoke --faults none"),
+    ("pass-hook-on-timeout", Promise::P11, "--workload hook --faults server-slow --hold 14"),
+    ("skip-sync", Promise::P9, "--workload retained --faults power-all --hold 0"),
+];
+const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --time 4 --seed 1";
+
+/// Short runs with five nodes.
+const QUICK: [&str; 2] = [
+    "--workload all --faults kill-one,partition-one,pause-one --regions 3 --start grown --sessions 200 --hold 6 --rate 10 --seed 1",
+    "--workload metadata,retained,takeover,live,will,ingest --faults power-all,clock,members-replace --regions 1 --start formed \
+     --sessions 200 --hold 2 --rate 20 --seed 2",
+];
+
+/// A sweep begins with the shape in which faults have the most to break: five nodes in three regions, formed or grown,
+/// with a thousand sessions on each. Each fault lasts long enough for the cluster to have to serve again.
+const HARD_SHAPE: &str = "--nodes 5 --regions 3 --sessions 5000 --hold 22 --time 15";
+
+/// With more nodes, the last release refuses some client IDs before any node is upgraded.
+const UPGRADE_SHAPE: &str = "--nodes 3 --time 15";
+
+/// What a run must show.
+pub enum Expectation {
+    /// Its outcome is `ok`.
+    Ok,
+    /// It breaks this promise.
+    Broken(Promise),
+    /// It has these known violations, and is `ok` otherwise.
+    Known(Vec<(Promise, String)>),
+}
+
+pub struct Case {
+    /// The arguments of `run`, with spaces between them.
+    pub arguments: String,
+    pub expectation: Expectation,
+}
+
+impl Case {
+    fn ok(arguments: String) -> Self {
+        Self { arguments, expectation: Expectation::Ok }
+    }
+
+    /// The outcome of the case, with the reasons if it is not `ok`.
+    pub fn judge(&self, summary: &Summary) -> (Outcome, Vec<String>) {
+        let own = (summary.outcome, summary.reasons.clone());
+        let is_decided = matches!(summary.outcome, Outcome::Ok | Outcome::Failed);
+        match &self.expectation {
+            Expectation::Broken(promise)
+                if summary.groups().any(|(it, group)| it == *promise && group.known.is_none()) =>
+            {
+                (Outcome::Ok, Vec::new())
+            }
+            Expectation::Broken(promise) if is_decided => {
+                (Outcome::Failed, [vec![format!("the mutant was not caught breaking {promise}")], own.1].concat())
+            }
+            Expectation::Known(violations) if summary.outcome == Outcome::Ok => {
+                let occurs = |(promise, kind): &&(Promise, String)| {
+                    summary.groups().any(|(it, group)| it == *promise && group.kind == *kind)
+                };
+                let gone = |(promise, kind): &(Promise, String)| {
+                    format!("{promise} {kind} no longer occurs; remove it from jepsen/known.toml")
+                };
+                let gone: Vec<String> = violations.iter().filter(|violation| !occurs(violation)).map(gone).collect();
+                (if gone.is_empty() { Outcome::Ok } else { Outcome::Failed }, gone)
+            }
+            _ => own,
+        }
+    }
+}
+
+pub fn mutants() -> impl Iterator<Item = Case> {
+    MUTANTS.into_iter().map(|(name, promise, run)| Case {
+        arguments: format!("--mutant {name} {run} {MUTANT_SHAPE}"),
+        expectation: Expectation::Broken(promise),
+    })
+}
+
+pub fn known(violations: Vec<Known>) -> impl Iterator<Item = Case> {
+    violations
+        .into_iter()
+        .map(|known| Case { arguments: known.shown_by, expectation: Expectation::Known(known.breaks) })
+}
+
+pub fn quick() -> impl Iterator<Item = Case> {
+    QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --time 10")))
+}
+
+/// Runs without end. In each round, all workloads meet each fault alone, and after every third comes a mix of a few
+/// workloads and faults. In the first round each fault meets the hard shape; in later ones the seed chooses the shape.
+pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
+    let dice = Dice::new(seed, "sweep");
+    (0..).flat_map(move |round| {
+        let mut cases = Vec::new();
+        for (place, fault) in by_turns(&dice).into_iter().enumerate() {
+            let shape = match (fault.name, round) {
+                ("upgrade", _) => UPGRADE_SHAPE,
+                (_, 0) => HARD_SHAPE,
+                _ => "--time 40",
+            };
+            cases.push(format!("--workload all --faults {} {shape}", fault.name));
+            cases.extend((place % 3 == 2).then(|| mix(&dice)));
+        }
+        cases
+            .into_iter()
+            .map(|case| Case::ok(format!("{case} --seed {}", dice.number(0..1_000_000))))
+            .collect::<Vec<_>>()
+    })
+}
+
+/// All faults, with the families taking turns, so that a short sweep meets each family.
+fn by_turns(dice: &Dice) -> Vec<Fault> {
+    let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut faults = dice.shuffled(FAULTS);
+    faults.sort_by_cached_key(|fault| {
+        *turns.entry(crate::nemesis::family(fault.name)).and_modify(|turn| *turn += 1).or_default()
+    });
+    faults
+}
+
+fn mix(dice: &Dice) -> String {
+    let mut faults = dice.shuffled(families().into_iter().filter(|family| *family != "upgrade"));
+    faults.truncate(dice.number(2..5) as usize);
+    let mut workloads =
+        dice.shuffled(Workload::each().filter(|it| *it != Workload::Ingest || !faults.contains(&"disk")));
+    workloads.truncate(dice.number(1..5) as usize);
+    if faults.contains(&"server") && !workloads.iter().any(|workload| workload.has_server()) {
+        workloads.push(dice.choose(&[Workload::Hook, Workload::Push]));
+    }
+    let workloads: Vec<String> = workloads.into_iter().map(Workload::name).collect();
+    format!("--workload {} --faults {} --time 60", workloads.join(","), faults.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use rookery_check::Verdict;
+
+    use super::*;
+    use crate::commands::known_violations;
+    use crate::options::RunOptions;
+
+    #[test]
+    fn every_case_is_a_valid_run() {
+        for case in quick().chain(mutants()).chain(known(known_violations())).chain(sweep(1).take(500)) {
+            let options =
+                RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();
+            options
+                .plan(options.seed.unwrap(), |_| Ok(()))
+                .unwrap_or_else(|error| panic!("{}: {error}", case.arguments));
+        }
+    }
+
+    #[test]
+    fn known_violations_name_faults_that_exist() {
+        for fault in known_violations().iter().flat_map(|known| &known.during) {
+            assert!(families().contains(&fault.as_str()) || FAULTS.iter().any(|it| it.name == fault), "{fault}");
+        }
+    }
+
+    #[test]
+    fn a_run_without_violations_fails_a_mutant_and_a_known_violation() {
+        let clean = Summary { outcome: Outcome::Ok, reasons: Vec::new(), ..Summary::of(&[], &Verdict::of(&[], &[])) };
+        let outcome = |expectation| Case { arguments: String::new(), expectation }.judge(&clean).0;
+        assert_eq!(outcome(Expectation::Ok), Outcome::Ok);
+        assert_eq!(outcome(Expectation::Broken(Promise::P1)), Outcome::Failed);
+        assert_eq!(outcome(Expectation::Known(vec![(Promise::P5, "lost".into())])), Outcome::Failed);
+    }
+}

@@ -1,0 +1,61 @@
+//! Commands that make many runs.
+
+mod batch;
+mod cases;
+mod tally;
+
+use std::time::Duration;
+
+use anyhow::Result;
+use clap::{Args, value_parser};
+use rookery_check::Outcome;
+
+pub use self::batch::Batch;
+use crate::commands::{Judging, known_violations};
+
+const NIGHTLY_SWEEP: Duration = Duration::from_secs(2 * 3600);
+
+#[derive(Args)]
+pub struct SweepOptions {
+    /// Minutes after which no further run begins
+    #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..=10_080))]
+    minutes: u64,
+    /// Chooses the order of the faults, the shapes and the mixes [default: a random one]
+    #[arg(long)]
+    seed: Option<u64>,
+    #[command(flatten)]
+    judging: Judging,
+    #[command(flatten)]
+    batch: Batch,
+}
+
+fn any_seed() -> u64 {
+    rand::random::<u32>().into()
+}
+
+pub fn sweep(options: &SweepOptions) -> Result<Outcome> {
+    let seed = options.seed.unwrap_or_else(any_seed);
+    println!("sweep with --seed {seed}");
+    let budget = Duration::from_secs(options.minutes * 60);
+    options.batch.run("sweep", cases::sweep(seed), budget, &options.judging)
+}
+
+pub fn mutants(batch: &Batch) -> Result<Outcome> {
+    batch.run("mutants", cases::mutants(), Duration::MAX, &Judging::default())
+}
+
+pub fn known(batch: &Batch) -> Result<Outcome> {
+    batch.run("known", cases::known(known_violations()), Duration::MAX, &Judging::default())
+}
+
+pub fn quick(batch: &Batch) -> Result<Outcome> {
+    let cases = cases::quick().chain(cases::known(known_violations())).chain(cases::mutants());
+    batch.run("quick", cases, Duration::MAX, &Judging::default())
+}
+
+pub fn nightly(batch: &Batch) -> Result<Outcome> {
+    let seed = any_seed();
+    println!("its sweep has --seed {seed}");
+    let cases = cases::known(known_violations()).chain(cases::mutants()).chain(cases::sweep(seed));
+    batch.run("nightly", cases, NIGHTLY_SWEEP, &Judging::default())
+}

@@ -1,0 +1,126 @@
+//! The workloads: clients that give the cluster the chance to break one promise each.
+
+mod admin;
+mod backup;
+mod clients;
+mod connections;
+mod messages;
+mod probes;
+mod retained;
+mod servers;
+mod stage;
+
+use anyhow::Result;
+use clap::ValueEnum;
+use rookery_check::Promise;
+
+pub use self::messages::start_bystanders;
+pub use self::probes::start_probes;
+pub use self::stage::{Env, Phase, Stage};
+
+/// Each has a broker of its own, so any of them can run together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Workload {
+    /// P1: writes and reads settings of brokers at any node
+    Metadata,
+    /// P2: revokes the credentials of clients that are publishing
+    Revoke,
+    /// P3: clients compete for client IDs
+    Takeover,
+    /// P4: subscribers without a session
+    Live,
+    /// P5: a fleet with sessions, whose clients come and go
+    Queue,
+    /// P6: QoS 2 between clients with sessions, which move
+    Qos2,
+    /// P7: bursts at each QoS, from publishers that move
+    Order,
+    /// P8: publishes right after another client's SUBACK
+    Subscribe,
+    /// P9: writes and reads retained messages at any node
+    Retained,
+    /// P10: clients with wills leave, with and without DISCONNECT
+    Will,
+    /// P11: a hook marks messages, and drops some
+    Hook,
+    /// P12: large messages for clients that do not read
+    Flood,
+    /// P13: a publisher at each node that stays there
+    Minority,
+    /// P14: clients come and go, and others get their events
+    Events,
+    /// members of a shared subscription come and go
+    Shared,
+    /// a push subscription
+    Push,
+    /// an ingest that delivers to S3
+    Ingest,
+    /// makes backups, and restores them afterwards
+    Backup,
+    /// all that the faults and the cluster allow
+    All,
+}
+
+impl Workload {
+    /// All but [`Workload::All`].
+    pub fn each() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied().filter(|workload| *workload != Self::All)
+    }
+
+    pub fn name(self) -> String {
+        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    /// The promise that a run with this workload must test. P13 can be tested only while a node has no majority.
+    pub fn promise(self) -> Option<Promise> {
+        Some(match self {
+            Self::Metadata => Promise::P1,
+            Self::Revoke => Promise::P2,
+            Self::Takeover => Promise::P3,
+            Self::Live | Self::Flood => Promise::P4,
+            Self::Queue => Promise::P5,
+            Self::Qos2 => Promise::P6,
+            Self::Order => Promise::P7,
+            Self::Subscribe => Promise::P8,
+            Self::Retained => Promise::P9,
+            Self::Will => Promise::P10,
+            Self::Hook => Promise::P11,
+            Self::Events => Promise::P14,
+            Self::Shared => Promise::Shared,
+            Self::Push => Promise::Push,
+            Self::Ingest => Promise::Ingest,
+            Self::Backup => Promise::Backup,
+            Self::Minority | Self::All => return None,
+        })
+    }
+
+    /// Whether nodes send requests to the suite's servers.
+    pub fn has_server(self) -> bool {
+        matches!(self, Self::Hook | Self::Push | Self::Ingest)
+    }
+
+    /// Creates its broker and credentials, and starts its clients.
+    pub async fn start(self, stage: &mut Stage) -> Result<()> {
+        match self {
+            Self::Metadata => admin::metadata(stage).await,
+            Self::Revoke => admin::revoke(stage).await,
+            Self::Takeover => connections::takeover(stage).await,
+            Self::Live => messages::live(stage).await,
+            Self::Queue => messages::queue(stage).await,
+            Self::Qos2 => messages::qos2(stage).await,
+            Self::Order => messages::order(stage).await,
+            Self::Subscribe => messages::subscribe(stage).await,
+            Self::Retained => retained::retained(stage).await,
+            Self::Will => connections::will(stage).await,
+            Self::Hook => servers::hook(stage).await,
+            Self::Flood => messages::flood(stage).await,
+            Self::Minority => connections::minority(stage).await,
+            Self::Events => connections::events(stage).await,
+            Self::Shared => messages::shared(stage).await,
+            Self::Push => servers::push(stage).await,
+            Self::Ingest => servers::ingest(stage).await,
+            Self::Backup => backup::backup(stage).await,
+            Self::All => Ok(()),
+        }
+    }
+}

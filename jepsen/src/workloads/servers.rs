@@ -1,0 +1,98 @@
+//! Workloads in which nodes call the servers of a tenant: a hook (P11), a push subscription and an ingest.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rookery_check::history::{Event, Reply, Request};
+use rookery_proto::admin::CreatePushSubscriptionRequest;
+use rookery_proto::ingest::{ChangeIngestRequest, Destination, IngestRequest};
+
+use super::clients::{Publishing, clean};
+use super::messages::watched_publishers;
+use super::{Env, Stage};
+use crate::hosts::Host;
+use crate::servers::BUCKET;
+
+const INGEST_TIMEOUT: Duration = Duration::from_secs(12);
+
+fn server_url(stage: &Stage) -> Result<String> {
+    Ok(stage.env.servers.as_ref().context("the nodes know no address of the suite")?.url())
+}
+
+pub async fn hook(stage: &mut Stage) -> Result<()> {
+    let url = server_url(stage)? + "/hook";
+    let broker = stage.broker_with("hook", |it| it.on_publish_url = url).await?;
+    stage.env.history.record(Event::HookSet { filter: "hook/#".to_owned() });
+    // MQTT 3.1.1 cannot tell a publisher that the hook dropped its message.
+    watched_publishers(stage, &broker, false).await
+}
+
+pub async fn push(stage: &mut Stage) -> Result<()> {
+    let (url, broker) = (server_url(stage)? + "/push", stage.broker("push").await?);
+    let (env, filter) = (&stage.env, "push/#".to_owned());
+    let request = CreatePushSubscriptionRequest {
+        namespace: env.namespace.clone(),
+        broker: broker.name.clone(),
+        name: "all".to_owned(),
+        filter: filter.clone(),
+        url,
+        ..Default::default()
+    };
+    let create = async |host: &Host, request_id| {
+        host.admin.push().create(CreatePushSubscriptionRequest { request_id, ..request.clone() }).await
+    };
+    env.administer("create a push subscription", create).await?;
+    env.history.record(Event::PushSet { filter });
+    let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, env.pace(3));
+    stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("push/{number}")));
+    Ok(())
+}
+
+pub async fn ingest(stage: &mut Stage) -> Result<()> {
+    let (endpoint, broker) = (server_url(stage)?, stage.broker("ingest").await?);
+    let env = &stage.env;
+    let create = async |host: &Host, request_id| {
+        let (namespace, broker, name) = (env.namespace.clone(), broker.name.clone(), "records".to_owned());
+        let request = ChangeIngestRequest {
+            ingest: Some(IngestRequest { namespace, broker, name, request_id, ..Default::default() }),
+            destination: Some(Destination {
+                url: format!("s3://{BUCKET}/records"),
+                endpoint: endpoint.clone(),
+                access_key_id: "any".to_owned(),
+                secret_access_key: "any".to_owned(),
+                ..Default::default()
+            }),
+            seal_age_ms: Some(1000),
+            // Without a copy, an ingest loses its records with a node. With one, it needs a second node.
+            replicated: Some(env.hosts.nodes().len() > 1),
+            outputs: vec!["segments".to_owned()],
+            ..Default::default()
+        };
+        host.admin.ingests().create(request).await
+    };
+    let key = env.administer("create an ingest", create).await?.first_key.context("the ingest has no key")?.api_key;
+    for _ in 0..4 {
+        let key = key.clone();
+        stage.act(async move |env| {
+            while env.is_loading() {
+                send_record(env, &env.any_host(), &key).await;
+                tokio::time::sleep(env.pace(4)).await;
+            }
+        });
+    }
+    Ok(())
+}
+
+async fn send_record(env: &Env, host: &Host, key: &str) {
+    let Some(url) = host.rest.as_ref().and_then(|rest| rest.join("/ingest").ok()) else { return };
+    let message = env.history.number();
+    let post = host.http.post(url).header("x-api-key", key).body(message.to_string()).timeout(INGEST_TIMEOUT);
+    let answer = async {
+        match post.send().await {
+            Ok(answer) if answer.status() == reqwest::StatusCode::ACCEPTED => Reply::Done,
+            Ok(answer) => Reply::Unknown(answer.status().to_string()),
+            Err(error) => Reply::Unknown(error.without_url().to_string()),
+        }
+    };
+    env.call(host, Request::Ingest { message }, answer).await;
+}
