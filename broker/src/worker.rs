@@ -18,10 +18,13 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::handle::{Holder, SendError};
 use rookery_cluster::ids::{Incarnation, NodeId, WorkerId};
 use tokio::runtime::LocalOptions;
+use tokio::sync::oneshot;
+use tokio::task::LocalSet;
 
 use self::loops::{flusher, ticker, wind_down};
 use self::mail::sweep;
@@ -58,7 +61,14 @@ pub const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 pub struct Worker {
     mailbox: Arc<Mailbox>,
     stats: Arc<Mutex<(Stats, usize)>>,
-    thread: Option<JoinHandle<()>>,
+    runs: Runs,
+}
+
+/// Where a worker runs.
+enum Runs {
+    Thread(JoinHandle<()>),
+    /// In a future, which drops the sender when it ends.
+    Future(oneshot::Receiver<()>),
 }
 
 /// A recent copy of a worker's counters and its number of connections. Cheap to clone.
@@ -96,8 +106,21 @@ impl Worker {
         })?;
         match made.recv() {
             Ok(error) => Err(error),
-            Err(mpsc::RecvError) => Ok(Self { mailbox, stats, thread: Some(thread) }),
+            Err(mpsc::RecvError) => Ok(Self { mailbox, stats, runs: Runs::Thread(thread) }),
         }
+    }
+
+    /// Starts no thread: the worker and its connections run while the returned future is polled. For the simulator.
+    pub fn without_thread(config: WorkerConfig) -> (Self, impl Future<Output = ()>) {
+        let mailbox = config.mailboxes[usize::from(config.id.0)].clone();
+        let stats = Arc::new(Mutex::new((Stats::default(), 0)));
+        let (published, (running, ended)) = (stats.clone(), oneshot::channel());
+        let work = async move {
+            let made = config.clock.now();
+            LocalSet::new().run_until(run(config, published, made)).await;
+            drop(running);
+        };
+        (Self { mailbox, stats, runs: Runs::Future(ended) }, work)
     }
 
     /// Its mailbox.
@@ -110,9 +133,17 @@ impl Worker {
         WorkerStats(self.stats.clone())
     }
 
-    /// Waits for the thread after [`Mail::Stop`].
-    pub fn join(mut self) {
-        if let Some(thread) = self.thread.take()
+    /// Waits until the worker has ended after [`Mail::Stop`].
+    pub async fn ended(self) {
+        match self.runs {
+            Runs::Thread(_) => drop(spawn_blocking(move || self.join()).await),
+            Runs::Future(ended) => drop(ended.await),
+        }
+    }
+
+    /// Blocks until the worker's thread has ended after [`Mail::Stop`].
+    pub fn join(self) {
+        if let Runs::Thread(thread) = self.runs
             && thread.join().is_err()
         {
             tracing::error!("a worker panicked");

@@ -1,6 +1,7 @@
-//! Long computations on the control plane, whose runtime may have a single thread.
+//! Long computations and waits for files on the control plane, whose runtime may have a single thread.
 
 use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::JoinHandle;
 
 /// Runs a long computation while another thread takes over the other tasks.
 pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
@@ -8,5 +9,15 @@ pub fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         // Outside the multi-threaded runtime, as in a test.
         _ => work(),
+    }
+}
+
+/// Runs `work` on a thread for blocking calls. A runtime with only the current thread runs it as a task, so that the
+/// simulator has no second thread.
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    let runtime = Handle::current();
+    match runtime.runtime_flavor() {
+        RuntimeFlavor::CurrentThread => runtime.spawn(async move { work() }),
+        _ => runtime.spawn_blocking(work),
     }
 }

@@ -41,6 +41,11 @@ impl Threads {
         Ok(threads)
     }
 
+    /// Starts no threads: the tasks run on the caller's runtime, and end only with it. For the simulator.
+    pub fn of_caller() -> Self {
+        Self(Handle::current().into())
+    }
+
     /// The handle with which to spawn tasks. Starts the threads.
     pub fn handle(&self) -> Handle {
         Handle::clone(&self.0)

@@ -63,7 +63,7 @@ macro_rules! grpc {
 pub(crate) use grpc;
 
 /// All services, and reflection for them.
-pub(super) fn routes(service: &Service) -> Routes {
+pub fn routes(service: &Service) -> Routes {
     let mut routes = Routes::default();
     let mut reflection =
         tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(rookery_proto::DESCRIPTORS);

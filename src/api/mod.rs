@@ -41,7 +41,7 @@ pub(crate) use caller::{broker_by_id, broker_gone};
 pub use catalog::Catalog;
 pub use connections::Crowding;
 pub use error::{ApiError, ApiErrorKind, ApiResult};
-pub use grpc::RETRY;
+pub use grpc::{RETRY, routes as grpc_routes};
 pub use health::shards_named;
 pub use page::{Listed, Page};
 pub use ports::{BackupAsked, BackupPart, ClusterView, Everywhere, IngestPort, Readiness};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use rookery_cluster::clock::{SharedClock, SystemClock, wait_for_slot};
 use rookery_cluster::mutants::Mutant;
+use rookery_cluster::net::TokioNet;
 use rookery_cluster::rng::{SharedRng, SystemRng};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -140,7 +141,7 @@ pub(crate) fn recover(
 pub(crate) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<bootstrap::Joined, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
-    let joined = control_plane()?.block_on(bootstrap::join(&config, Arc::new(SystemClock), at, token));
+    let joined = control_plane()?.block_on(bootstrap::join(&config, &TokioNet, Arc::new(SystemClock), at, token));
     joined.map_err(failure)
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::clock::SystemClock;
+use rookery_cluster::net::TokioNet;
 use rookery_cluster::rng::SystemRng;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
@@ -104,7 +105,7 @@ impl Nodes {
         let first = self.layout.config(1)?;
         // The join token from the creation of the cluster may have expired.
         let token = demo::join_token(&first.api.grpc.to_string(), &self.token()?).await.map_err(DevError::Demo)?;
-        bootstrap::join(&config, clock, &first.cluster.listen.to_string(), &token).await.map_err(failed)?;
+        bootstrap::join(&config, &TokioNet, clock, &first.cluster.listen.to_string(), &token).await.map_err(failed)?;
         Ok(())
     }
 

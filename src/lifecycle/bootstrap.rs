@@ -18,7 +18,7 @@ use rookery_cluster::ids::{AccountId, GroupId, NodeId, RequestId};
 use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, reach};
 use rookery_cluster::limits::PROPOSE_TIMEOUT;
 use rookery_cluster::metadata::{CommandBody, DEFAULT_MAX_NAMESPACES, Level, Metadata, Outcome, Scope};
-use rookery_cluster::net::TokioNet;
+use rookery_cluster::net::Net;
 use rookery_cluster::pki::{ClusterCa, request_key_hash};
 use rookery_cluster::rng::Rng;
 use rookery_raft::{Groups, InitError};
@@ -142,7 +142,13 @@ pub struct Joined {
 ///
 /// # Errors
 /// The folder already belongs to a node, or nothing was written except a key for the next try.
-pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) -> Result<Joined, NodeError> {
+pub async fn join(
+    config: &Config,
+    net: &dyn Net,
+    clock: SharedClock,
+    at: &str,
+    token: &str,
+) -> Result<Joined, NodeError> {
     let data = &config.node.data_dir;
     no_member(data)?;
     recover::must_be_over(data)?;
@@ -158,10 +164,10 @@ pub async fn join(config: &Config, clock: SharedClock, at: &str, token: &str) ->
     };
     make_private(data).and_then(|()| NodeFiles::rehearse(data)).map_err(NodeError::Files)?;
     let own = NodeFiles::joining_key(data)?;
-    let files = join::join(&TokioNet, clock.clone(), at, &token, joining, own).await?;
+    let files = join::join(net, clock.clone(), at, &token, joining, own).await?;
     files.store(data).map_err(NodeError::Files)?;
     let (tls, listen) = (files.tls(clock)?, config.cluster.listen);
-    let broken_links = reach::try_links(&TokioNet, &tls, (listen, &advertised), &files.peers).await;
+    let broken_links = reach::try_links(net, &tls, (listen, &advertised), &files.peers).await;
     let untried = |error| vec![NodeError::Port { what: "cluster.listen", at: listen, error }.to_string()];
     Ok(Joined { node: files.node, broken_links: broken_links.unwrap_or_else(untried) })
 }

@@ -11,7 +11,7 @@ use rookery_cluster::join::{self, NodeFiles, Standing};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::limits;
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::net::TokioNet;
+use rookery_cluster::net::SharedNet;
 use rookery_cluster::pki::CaHash;
 
 use super::NodeError;
@@ -30,6 +30,7 @@ pub struct Removal {
     /// The address of this process's peer port, as it registers it.
     pub address: String,
     pub ca: CaHash,
+    pub net: SharedNet,
     pub clock: SharedClock,
     pub lease: Lease,
     pub metadata: Metadata,
@@ -67,7 +68,7 @@ impl Removal {
                 if self.lease.may_serve() {
                     break;
                 }
-                let asked = join::standing(&TokioNet, self.clock.clone(), &at, self.ca, self.files.node_name());
+                let asked = join::standing(&*self.net, self.clock.clone(), &at, self.ca, self.files.node_name());
                 match asked.await {
                     Ok(Standing::Removed) => return self.removed(),
                     Ok(Standing::Member { incarnation, live: true, address }) if address != self.address => {

@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::metadata::{CommandBody, Level, Metadata, Outcome, SealingKeyId, State, TrustCommand};
@@ -38,7 +39,7 @@ pub fn sealer(config: &Config, files: &NodeFiles) -> Result<Sealer, NodeError> {
 /// As for [`sealer`].
 pub async fn find_sealer(config: &Config, files: &Arc<NodeFiles>) -> Result<Sealer, NodeError> {
     let (config, files) = (config.clone(), files.clone());
-    let found = tokio::task::spawn_blocking(move || sealer(&config, &files)).await;
+    let found = spawn_blocking(move || sealer(&config, &files)).await;
     found.unwrap_or_else(|ended| Err(NodeError::SealingKey(ended.to_string())))
 }
 

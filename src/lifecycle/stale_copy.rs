@@ -20,7 +20,7 @@ use rookery_cluster::consensus::Consensus;
 use rookery_cluster::ids::{GroupId, IncarnationNumber};
 use rookery_cluster::join::{self, NodeFiles, Standing};
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::net::TokioNet;
+use rookery_cluster::net::SharedNet;
 use rookery_cluster::pki::CaHash;
 use rookery_cluster::retained::store::Store;
 use rookery_raft::Groups;
@@ -45,6 +45,7 @@ const SAY_EVERY: u32 = 20;
 pub struct Folder {
     files: Arc<NodeFiles>,
     data: PathBuf,
+    net: SharedNet,
     ca: CaHash,
     clock: SharedClock,
     groups: Groups,
@@ -56,14 +57,14 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder `data`, to which `files` belong.
+    /// Opens the folder `data`, to which `files` belong. It asks the other nodes over `net`, and knows them by `ca`.
     ///
     /// # Errors
     /// `lives.json` cannot be read.
     pub fn open(
         data: &Path,
         files: &Arc<NodeFiles>,
-        ca: CaHash,
+        (net, ca): (SharedNet, CaHash),
         clock: &SharedClock,
         groups: &Groups,
         metadata: &Metadata,
@@ -73,6 +74,7 @@ impl Folder {
         Ok(Self {
             files: files.clone(),
             data: data.to_path_buf(),
+            net,
             ca,
             clock: clock.clone(),
             groups: groups.clone(),
@@ -150,7 +152,7 @@ impl Folder {
     /// The newest incarnation of this node that the node at this address knows.
     async fn ask(&self, at: &str) -> IncarnationNumber {
         loop {
-            match join::standing(&TokioNet, self.clock.clone(), at, self.ca, self.files.node_name()).await {
+            match join::standing(&*self.net, self.clock.clone(), at, self.ca, self.files.node_name()).await {
                 Ok(Standing::Member { incarnation, .. }) => return incarnation,
                 Ok(Standing::Removed | Standing::Unknown) => return IncarnationNumber(0),
                 Err(_) => sleep(ASK_AGAIN).await,

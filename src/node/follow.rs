@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::Mail;
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, IncarnationNumber, NodeId};
 use rookery_cluster::join::NodeFiles;
@@ -68,7 +69,7 @@ pub async fn whereabouts(
         let now: BTreeMap<NodeId, String> = others.map(|node| (node.id, node.card.addresses.peer.clone())).collect();
         if now != written {
             let (files, data, peers) = (files.clone(), data.clone(), now.clone());
-            match tokio::task::spawn_blocking(move || files.store_peers(&data, &peers)).await {
+            match spawn_blocking(move || files.store_peers(&data, &peers)).await {
                 Ok(Ok(())) => written = now,
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "the addresses of the other nodes could not be saved; after a restart this node tries older ones")

@@ -11,7 +11,7 @@ use rookery_cluster::handle::SharedWorkerPort;
 use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::leases::driver::LeaseStatus;
 use rookery_cluster::metadata::{Lease, State};
-use rookery_cluster::net::{SharedNet, SharedPeers, TokioNet};
+use rookery_cluster::net::SharedPeers;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
@@ -104,7 +104,7 @@ impl Node {
         let accountant = Arc::new(Accountant::new(self.config.limits.buffers));
         mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
         let workers = (0..mailboxes.len() as u16).map(|id| {
-            Worker::start(WorkerConfig {
+            self.host.worker(WorkerConfig {
                 id: WorkerId(id),
                 incarnation,
                 services: self.services.clone(),
@@ -133,7 +133,7 @@ impl Node {
             self.stores.retained.clone(),
         ));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
-        homes::take_up(&self.services, &self.config.node.data_dir).await;
+        homes::take_up(&self.services, &self.stores.disk, &self.config.node.data_dir).await;
         tasks.spawn(homes::look_after(self.services.clone()));
         let local = || self.services.local(&self.rng);
         let visits = self.services.features.start(&mut tasks, incarnation, local).await.map_err(NodeError::Feature)?;
@@ -177,8 +177,7 @@ impl Node {
             key: DatagramKey::new(&self.files.secrets.cluster_key),
             distances: self.peers.distances(),
         };
-        let net: SharedNet = Arc::new(TokioNet);
-        let (members, running) = swim::start(swim, net, self.clock.clone(), self.rng.clone()).await?;
+        let (members, running) = swim::start(swim, self.host.net(), self.clock.clone(), self.rng.clone()).await?;
         tasks.spawn(datagrams::announce(members.clone(), names));
         tasks.spawn(self.admin.links.clone().watch_datagrams(members.clone()));
         Ok((members, running))

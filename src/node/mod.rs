@@ -16,6 +16,7 @@ mod admin;
 mod clients;
 mod follow;
 mod homes;
+mod host;
 mod incarnation;
 mod local;
 mod monitoring;
@@ -42,6 +43,8 @@ use rookery_raft::Groups;
 use tokio::task::JoinSet;
 
 use self::admin::{Admin, ApiPorts};
+use self::host::ThisMachine;
+pub use self::host::{Administration, Host};
 use self::incarnation::Running;
 use self::monitoring::NodeHealth;
 use self::peer_port::Serving;
@@ -51,7 +54,7 @@ use crate::lifecycle::NodeError;
 use crate::lifecycle::authority::Authority;
 use crate::lifecycle::removal::Removal;
 use crate::peers::card;
-use crate::replicas::stores::Stores;
+pub use crate::replicas::stores::Stores;
 
 /// Why a run ended.
 enum End {
@@ -66,13 +69,20 @@ enum End {
 /// # Errors
 /// Why the node cannot serve.
 pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+    serve_on(Arc::new(ThisMachine), fit_cgroup(config), stop).await
+}
+
+/// As [`serve`], on any host.
+///
+/// # Errors
+/// Why the node cannot serve.
+pub async fn serve_on(host: Arc<dyn Host>, config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
     rookery_cluster::pki::install_crypto();
-    let config = fit_cgroup(config);
     tokio::pin!(stop);
     loop {
         let mut node = tokio::select! {
             () = &mut stop => return Ok(()),
-            node = Box::pin(start::when_disk_has_space(&config)) => node?,
+            node = Box::pin(start::when_disk_has_space(&host, &config)) => node?,
         };
         let removed = node.removal();
         let end = tokio::select! {
@@ -91,6 +101,7 @@ pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(),
 
 /// The parts that run before the node has an incarnation.
 struct Node {
+    host: Arc<dyn Host>,
     config: Config,
     files: Arc<NodeFiles>,
     ca: CaHash,
@@ -123,6 +134,7 @@ impl Node {
             data: self.config.node.data_dir.clone(),
             address: card::advertised(&self.config),
             ca: self.ca,
+            net: self.host.net(),
             clock: self.clock.clone(),
             lease: self.lease.clone(),
             metadata: self.metadata.clone(),

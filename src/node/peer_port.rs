@@ -12,7 +12,7 @@ use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::net::{Gate, Net, PeerGate, PeerServer, Relay, TlsPeerChannels, TokioNet, serve_peers};
+use rookery_cluster::net::{Gate, PeerGate, PeerServer, Relay, SharedNet, TlsPeerChannels, serve_peers};
 use rookery_cluster::pki::NodeTls;
 use rookery_raft::Groups;
 use tokio::sync::oneshot;
@@ -27,6 +27,7 @@ use crate::peers::links::Links;
 /// The parts that answer calls to the peer port.
 pub struct PeerPort {
     pub config: ClusterConfig,
+    pub net: SharedNet,
     pub tls: Arc<NodeTls>,
     pub groups: Groups,
     pub metadata: Metadata,
@@ -57,11 +58,11 @@ impl PeerPort {
     /// # Errors
     /// The port cannot be opened.
     pub async fn open(self) -> io::Result<Serving> {
-        let listener = TokioNet.listen(self.config.listen).await?;
+        let listener = self.net.listen(self.config.listen).await?;
         let gate: PeerGate = Arc::new(Members(self.metadata));
         let exchange = Arc::new(AddressExchange {
             own_address: self.config.advertised(self.config.listen),
-            net: Arc::new(TokioNet),
+            net: self.net.clone(),
             tls: self.tls.clone(),
             peers: self.channels.clone(),
             gate: gate.clone(),
@@ -71,7 +72,7 @@ impl PeerPort {
             (self.links.clone(), self.lease.clone(), self.meta.clone(), exchange.clone());
         let introducing = async move { links.introduce(introduced, lease, &meta, more).await };
         let report = Box::new(move || self.links.report());
-        let reach = ReachService { name: self.name, net: Arc::new(TokioNet), tls: self.tls.clone(), report };
+        let reach = ReachService { name: self.name, net: self.net.clone(), tls: self.tls.clone(), report };
         let sessions = Arc::new(self.sessions);
         let (applied, kept, subscribers) = (self.services.clone(), self.services.clone(), self.services.clone());
         let control = ControlService::new(self.lease, sessions, self.meta, applied, kept, subscribers);

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use rookery_broker::Mailbox;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::claims::{Claims, LocalShards};
-use rookery_cluster::clock::{SharedClock, SystemClock};
+use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::{GrpcControl, Handover, NodeMetadata, SharedControl, SharedMeta};
 use rookery_cluster::forward::ForwardService;
@@ -16,12 +16,11 @@ use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::join::{NodeFiles, keep_renewed};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::{self, Metadata};
-use rookery_cluster::net::{SharedPeers, TlsPeerChannels, TokioNet};
+use rookery_cluster::net::{SharedPeers, TlsPeerChannels};
 use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement::driver::Placement;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::rng::{SharedRng, SystemRng};
-use rookery_cluster::threads::Threads;
 use rookery_raft::{GroupConfig, Groups, Settings};
 use tokio::task::JoinSet;
 
@@ -29,7 +28,7 @@ use super::admin::{Admin, ApiPorts};
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::{NodeServices, Parts};
-use super::{Node, follow};
+use super::{Administration, Host, Node, follow};
 use crate::admission::Admission;
 use crate::api::{BrokerEndpoint, Service, Tools};
 use crate::config::Config;
@@ -45,7 +44,6 @@ use crate::peers::links::Links;
 use crate::peers::{card, latency_warning};
 use crate::replicas::disk_space;
 use crate::replicas::shards::Shards;
-use crate::replicas::stores::Stores;
 
 /// Threads for TLS handshakes and checks of tokens.
 const HANDSHAKE_THREADS: usize = 2;
@@ -53,10 +51,10 @@ const HANDSHAKE_THREADS: usize = 2;
 const FULL_PAUSE: Duration = Duration::from_secs(2);
 
 /// Starts the node as soon as its disk has enough free space.
-pub(super) async fn when_disk_has_space(config: &Config) -> Result<Node, NodeError> {
+pub(super) async fn when_disk_has_space(host: &Arc<dyn Host>, config: &Config) -> Result<Node, NodeError> {
     loop {
         disk_space::wait(&config.node.data_dir).await;
-        match Node::start(config).await {
+        match Node::start(host, config).await {
             // The free space was used up between the check and the start.
             Err(NodeError::Log(error)) if error.is_full_disk() => {
                 tracing::error!(%error, "the disk is full; no data is lost, and this node tries again");
@@ -68,23 +66,24 @@ pub(super) async fn when_disk_has_space(config: &Config) -> Result<Node, NodeErr
 }
 
 impl Node {
-    async fn start(config: &Config) -> Result<Self, NodeError> {
+    async fn start(host: &Arc<dyn Host>, config: &Config) -> Result<Self, NodeError> {
         let data = &config.node.data_dir;
         let files = NodeFiles::load(data).map_err(NodeError::Files)?;
         let files = Arc::new(files.ok_or_else(|| recover::no_member(data))?);
-        let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
+        let (clock, rng): (SharedClock, SharedRng) = (host.clock(), Arc::new(SystemRng));
         let tls = files.tls(clock.clone())?;
-        let data_threads = Threads::start("data", 1).map_err(NodeError::Threads)?;
-        let handshake_threads = Threads::start("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
-        let peers = TlsPeerChannels::new(Arc::new(TokioNet), tls.clone(), clock.clone(), data_threads.handle());
+        let data_threads = host.threads("data", 1).map_err(NodeError::Threads)?;
+        let handshake_threads = host.threads("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
+        let peers = TlsPeerChannels::new(host.net(), tls.clone(), clock.clone(), data_threads.handle());
         for (node, address) in files.peers.iter().filter(|(node, _)| **node != files.node) {
             peers.set_address(*node, address.clone());
         }
-        let stores = Arc::new(Stores::open(data, config.limits.retained, clock.clone(), rng.clone())?);
+        let stores = host.stores(config)?;
         let shared_peers: SharedPeers = peers.clone();
         let groups = Groups::start(Settings {
             node: files.node,
             peers: shared_peers.clone(),
+            disk: stores.disk.clone(),
             snapshots: stores.snapshots.clone(),
             clock: clock.clone(),
             rng: rng.clone(),
@@ -92,11 +91,12 @@ impl Node {
         let (machine, views) = metadata::machine();
         groups.withhold_votes();
         groups.set_route(GroupId::METADATA, files.peers.keys().copied().collect());
-        groups.add_group(GroupConfig::metadata(stores.metadata.clone(), Box::new(machine))).await?;
+        groups.add_group(host.replica(GroupConfig::metadata(stores.metadata.clone(), Box::new(machine)))).await?;
         let consensus: SharedConsensus = Arc::new(groups.clone());
         let metadata = Metadata::new(consensus.clone(), views, clock.clone(), rng.clone());
-        let control: SharedControl = Arc::new(GrpcControl::new(shared_peers));
-        let folder = Folder::open(data, &files, tls.ca_hash(), &clock, &groups, &metadata, &stores.retained);
+        let control: SharedControl = host.control(Arc::new(GrpcControl::new(shared_peers)));
+        let folder =
+            Folder::open(data, &files, (host.net(), tls.ca_hash()), &clock, &groups, &metadata, &stores.retained);
         let folder = Arc::new(folder.map_err(NodeError::Files)?);
         let begin = folder.clone();
         let begin = Arc::new(move |last, next| begin.begin(last, next));
@@ -106,7 +106,9 @@ impl Node {
         let mut tasks = JoinSet::new();
         tasks.spawn(folder.clone().check());
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
-        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores);
+        let of_host = host.clone();
+        let adapt = Box::new(move |config| of_host.replica(config));
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores, adapt);
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
         let links = links(files.node, &clock, &metadata, &peers, shards);
@@ -169,6 +171,7 @@ impl Node {
         let forwarding = ForwardService::default();
         let port = PeerPort {
             config: config.cluster.clone(),
+            net: host.net(),
             tls: tls.clone(),
             groups: groups.clone(),
             metadata: metadata.clone(),
@@ -231,7 +234,12 @@ impl Node {
         };
         let ca = tls.ca_hash();
         let service = Service::new(metadata.clone(), tools, crate::features::catalog());
-        let api = ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?;
+        let api = match host.administers(administration(&service, &health)) {
+            true => None,
+            false => {
+                Some(ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?)
+            }
+        };
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
         keep_keys(&mut tasks, &authority, &consensus);
@@ -239,6 +247,7 @@ impl Node {
         tasks.spawn(expired_passwords::sweep(metadata.clone(), consensus.clone(), clock.clone()));
         let placement = Placement::start(files.node, clock.clone(), consensus, metadata.clone());
         Ok(Self {
+            host: host.clone(),
             config: config.clone(),
             files,
             ca,
@@ -255,7 +264,7 @@ impl Node {
             forwarding,
             admin,
             health,
-            api: Some(api),
+            api,
             port: Some(port),
             data_threads,
             handshake_threads,
@@ -263,6 +272,17 @@ impl Node {
             tasks,
             serving: None,
         })
+    }
+}
+
+fn administration(service: &Service, health: &Arc<NodeHealth>) -> Administration {
+    let admin = health.admin.clone();
+    Administration {
+        service: service.clone(),
+        health: health.clone(),
+        groups: admin.groups.clone(),
+        metadata: admin.metadata.clone(),
+        accepts_clients: Arc::new(move || *admin.serving.read()),
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_broker::{Mail, Stop, Worker};
+use rookery_broker::{Mail, Stop};
 use rookery_cluster::placement;
 use tokio::time::timeout;
 
@@ -52,8 +52,9 @@ impl Node {
         for worker in &running.workers {
             worker.mailbox().post(Mail::Stop(Stop { reason, save: session_saver.save() }));
         }
-        let joined = tokio::task::spawn_blocking(move || running.workers.into_iter().for_each(Worker::join));
-        let _ = joined.await;
+        for worker in running.workers {
+            worker.ended().await;
+        }
         // The other nodes wait for the workers until the lease has ended, so that does not wait for the disk.
         let end_lease = async {
             if !matches!(end, Ok(End::IncarnationOver)) {
@@ -75,7 +76,7 @@ impl Node {
     fn session_saver(&self, end: &Result<End, NodeError>) -> SessionSaver {
         match end {
             Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => SessionSaver::nowhere(),
-            _ => SessionSaver::begin(&self.services, &self.config.node.data_dir),
+            _ => SessionSaver::begin(&self.services, &self.stores.disk, &self.config.node.data_dir),
         }
     }
 

@@ -27,6 +27,9 @@ const UNSERVED_AFTER: Duration = Duration::from_secs(5);
 /// How long a node that starts waits for the leaders of all shards. Then it is ready for the clients of the others.
 const FIRST_SEARCH: Duration = Duration::from_secs(10);
 
+/// Changes the settings of a replica before it starts.
+pub type Adapt = Box<dyn Fn(GroupConfig) -> GroupConfig + Send + Sync>;
+
 /// The session shards, as this node holds and reaches them.
 pub struct Shards {
     own: NodeId,
@@ -35,6 +38,7 @@ pub struct Shards {
     groups: Groups,
     local: LocalShards,
     stores: Arc<Stores>,
+    adapt: Adapt,
     started: Moment,
     /// When each shard's leader was last heard.
     heard: Mutex<BTreeMap<GroupId, Moment>>,
@@ -49,6 +53,7 @@ impl Shards {
         groups: &Groups,
         local: &LocalShards,
         stores: &Arc<Stores>,
+        adapt: Adapt,
     ) -> Arc<Self> {
         Arc::new(Self {
             own,
@@ -57,6 +62,7 @@ impl Shards {
             groups: groups.clone(),
             local: local.clone(),
             stores: stores.clone(),
+            adapt,
             started: clock.now(),
             heard: Mutex::default(),
             disk: Mutex::default(),
@@ -153,7 +159,7 @@ impl Shards {
     async fn start(&self, group: GroupId) {
         let config =
             GroupConfig::shard(group, self.stores.shards.group(group), Box::new(self.local.new_replica(group)));
-        if let Err(error) = self.groups.add_group(config).await {
+        if let Err(error) = self.groups.add_group((self.adapt)(config)).await {
             tracing::error!(%group, %error, "a replica of a session shard cannot start on this node; the shard goes on with its other replicas");
         }
     }

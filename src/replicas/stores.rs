@@ -19,6 +19,8 @@ pub struct Stores {
     pub shards: SegmentLog,
     /// Retained messages.
     pub retained: Store,
+    /// The disk of all these, of the snapshots, and of the saved sessions.
+    pub disk: SharedDisk,
     /// The folder of the snapshots.
     pub snapshots: PathBuf,
 }
@@ -43,8 +45,8 @@ impl Stores {
             SegmentLogConfig { fatal, ..SegmentLogConfig::default() },
         )?;
         let config = StoreConfig { memory: retained_bytes, ..StoreConfig::new(clock, rng) };
-        let retained = Store::open(&data.join("retained"), disk, config)?;
-        Ok(Self { metadata: Arc::new(metadata), shards, retained, snapshots: data.join("snapshots") })
+        let retained = Store::open(&data.join("retained"), disk.clone(), config)?;
+        Ok(Self { metadata: Arc::new(metadata), shards, retained, disk, snapshots: data.join("snapshots") })
     }
 
     /// Writes everything that waits to disk, and closes the files.

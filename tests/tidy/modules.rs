@@ -214,7 +214,7 @@ pub const MODULES: &[Module] = &[
     driver(
         CONTROL,
         &["futures_util", "parking_lot", "postcard", "tokio", "tonic"],
-        &[BACKOFF, CLOCK, CONSENSUS, HANDLE, IDS, LEASES, LEVEL, LIMITS, METADATA, NET, PROTO, SESSIONS],
+        &[BACKOFF, BLOCKING, CLOCK, CONSENSUS, HANDLE, IDS, LEASES, LEVEL, LIMITS, METADATA, NET, PROTO, SESSIONS],
     ),
     driver(
         LEASES,
@@ -245,7 +245,7 @@ pub const MODULES: &[Module] = &[
             "tonic",
             "tower",
         ],
-        &[DISK, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
+        &[BLOCKING, DISK, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
     ),
     // The only crate that uses openraft.
     pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS]),
@@ -324,7 +324,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, HANDLE, IDS, LIMITS, QUOTA, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
+        &[BLOCKING, CLOCK, HANDLE, IDS, LIMITS, QUOTA, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
     ),
     driver(
         "src/listeners",
@@ -672,6 +672,7 @@ pub const MODULES: &[Module] = &[
         "src/features/ingest",
         &["futures_util", "tokio", "tonic"],
         &[
+            BLOCKING,
             CONSENSUS,
             DISK,
             IDS,
@@ -772,6 +773,7 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "rustix", "serde_json", "tokio"],
         &[
             BACKUP,
+            BLOCKING,
             CLOCK,
             CONSENSUS,
             CONTROL,
@@ -830,6 +832,7 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "tokio", "tonic"],
         &[
             ACTIONS,
+            BLOCKING,
             CLOCK,
             CODEC,
             CONSENSUS,
@@ -840,6 +843,7 @@ pub const MODULES: &[Module] = &[
             IDS,
             LEASES,
             LIMITS,
+            LOG,
             METADATA,
             NAMES,
             NET,
@@ -885,6 +889,7 @@ pub const MODULES: &[Module] = &[
         &[
             CLOCK,
             DISK,
+            NET,
             PKI,
             PROTO,
             RNG,
@@ -908,6 +913,7 @@ pub const MODULES: &[Module] = &[
             IDS,
             INGEST,
             JWT,
+            NET,
             PKI,
             PROTO,
             RNG,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::Replicated;
+use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits;
 use rookery_cluster::log::GroupLog;
@@ -42,6 +43,8 @@ pub struct Settings {
     pub node: NodeId,
     /// Connections to the others.
     pub peers: SharedPeers,
+    /// The disk of the snapshots.
+    pub disk: SharedDisk,
     /// Where snapshots are kept, one file per group. Created if missing.
     pub snapshots: PathBuf,
     /// Says when a leader has been silent for too long.
@@ -66,6 +69,8 @@ pub struct GroupConfig {
     pub election_max: Duration,
     /// Bytes of log after which a snapshot is made and the log purged.
     pub snapshot_bytes: u64,
+    /// Entries that stay in the log behind a snapshot.
+    pub kept_entries: u64,
 }
 
 impl GroupConfig {
@@ -79,6 +84,7 @@ impl GroupConfig {
             election_min: limits::META_ELECTION_MIN,
             election_max: limits::META_ELECTION_MAX,
             snapshot_bytes: META_SNAPSHOT_BYTES,
+            kept_entries: KEPT_ENTRIES,
         }
     }
 
@@ -92,6 +98,7 @@ impl GroupConfig {
             election_min: limits::SHARD_ELECTION_MIN,
             election_max: limits::SHARD_ELECTION_MAX,
             snapshot_bytes: SHARD_SNAPSHOT_BYTES,
+            kept_entries: KEPT_ENTRIES,
         }
     }
 
@@ -114,7 +121,7 @@ impl GroupConfig {
             max_payload_entries: 1024,
             // By bytes, see `Machine`: a batch of commands is one entry.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: KEPT_ENTRIES,
+            max_in_snapshot_log_to_keep: self.kept_entries,
             api_channel_size: Some(CORE_QUEUE),
             removed_leader_step_down: StepDownPolicy::After(ms(REMOVED_LEADER_LEADS)),
             enable_pre_vote: Some(true),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError};
+use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TIMEOUT, PROPOSE_TOGETHER_BYTES};
 use rookery_cluster::net::Purpose;
@@ -42,6 +43,7 @@ pub(crate) struct Inner {
     me: NodeId,
     runtime: Handle,
     peers: Peers,
+    disk: SharedDisk,
     snapshots: PathBuf,
     node_heartbeats: Arc<NodeHeartbeats>,
     groups: RwLock<BTreeMap<GroupId, Arc<Group>>>,
@@ -126,6 +128,7 @@ impl Groups {
             me: settings.node,
             peers: Peers::new(runtime.clone(), settings.peers),
             runtime: runtime.clone(),
+            disk: settings.disk,
             snapshots: settings.snapshots,
             node_heartbeats: node_heartbeats.clone(),
             groups: RwLock::default(),
@@ -156,8 +159,9 @@ impl Groups {
             return Err(StartError::Running(id));
         }
         let times = config.times();
-        let (dir, peers, node_heartbeats) = (&inner.snapshots, inner.peers.clone(), inner.node_heartbeats.clone());
-        let replica = Replica::start(inner.me, config, dir, peers, node_heartbeats, &inner.runtime).await?;
+        let snapshots = (&inner.disk, inner.snapshots.as_path());
+        let (peers, node_heartbeats) = (inner.peers.clone(), inner.node_heartbeats.clone());
+        let replica = Replica::start(inner.me, config, snapshots, peers, node_heartbeats, &inner.runtime).await?;
         inner.node_heartbeats.add(id, times);
         inner.put(id, Some(replica), known.map_or_else(Arc::default, |group| group.route.clone()));
         inner.node_heartbeats.hurry();

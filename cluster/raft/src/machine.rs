@@ -10,7 +10,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use rookery_cluster::blocking::run_blocking;
+use rookery_cluster::blocking::{run_blocking, spawn_blocking};
 use rookery_cluster::consensus::{Replicated, UnknownCommand};
 use rookery_cluster::ids::{GroupId, LogIndex};
 use tokio::sync::Notify;
@@ -249,5 +249,5 @@ async fn save(file: SnapshotFile, meta: SnapshotMeta, state: Bytes) -> io::Resul
 }
 
 async fn blocking<T: Send + 'static>(f: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(f).await.unwrap_or_else(|e| Err(io::Error::other(e)))
+    spawn_blocking(f).await.unwrap_or_else(|e| Err(io::Error::other(e)))
 }

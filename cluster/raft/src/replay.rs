@@ -2,9 +2,11 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use openraft::EntryPayload;
 use rookery_cluster::consensus::{Replicated, UnknownCommand};
+use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::{GroupId, LogIndex};
 use rookery_cluster::log::GroupLog;
 
@@ -23,7 +25,7 @@ pub fn replay(dir: &Path, group: GroupId, log: &dyn GroupLog, machine: &mut dyn 
     let bad = |why: String| io::Error::new(io::ErrorKind::InvalidData, format!("group {group}: {why}"));
     let unknown = |error: UnknownCommand| bad(error.to_string());
     let mut next = 0;
-    if let Some(snapshot) = SnapshotFile::open(dir, group)?.read()? {
+    if let Some(snapshot) = SnapshotFile::open(Arc::new(SystemDisk), dir, group)?.read()? {
         machine.restore(&snapshot.snapshot).map_err(unknown)?;
         next = snapshot.meta.last_log_id.map_or(0, |id| id.index() + 1);
     }
@@ -102,7 +104,7 @@ mod tests {
         let all: Vec<u8> = (1..200).collect();
         assert_eq!(text(&log).unwrap(), all);
 
-        let file = SnapshotFile::open(&dir, GroupId(3)).unwrap();
+        let file = SnapshotFile::open(Arc::new(SystemDisk), &dir, GroupId(3)).unwrap();
         let meta = SnapshotMeta { last_log_id: Some(id(150)), ..SnapshotMeta::default() };
         file.save(&meta, &all[..150].to_vec().into()).unwrap();
         log.purge(LogIndex(100), codec::log_id_to_bytes(&id(100)), Box::new(|result| result.unwrap()));

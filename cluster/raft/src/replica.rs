@@ -15,7 +15,9 @@ use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::consensus::{GroupStatus, ProposeError};
+use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -71,14 +73,14 @@ impl Replica {
     pub(crate) async fn start(
         me: NodeId,
         config: GroupConfig,
-        dir: &Path,
+        (disk, dir): (&SharedDisk, &Path),
         peers: Peers,
         node_heartbeats: Arc<NodeHeartbeats>,
         runtime: &Handle,
     ) -> Result<Self, StartError> {
         let group = config.group;
         let openraft = config.openraft()?;
-        let file = open_snapshot(dir, group).await?;
+        let file = open_snapshot(disk.clone(), dir, group).await?;
         check_gap(&config, &file)?;
         let signals = Arc::new(Signals::default());
         let machine = Machine::new(group, config.machine, file, signals.clone(), config.snapshot_bytes);
@@ -222,9 +224,9 @@ fn leader_in(to: &openraft::errors::ForwardToLeader<Types>) -> Option<u64> {
     to.leader_id
 }
 
-async fn open_snapshot(dir: &Path, group: GroupId) -> Result<SnapshotFile, StartError> {
+async fn open_snapshot(disk: SharedDisk, dir: &Path, group: GroupId) -> Result<SnapshotFile, StartError> {
     let (dir, path) = (dir.to_owned(), dir.join(format!("{group}.snap")));
-    let opened = tokio::task::spawn_blocking(move || SnapshotFile::open(&dir, group)).await;
+    let opened = spawn_blocking(move || SnapshotFile::open(disk, &dir, group)).await;
     let opened = opened.unwrap_or_else(|e| Err(std::io::Error::other(e)));
     opened.map_err(|source| StartError::Snapshot { path, source })
 }

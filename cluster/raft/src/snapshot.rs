@@ -4,14 +4,13 @@
 //! [`codec::meta_to_bytes`] makes it), length of the state (u64), state, CRC-32C of all before it (u32). A new snapshot
 //! is written to a second file, synced, and renamed over the old one. So there is a complete snapshot at any time.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use rookery_cluster::disk::{SystemDisk, replace};
+use rookery_cluster::disk::{SharedDisk, read_all, replace};
 use rookery_cluster::ids::GroupId;
 
 use crate::codec;
@@ -24,6 +23,7 @@ const FIXED: usize = 4 + 1 + 4 + 4;
 /// The place of a group's snapshot. Clones share it.
 #[derive(Clone)]
 pub(crate) struct SnapshotFile {
+    disk: SharedDisk,
     group: GroupId,
     path: Arc<PathBuf>,
     /// Log id of what the file holds; held locked while the file is written.
@@ -32,14 +32,14 @@ pub(crate) struct SnapshotFile {
 
 impl SnapshotFile {
     /// Opens and checks the file, if there is one, and removes what a crash left half written. Blocks.
-    pub(crate) fn open(dir: &Path, group: GroupId) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
+    pub(crate) fn open(disk: SharedDisk, dir: &Path, group: GroupId) -> io::Result<Self> {
+        disk.create_dir_all(dir)?;
         let path = dir.join(format!("{group}.snap"));
-        match fs::remove_file(beside(&path)) {
+        match disk.remove(&beside(&path)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = Self { group, path: Arc::new(path), saved: Arc::default() };
+        let file = Self { disk, group, path: Arc::new(path), saved: Arc::default() };
         let found = file.read()?;
         *file.saved.lock() = found.and_then(|snapshot| snapshot.meta.last_log_id);
         Ok(file)
@@ -56,7 +56,7 @@ impl SnapshotFile {
 
     /// The saved snapshot. Blocks.
     pub(crate) fn read(&self) -> io::Result<Option<Snapshot>> {
-        let bytes = match fs::read(&*self.path) {
+        let bytes = match self.disk.open(&self.path).and_then(|file| read_all(&*file)) {
             Ok(bytes) => Bytes::from(bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
@@ -76,7 +76,7 @@ impl SnapshotFile {
         let head = encode_head(self.group, meta, state.len());
         let tail = crc32c::crc32c_append(crc32c::crc32c(&head), state);
         let new = beside(&self.path);
-        replace(&SystemDisk, &File::create(&new)?, &new, &self.path, &[&head, state, &tail.to_le_bytes()])?;
+        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path, &[&head, state, &tail.to_le_bytes()])?;
         *saved = meta.last_log_id;
         Ok(())
     }
@@ -127,6 +127,10 @@ pub(crate) fn decode(group: GroupId, mut bytes: Bytes) -> Result<Snapshot, Strin
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use rookery_cluster::disk::SystemDisk;
+
     use super::*;
     use crate::types::LeaderId;
     use openraft::vote::RaftLeaderId;
@@ -144,13 +148,13 @@ mod tests {
     #[test]
     fn what_is_saved_is_read_back_and_older_ones_do_not_replace_it() {
         let dir = dir("saved");
-        let file = SnapshotFile::open(&dir, GroupId(3)).unwrap();
+        let file = SnapshotFile::open(Arc::new(SystemDisk), &dir, GroupId(3)).unwrap();
         assert!(file.read().unwrap().is_none());
         file.save(&meta(10), &Bytes::from_static(b"state")).unwrap();
         file.save(&meta(9), &Bytes::from_static(b"older")).unwrap();
         fs::write(beside(file.path()), b"half").unwrap();
 
-        let again = SnapshotFile::open(&dir, GroupId(3)).unwrap();
+        let again = SnapshotFile::open(Arc::new(SystemDisk), &dir, GroupId(3)).unwrap();
         let snapshot = again.read().unwrap().unwrap();
         assert_eq!((snapshot.meta, &snapshot.snapshot[..]), (meta(10), &b"state"[..]));
         assert_eq!(again.last_log_id(), meta(10).last_log_id);
@@ -161,7 +165,7 @@ mod tests {
     #[test]
     fn every_flipped_bit_and_every_cut_is_noticed() {
         let dir = dir("damage");
-        let file = SnapshotFile::open(&dir, GroupId(3)).unwrap();
+        let file = SnapshotFile::open(Arc::new(SystemDisk), &dir, GroupId(3)).unwrap();
         file.save(&meta(10), &Bytes::from_static(b"state")).unwrap();
         let good = fs::read(file.path()).unwrap();
         for bit in 0..good.len() * 8 {

@@ -62,7 +62,7 @@ where
 {
     async fn build(&self) -> Result<(Guard, Store, Machine), StorageError<Types>> {
         let dir = Dir::new();
-        let file = SnapshotFile::open(&dir.0, GroupId(1)).unwrap();
+        let file = SnapshotFile::open(Arc::new(SystemDisk), &dir.0, GroupId(1)).unwrap();
         let machine = Machine::new(GroupId(1), Box::new(Silent), file, Arc::new(Signals::default()), u64::MAX);
         let (log, segments) = (self.0)(&dir.0);
         Ok(((segments, dir), Store::new(log), machine))

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::MetaPort;
+use crate::blocking::spawn_blocking;
 use crate::consensus::{BoxFuture, ProposeError};
 use crate::ids::{BrokerId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
 use crate::level::Level;
@@ -86,7 +87,7 @@ impl NodeMetadata {
 
     async fn begin(&self, last: IncarnationNumber, next: IncarnationNumber) -> Result<(), ProposeError> {
         let begin = self.begin.clone();
-        match tokio::task::spawn_blocking(move || begin(last, next)).await {
+        match spawn_blocking(move || begin(last, next)).await {
             Ok(Ok(())) => Ok(()),
             failed => {
                 tracing::error!(

@@ -181,11 +181,8 @@ impl MemDisk {
 
     /// Loses power and comes back. Only what was synced is sure to survive.
     pub fn crash(&self) {
+        self.end_process();
         let state = &mut *self.state.lock();
-        state.epoch += 1;
-        state.power_fails_in = None;
-        state.fail_sync_in = None;
-        state.locks.clear();
         let ops = std::mem::take(&mut state.unsynced_names);
         let (ordered, kept) = (state.below(2) == 0, state.below(ops.len() + 1));
         for (at, (path, op)) in ops.into_iter().enumerate() {
@@ -202,6 +199,19 @@ impl MemDisk {
             state.survive(inode);
         }
         state.inodes = inodes;
+    }
+
+    /// The process that used the disk was killed. Its files and locks are gone, but the system keeps what it wrote.
+    pub fn end_process(&self) {
+        let state = &mut *self.state.lock();
+        state.epoch += 1;
+        (state.power_fails_in, state.fail_sync_in) = (None, None);
+        state.locks.clear();
+    }
+
+    /// Whether the changes that [`MemDisk::power_fails_in`] allowed are used up.
+    pub fn is_power_out(&self) -> bool {
+        self.state.lock().power_fails_in == Some(0)
     }
 
     /// Lets `changes` more changes to the disk succeed. Then every change fails until [`MemDisk::crash`].

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{JoinError, NodeFiles};
+use crate::blocking::spawn_blocking;
 use crate::clock::SharedClock;
 use crate::consensus::BoxFuture;
 use crate::pki::{KeyAndRequest, NodeTls};
@@ -42,6 +43,6 @@ async fn renew(tls: &NodeTls, data: PathBuf, key_pem: &str, ask: &AskForCertific
     let cert_pem = ask(request_pem).await?;
     // Checks that the certificate fits this node and its key, before the old file is replaced.
     tls.replace(&cert_pem, key_pem)?;
-    let stored = tokio::task::spawn_blocking(move || NodeFiles::store_certificate(&data, &cert_pem)).await;
+    let stored = spawn_blocking(move || NodeFiles::store_certificate(&data, &cert_pem)).await;
     stored.map_err(std::io::Error::other)?.map_err(JoinError::Files)
 }

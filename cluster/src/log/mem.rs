@@ -1,4 +1,4 @@
-//! A log in memory, for tests and the simulator. A test can make it lose whatever is not durable.
+//! A log in memory, for tests. A test can make it lose whatever is not durable.
 
 use std::collections::VecDeque;
 use std::io;

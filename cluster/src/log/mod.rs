@@ -20,7 +20,7 @@ use crate::ids::LogIndex;
 pub use mem::MemLog;
 pub use open_error::LogOpenError;
 pub use segment::{SegmentLog, SegmentLogConfig, SegmentLogStats};
-pub use sled_log::{SledLog, SledLogConfig, fuzz};
+pub use sled_log::{Database, RowChange, Rows, SledLog, SledLogConfig, Tree, fuzz};
 
 /// Called once for each write, in the order of the writes: when it is on disk (fdatasync), or with the error.
 pub type Durable = Box<dyn FnOnce(io::Result<()>) + Send>;

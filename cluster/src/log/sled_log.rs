@@ -4,15 +4,16 @@
 //! flush and one fdatasync, raises the high-water mark, and then calls the callers back in order.
 //! `docs/internals/metadata-log.md` gives the reasons for each step.
 
+mod database;
 mod files;
 pub mod fuzz;
 mod mark;
 mod open;
 mod rows;
+mod syncer;
 #[cfg(test)]
 mod tests;
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,8 +22,11 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
+use self::database::remove_entries;
+pub use self::database::{Database, RowChange, Rows, Tree};
 use self::mark::{Mark, MarkFile};
 use self::rows::{Purged, Truncations};
+use self::syncer::Syncer;
 use super::{Durable, FatalHook, GroupLog, LogOpenError, LogState};
 use crate::disk::{Disk, DiskLock, SharedDisk, SystemDisk};
 use crate::ids::LogIndex;
@@ -53,6 +57,7 @@ impl Default for SledLogConfig {
 pub struct SledLog {
     shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
+    by_hand: Mutex<Option<Syncer>>,
     dir: PathBuf,
 }
 
@@ -63,23 +68,13 @@ struct Shared {
 }
 
 struct State {
-    store: Option<Store>,
+    store: Option<Arc<dyn Database>>,
     head: Head,
     /// Bounded by what the Raft layer has in progress, because callers cannot wait for space here.
     queue: Vec<(io::Result<()>, Durable)>,
     closing: bool,
     failed: Option<String>,
     _lock: Option<Box<dyn DiskLock>>,
-}
-
-/// The open database.
-#[derive(Clone)]
-struct Store {
-    db: sled::Db,
-    log: sled::Tree,
-    meta: sled::Tree,
-    /// The file that sled writes, opened again to sync it.
-    file: Arc<File>,
 }
 
 /// The state of the log without its entries.
@@ -145,13 +140,6 @@ impl Head {
     }
 }
 
-fn db_error(e: sled::Error) -> io::Error {
-    match e {
-        sled::Error::Io(e) => e,
-        e => io::Error::other(e),
-    }
-}
-
 impl SledLog {
     /// Opens the log in `dir`, checks every row, and compares the log with the high-water mark, which is on `disk`.
     /// sled itself always uses the machine's disk. Creates the directory if it is missing.
@@ -163,38 +151,64 @@ impl SledLog {
             io::ErrorKind::WouldBlock => LogOpenError::InUse { path: lock_path.clone() },
             _ => LogOpenError::io(&lock_path, e),
         })?;
+        let open = |mark: Option<&Mark>| open::store(dir, &cfg, mark).map(|(sled, head)| (Arc::new(sled) as _, head));
+        let (mut log, mut syncer) = Self::open_with(dir, &*disk, &cfg, Some(lock), open)?;
+        let shared = log.shared.clone();
+        let run = move || {
+            while shared.wait() {
+                syncer.turn(&shared);
+            }
+        };
+        *log.thread.get_mut() = Some(std::thread::Builder::new().name("meta-log-sync".into()).spawn(run).map_err(io)?);
+        Ok(log)
+    }
+
+    /// As [`SledLog::open`], with `database` in place of sled. Starts no thread; the caller uses [`SledLog::turn`]
+    /// instead. For the simulator.
+    pub fn open_by_hand(
+        dir: &Path,
+        disk: &dyn Disk,
+        cfg: &SledLogConfig,
+        database: Arc<dyn Database>,
+    ) -> Result<SledLog, LogOpenError> {
+        let open = |mark: Option<&Mark>| open::recover(&*database, dir, mark).map(|(head, _)| (database.clone(), head));
+        let (mut log, syncer) = Self::open_with(dir, disk, cfg, None, open)?;
+        *log.by_hand.get_mut() = Some(syncer);
+        Ok(log)
+    }
+
+    fn open_with(
+        dir: &Path,
+        disk: &dyn Disk,
+        cfg: &SledLogConfig,
+        lock: Option<Box<dyn DiskLock>>,
+        open: impl FnOnce(Option<&Mark>) -> Result<(Arc<dyn Database>, Head), LogOpenError>,
+    ) -> Result<(SledLog, Syncer), LogOpenError> {
         let mark_path = cfg.mark.clone().unwrap_or_else(|| dir.join("mark"));
-        let found = MarkFile::open(&*disk, &mark_path)?;
-        let (store, head) = open::store(dir, &cfg, found.as_ref().map(|(_, mark)| mark))?;
+        let found = MarkFile::open(disk, &mark_path)?;
+        let (store, head) = open(found.as_ref().map(|(_, mark)| mark))?;
         let mut mark = match found {
             Some((file, _)) => file,
-            None => MarkFile::create(&*disk, &mark_path).map_err(|e| LogOpenError::io(&mark_path, e))?,
+            None => MarkFile::create(disk, &mark_path).map_err(|e| LogOpenError::io(&mark_path, e))?,
         };
         // The Raft layer now sees what was found, so from now on it counts as confirmed.
         mark.write(head.mark()).map_err(|e| LogOpenError::io(&mark_path, e))?;
-        Self::start(dir, store, head, mark, lock, cfg.fatal).map_err(io)
-    }
-
-    fn start(
-        dir: &Path,
-        store: Store,
-        head: Head,
-        mark: MarkFile,
-        lock: Box<dyn DiskLock>,
-        fatal: FatalHook,
-    ) -> io::Result<SledLog> {
         let state = State {
             store: Some(store),
             head: Head { truncations: Truncations { lowest_end: u64::MAX, ..head.truncations }, ..head },
             queue: Vec::new(),
             closing: false,
             failed: None,
-            _lock: Some(lock),
+            _lock: lock,
         };
-        let shared = Arc::new(Shared { state: Mutex::new(state), wake: Condvar::new(), fatal });
-        let of_thread = shared.clone();
-        let thread = std::thread::Builder::new().name("meta-log-sync".into()).spawn(move || of_thread.run(mark))?;
-        Ok(SledLog { shared, thread: Mutex::new(Some(thread)), dir: dir.to_path_buf() })
+        let shared = Arc::new(Shared { state: Mutex::new(state), wake: Condvar::new(), fatal: cfg.fatal.clone() });
+        let log = SledLog { shared, thread: Mutex::new(None), by_hand: Mutex::new(None), dir: dir.to_path_buf() };
+        Ok((log, Syncer { mark, fatal_told: false }))
+    }
+
+    /// Makes the queue durable, if the log has no thread. False if there was nothing to do.
+    pub fn turn(&self) -> bool {
+        self.by_hand.lock().as_mut().is_some_and(|syncer| syncer.turn(&self.shared))
     }
 
     /// Makes the queue durable, ends the thread, and releases the directory. Later writes fail.
@@ -206,6 +220,7 @@ impl SledLog {
             // The thread only panics if a caller's callback does. There is nothing left to do here.
             let _ = thread.join();
         }
+        self.turn();
         let state = &mut *self.shared.state.lock();
         state.store = None;
         state._lock = None;
@@ -213,7 +228,7 @@ impl SledLog {
 
     /// Changes rows with `act`, which must keep `Head` consistent with them. Then queues the callback for the next
     /// sync.
-    fn write(&self, durable: Durable, act: impl FnOnce(&Store, &mut Head) -> io::Result<()>) {
+    fn write(&self, durable: Durable, act: impl FnOnce(&dyn Database, &mut Head) -> io::Result<()>) {
         let mut state = self.shared.state.lock();
         let store = match state.store.clone() {
             Some(store) if !state.closing => store,
@@ -224,7 +239,7 @@ impl SledLog {
         };
         let result = match &state.failed {
             Some(why) => Err(io::Error::other(why.clone())),
-            None => act(&store, &mut state.head),
+            None => act(&*store, &mut state.head),
         };
         if let Err(e) = &result
             && e.kind() != io::ErrorKind::InvalidInput
@@ -240,55 +255,6 @@ impl SledLog {
 impl Drop for SledLog {
     fn drop(&mut self) {
         self.close();
-    }
-}
-
-impl Shared {
-    fn run(&self, mut mark: MarkFile) {
-        let mut told = false;
-        loop {
-            let mut state = self.state.lock();
-            while state.queue.is_empty() && !state.closing {
-                self.wake.wait(&mut state);
-            }
-            let batch = std::mem::take(&mut state.queue);
-            if batch.is_empty() {
-                return;
-            }
-            let promised = state.head.mark();
-            let failed = state.failed.clone();
-            let store = state.store.clone();
-            drop(state);
-            let synced = match (failed, store) {
-                (None, Some(store)) => store.sync().and_then(|()| mark.write(promised)),
-                (why, _) => Err(io::Error::other(why.unwrap_or_default())),
-            };
-            let failed = self.tell(batch, synced, promised);
-            if let Some(why) = failed.filter(|_| !std::mem::replace(&mut told, true)) {
-                self.fatal.call(&why);
-            }
-        }
-    }
-
-    /// Calls all callers back. Gives the error if the log has failed.
-    fn tell(&self, batch: Vec<(io::Result<()>, Durable)>, synced: io::Result<()>, promised: Mark) -> Option<String> {
-        let mut state = self.state.lock();
-        let failed_now = match &synced {
-            Ok(()) => {
-                let truncations = &mut state.head.truncations;
-                if truncations.count == promised.truncations {
-                    truncations.lowest_end = u64::MAX;
-                }
-                None
-            }
-            Err(e) => Some(state.failed.get_or_insert_with(|| e.to_string()).clone()),
-        };
-        drop(state);
-        for (result, durable) in batch {
-            let failed = failed_now.as_ref().map(|why| io::Error::other(why.clone()));
-            super::tell(durable, result.and(failed.map_or(Ok(()), Err)));
-        }
-        failed_now
     }
 }
 
@@ -308,14 +274,14 @@ impl GroupLog for SledLog {
             let next = if head.is_pristine() { entries.first().map_or(0, |e| e.0.0) } else { head.end };
             super::check_consecutive(next, &entries)?;
             super::check_sizes(MAX_ROW_BYTES - 64, &entries)?;
-            let mut batch = sled::Batch::default();
+            let mut batch = Vec::with_capacity(entries.len());
             let mut after = head.clone();
             for (LogIndex(index), entry) in &entries {
                 after.push(*index, rows::chain(after.chain, *index, entry));
-                batch.insert(&index.to_be_bytes(), rows::encode_row(*index, after.chain, entry));
+                batch.push((index.to_be_bytes().to_vec(), Some(rows::encode_row(*index, after.chain, entry))));
             }
             if !entries.is_empty() {
-                store.log.apply_batch(batch).map_err(db_error)?;
+                store.change_log(batch)?;
             }
             *head = after;
             Ok(())
@@ -324,7 +290,7 @@ impl GroupLog for SledLog {
 
     fn save_vote(&self, vote: Bytes, durable: Durable) {
         self.write(durable, |store, head| {
-            store.meta.insert(rows::VOTE, rows::encode_vote(head.votes + 1, &vote)).map_err(db_error)?;
+            store.insert_meta(rows::VOTE, rows::encode_vote(head.votes + 1, &vote))?;
             head.votes += 1;
             head.vote = Some(vote);
             Ok(())
@@ -335,7 +301,7 @@ impl GroupLog for SledLog {
         let mut state = self.shared.state.lock();
         state.head.committed = committed.map(|c| c.0);
         let Some(store) = state.store.as_ref().filter(|_| state.failed.is_none()) else { return };
-        if let Err(e) = store.meta.insert(rows::COMMITTED, rows::encode_committed(committed.map(|c| c.0))) {
+        if let Err(e) = store.insert_meta(rows::COMMITTED, rows::encode_committed(committed.map(|c| c.0))) {
             tracing::warn!(error = %e, "cannot save the committed index");
         }
     }
@@ -346,8 +312,8 @@ impl GroupLog for SledLog {
         if from >= to {
             return Ok(out);
         }
-        for row in store.log.range(from.0.to_be_bytes()..to.0.to_be_bytes()) {
-            let (key, value) = row.map_err(db_error)?;
+        for row in store.log_rows(&from.0.to_be_bytes()[..]..&to.0.to_be_bytes()[..]) {
+            let (key, value) = row?;
             let bad = |what: &str| {
                 let file = self.dir.join(files::DB).join("db");
                 io::Error::new(
@@ -378,12 +344,9 @@ impl GroupLog for SledLog {
                 count: head.truncations.count + 1,
                 lowest_end: head.truncations.lowest_end.min(if end > head.first { end } else { head.floor() }),
             };
-            let mut batch = sled::Batch::default();
-            batch.insert(rows::TRUNCATIONS, truncations.encode());
-            for index in end..head.end {
-                batch.remove(&index.to_be_bytes());
-            }
-            store.log.apply_batch(batch).map_err(db_error)?;
+            let mut batch = vec![(rows::TRUNCATIONS.to_vec(), Some(truncations.encode()))];
+            batch.extend((end..head.end).map(|index| (index.to_be_bytes().to_vec(), None)));
+            store.change_log(batch)?;
             (head.end, head.chain, head.truncations) = (end, chain, truncations);
             if head.purged.is_none() && head.end == head.first {
                 (head.first, head.end) = (0, 0);
@@ -406,17 +369,17 @@ impl GroupLog for SledLog {
             let held = (head.first..head.end).contains(&upto.0);
             let chain = if held { stored_chain(store, upto.0)? } else { rows::chain(0, upto.0, &log_id) };
             let purged = Purged { upto: upto.0, chain, log_id };
-            store.meta.insert(rows::PURGED, purged.encode()).map_err(db_error)?;
-            store.remove_rows(head.first, upto.0.saturating_add(1))?;
+            store.insert_meta(rows::PURGED, purged.encode())?;
+            remove_entries(store, head.first, upto.0.saturating_add(1))?;
             head.purge_to(purged);
             Ok(())
         });
     }
 }
 
-fn stored_chain(store: &Store, index: u64) -> io::Result<u32> {
+fn stored_chain(store: &dyn Database, index: u64) -> io::Result<u32> {
     let key = index.to_be_bytes();
-    let value = store.log.get(key).map_err(db_error)?;
+    let value = store.get(Tree::Log, &key)?;
     let row = value.ok_or("it is missing").and_then(|v| rows::decode_row(&key, &v));
     row.map(|(chain, _)| chain)
         .map_err(|what| io::Error::new(io::ErrorKind::InvalidData, format!("row {index}: {what}")))

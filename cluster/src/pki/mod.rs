@@ -2,8 +2,7 @@
 //! clients, and the TLS configurations that use them.
 //!
 //! A node is identified by a DNS name in its certificate, `node-<id>.<cluster id>.rookery.internal`, which only the
-//! authority can give. Keys come from the system's generator and not from `rng::Rng`, because no simulated behaviour
-//! depends on them.
+//! authority can give. Keys come from the system's generator and not from `rng::Rng`.
 
 mod ageless;
 mod ca;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rookery_broker::core::{IngestBatch, Logged};
 use rookery_broker::{Mail, Mailbox};
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
@@ -56,7 +57,7 @@ impl IngestFeature {
             rng: rng.clone(),
             runtime: threads.lazy_handle(),
         };
-        let logs = tokio::task::spawn_blocking(|| Logs::start(parts)).await;
+        let logs = spawn_blocking(|| Logs::start(parts)).await;
         let logs = Arc::new(logs.map_err(|error| format!("cannot open the logs of ingests: {error}"))?);
         let _ = self.running.set((incarnation, logs.clone()));
         tasks.spawn(async move {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use rookery_broker::Save;
 use rookery_broker::core::Whereabouts;
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::claims::Rehomed;
-use rookery_cluster::disk::{SharedDisk, SystemDisk};
+use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::handle::{Home, KeptSession, SavedSession};
 use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::metadata::Level;
@@ -31,11 +32,11 @@ impl SessionSaver {
     }
 
     /// Starts a file in the data folder `data`.
-    pub fn begin(services: &NodeServices, data: &Path) -> Self {
+    pub fn begin(services: &NodeServices, disk: &SharedDisk, data: &Path) -> Self {
         let known = services.metadata.view().level() >= Level::SESSION_HANDOVER;
         let Some(incarnation) = services.incarnation().filter(|_| known) else { return Self(None) };
         let by = SavedBy { incarnation, at: services.clock.wall() };
-        match Saving::begin(disk(), data, by) {
+        match Saving::begin(disk.clone(), data, by) {
             Ok(saving) => Self(Some(Arc::new(saving))),
             Err(error) => {
                 not_saved(&error);
@@ -53,7 +54,7 @@ impl SessionSaver {
     /// Completes the file. To be called when all workers have ended.
     pub async fn finish(self) {
         let Some(saving) = self.0 else { return };
-        match tokio::task::spawn_blocking(move || saving.finish()).await {
+        match spawn_blocking(move || saving.finish()).await {
             Ok(Ok(0)) | Err(_) => {}
             Ok(Ok(sessions)) => {
                 tracing::info!(
@@ -66,17 +67,13 @@ impl SessionSaver {
     }
 }
 
-fn disk() -> SharedDisk {
-    Arc::new(SystemDisk)
-}
-
 fn not_saved(error: &io::Error) {
     tracing::error!(%error, "sessions could not be saved to disk: messages queued for clients that are away are lost");
 }
 
 /// Loads the sessions that this node saved when it last stopped. To be called before clients are admitted.
-pub(in super::super) async fn take_up(services: &Arc<NodeServices>, data: &Path) {
-    let saved = match Saved::open(&disk(), data) {
+pub(in super::super) async fn take_up(services: &Arc<NodeServices>, disk: &SharedDisk, data: &Path) {
+    let saved = match Saved::open(disk, data) {
         Ok(Some(saved)) => saved,
         Ok(None) => return,
         Err(error) => {
@@ -88,7 +85,7 @@ pub(in super::super) async fn take_up(services: &Arc<NodeServices>, data: &Path)
     let (mut found, mut coming) = (Found::default(), JoinSet::new());
     let mut rest = Some(saved);
     while let Some(saved) = rest.take() {
-        let Ok((part, more)) = tokio::task::spawn_blocking(move || read(saved)).await else { break };
+        let Ok((part, more)) = spawn_blocking(move || read(saved)).await else { break };
         rest = more;
         for session in part {
             while coming.len() >= AT_ONCE {
@@ -109,7 +106,7 @@ pub(in super::super) async fn take_up(services: &Arc<NodeServices>, data: &Path)
         );
         return;
     }
-    if let Err(error) = Saved::remove(&disk(), data) {
+    if let Err(error) = Saved::remove(disk, data) {
         tracing::warn!(%error, "the file of saved sessions could not be deleted; this node will ignore it");
     }
 }

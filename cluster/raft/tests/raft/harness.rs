@@ -96,6 +96,7 @@ impl Node {
             let groups = Groups::start(Settings {
                 node: self.id,
                 peers,
+                disk: Arc::new(rookery_cluster::disk::SystemDisk),
                 snapshots: self.dir.clone(),
                 clock: Arc::new(SystemClock),
                 rng: Arc::new(SystemRng),

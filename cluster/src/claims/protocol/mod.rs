@@ -1,8 +1,7 @@
 //! The claims protocol as state machines without I/O (PURE). They take events, with the time, and return the actions
 //! that their driver must carry out.
 //!
-//! The drivers in `claims` carry them out with Raft, the network and the workers of a node. The simulator in
-//! `tests/sim` runs the same state machines with simulated ones.
+//! The drivers in `claims` carry them out with Raft, the network and the workers of a node.
 
 pub mod flush;
 pub mod leader;

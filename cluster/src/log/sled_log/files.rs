@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use super::{Store, db_error};
+use super::database::{Database, Sled, db_error};
 
 pub(super) const DB: &str = "sled";
 pub(super) const FRESH: &str = "sled.fresh";
@@ -69,7 +69,7 @@ pub(super) fn remove_unfinished_snapshots(db: &Path) -> io::Result<()> {
 }
 
 /// Copies all rows and syncs the copy.
-pub(super) fn copy(from: &Store, to: &Store) -> io::Result<()> {
+pub(super) fn copy(from: &Sled, to: &Sled) -> io::Result<()> {
     for (source, target) in [(&from.log, &to.log), (&from.meta, &to.meta)] {
         for row in source.iter() {
             let (key, value) = row.map_err(db_error)?;

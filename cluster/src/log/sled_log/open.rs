@@ -1,14 +1,16 @@
 //! Opens the metadata log. All rows are read and checked before the log is used.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::super::open_error::{LogOpenError, REJOIN};
+use super::database::{Database, Sled, Tree, is_damage, remove_entries};
 use super::mark::Mark;
 use super::rows::{self, Purged, Truncations};
-use super::{Head, SledLogConfig, Store, db_error, files};
+use super::{Head, SledLogConfig, files};
 use crate::disk::free_bytes;
 
 /// How long to wait for the lock of a database that this process has just closed.
@@ -17,21 +19,12 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// Opens and checks the database under `dir`, and compares it with the high-water mark. Compacts it if it has become
 /// too large.
-pub(super) fn store(dir: &Path, cfg: &SledLogConfig, mark: Option<&Mark>) -> Result<(Store, Head), LogOpenError> {
+pub(super) fn store(dir: &Path, cfg: &SledLogConfig, mark: Option<&Mark>) -> Result<(Sled, Head), LogOpenError> {
     files::finish_swap(dir).map_err(|e| LogOpenError::io(dir, e))?;
     let (db_dir, fresh) = (dir.join(files::DB), dir.join(files::FRESH));
     files::remove_unfinished_snapshots(&db_dir).map_err(|e| LogOpenError::io(&db_dir, e))?;
     let store = open_db(&db_dir, cfg)?;
-    let (head, live_bytes) = check(&store, &db_dir)?;
-    match mark {
-        Some(mark) => compare(&store, &head, mark, &db_dir)?,
-        None if head.votes == 0 && head.is_pristine() => {}
-        None => {
-            return Err(LogOpenError::damaged(dir, "the high-water mark", "it is missing, although there is a log"));
-        }
-    }
-    // Removes rows of a purge that a crash has interrupted.
-    store.remove_rows(0, head.floor()).map_err(|e| LogOpenError::io(&db_dir, e))?;
+    let (head, live_bytes) = recover(&store, dir, mark)?;
     let used = files::size(&db_dir).map_err(|e| LogOpenError::io(&db_dir, e))?;
     if used <= cfg.compact_above_bytes.max(live_bytes.saturating_mul(COMPACT_FACTOR)) {
         return Ok((store, head));
@@ -55,16 +48,33 @@ pub(super) fn store(dir: &Path, cfg: &SledLogConfig, mark: Option<&Mark>) -> Res
     Ok((open_db(&db_dir, cfg)?, copied))
 }
 
+/// Checks the database of the log in `dir`, and compares it with the high-water mark. Gives the log's state and the size
+/// of the rows, bytes.
+pub(super) fn recover(store: &dyn Database, dir: &Path, mark: Option<&Mark>) -> Result<(Head, u64), LogOpenError> {
+    let db_dir = dir.join(files::DB);
+    let (head, live_bytes) = check(store, &db_dir)?;
+    match mark {
+        Some(mark) => compare(store, &head, mark, &db_dir)?,
+        None if head.votes == 0 && head.is_pristine() => {}
+        None => {
+            return Err(LogOpenError::damaged(dir, "the high-water mark", "it is missing, although there is a log"));
+        }
+    }
+    // Removes rows of a purge that a crash has interrupted.
+    remove_entries(store, 0, head.floor()).map_err(|e| LogOpenError::io(&db_dir, e))?;
+    Ok((head, live_bytes))
+}
+
 /// A database that is this many times larger than its rows is compacted.
 const COMPACT_FACTOR: u64 = 8;
 /// Free bytes that a compaction leaves for other writes, in addition to twice the size of the rows.
 const COMPACT_ROOM: u64 = 16 << 20;
 
 /// Interval in which sled cleans up its file. It then also syncs the file, even if nothing was written. Rows are made
-/// durable by [`Store::sync`], not by this.
+/// durable by [`Database::sync`], not by this.
 const CLEAN_EVERY_MS: u64 = 5000;
 
-fn open_db(path: &Path, cfg: &SledLogConfig) -> Result<Store, LogOpenError> {
+fn open_db(path: &Path, cfg: &SledLogConfig) -> Result<Sled, LogOpenError> {
     let mut waited = Duration::ZERO;
     loop {
         let config = sled::Config::new().path(path).cache_capacity(cfg.cache_bytes);
@@ -75,7 +85,7 @@ fn open_db(path: &Path, cfg: &SledLogConfig) -> Result<Store, LogOpenError> {
             Ok::<_, sled::Error>((db.open_tree("log")?, db.open_tree("meta")?, db))
         });
         match opened {
-            Ok(Ok((log, meta, db))) => return Store::new(db, log, meta, path).map_err(|e| LogOpenError::io(path, e)),
+            Ok(Ok((log, meta, db))) => return Sled::new(db, log, meta, path).map_err(|e| LogOpenError::io(path, e)),
             Ok(Err(e)) if is_lock(&e) && waited < LOCK_PATIENCE => {
                 std::thread::sleep(LOCK_RETRY);
                 waited += LOCK_RETRY;
@@ -97,13 +107,13 @@ fn panicked(path: &Path) -> LogOpenError {
 }
 
 /// Checks every row. Gives the log's state and the size of the rows, bytes.
-fn check(store: &Store, path: &Path) -> Result<(Head, u64), LogOpenError> {
+fn check(store: &dyn Database, path: &Path) -> Result<(Head, u64), LogOpenError> {
     let checked = crate::panics::catch(|| Check { store, file: path.join("db") }.run());
     checked.unwrap_or_else(|_| Err(panicked(path)))
 }
 
 struct Check<'a> {
-    store: &'a Store,
+    store: &'a dyn Database,
     file: PathBuf,
 }
 
@@ -112,31 +122,29 @@ impl Check<'_> {
         LogOpenError::damaged(&self.file, record, what)
     }
 
-    fn sled<T>(&self, result: sled::Result<T>) -> Result<T, LogOpenError> {
-        result.map_err(|e| match e {
-            sled::Error::Io(e) => LogOpenError::io(&self.file, e),
-            e => self.bad("the database", e.to_string()),
+    fn sled<T>(&self, result: io::Result<T>) -> Result<T, LogOpenError> {
+        result.map_err(|e| {
+            if is_damage(&e) { self.bad("the database", e.to_string()) } else { LogOpenError::io(&self.file, e) }
         })
     }
 
     /// Reads and checks one row of `meta`, or the truncations in `log`.
     fn row<T>(
         &self,
-        tree: &sled::Tree,
+        tree: Tree,
         key: &[u8],
         decode: impl Fn(&[u8]) -> Result<T, rows::Bad>,
     ) -> Result<Option<T>, LogOpenError> {
-        let value = self.sled(tree.get(key))?;
+        let value = self.sled(self.store.get(tree, key))?;
         let decoded = value.map(|v| decode(&v)).transpose();
         decoded.map_err(|what| self.bad(format!("row {}", key.escape_ascii()), what))
     }
 
     fn run(&self) -> Result<(Head, u64), LogOpenError> {
-        let Store { log, meta, .. } = self.store;
-        let vote = self.row(meta, rows::VOTE, rows::decode_vote)?;
-        let purged = self.row(meta, rows::PURGED, Purged::decode)?;
-        let committed = self.row(meta, rows::COMMITTED, rows::decode_committed)?.flatten();
-        let truncations = self.row(log, rows::TRUNCATIONS, Truncations::decode)?.unwrap_or(Truncations::NONE);
+        let vote = self.row(Tree::Meta, rows::VOTE, rows::decode_vote)?;
+        let purged = self.row(Tree::Meta, rows::PURGED, Purged::decode)?;
+        let committed = self.row(Tree::Meta, rows::COMMITTED, rows::decode_committed)?.flatten();
+        let truncations = self.row(Tree::Log, rows::TRUNCATIONS, Truncations::decode)?.unwrap_or(Truncations::NONE);
         let mut head = Head {
             votes: vote.as_ref().map_or(0, |(saved, _)| *saved),
             vote: vote.map(|(_, vote)| vote),
@@ -154,7 +162,7 @@ impl Check<'_> {
 
     fn rows(&self, head: &mut Head) -> Result<u64, LogOpenError> {
         let mut live_bytes = 0;
-        for row in self.store.log.range(&head.floor().to_be_bytes()[..]..rows::TRUNCATIONS) {
+        for row in self.store.log_rows(&head.floor().to_be_bytes()[..]..rows::TRUNCATIONS) {
             let (key, value) = self.sled(row)?;
             let index = rows::decode_index(&key).map_err(|what| self.bad(key.escape_ascii().to_string(), what))?;
             let bad = |what: &str| self.bad(format!("row {index}"), what);
@@ -173,7 +181,7 @@ impl Check<'_> {
 }
 
 /// Compares the log with what the node has confirmed.
-fn compare(store: &Store, head: &Head, mark: &Mark, db_dir: &Path) -> Result<(), LogOpenError> {
+fn compare(store: &dyn Database, head: &Head, mark: &Mark, db_dir: &Path) -> Result<(), LogOpenError> {
     let behind = |found: String, promised: String| {
         Err(LogOpenError::BehindItself { file: db_dir.join("db"), found, promised, advice: REJOIN })
     };
@@ -203,49 +211,13 @@ fn compare(store: &Store, head: &Head, mark: &Mark, db_dir: &Path) -> Result<(),
     Ok(())
 }
 
-fn chain_at(store: &Store, index: u64) -> Option<u32> {
+fn chain_at(store: &dyn Database, index: u64) -> Option<u32> {
     let key = index.to_be_bytes();
-    let value = store.log.get(key).ok()??;
+    let value = store.get(Tree::Log, &key).ok()??;
     rows::decode_row(&key, &value).ok().map(|(chain, _)| chain)
 }
 
 /// CRC32C of a vote, for the mark.
 pub(super) fn vote_crc(vote: Option<&Bytes>) -> u32 {
     vote.map_or(0, |vote| crc32c::crc32c(vote))
-}
-
-impl Store {
-    fn new(db: sled::Db, log: sled::Tree, meta: sled::Tree, path: &Path) -> std::io::Result<Store> {
-        let file = std::fs::OpenOptions::new().read(true).write(true).open(path.join("db"))?;
-        let store = Store { db, log, meta, file: std::sync::Arc::new(file) };
-        files::sync_dirs(path)?;
-        store.sync()?;
-        Ok(store)
-    }
-
-    /// Makes all writes durable. sled's own flush does not do this, because it only calls `sync_file_range`. So the
-    /// file is synced through a second descriptor.
-    pub(super) fn sync(&self) -> std::io::Result<()> {
-        self.db.flush().map_err(db_error)?;
-        self.file.sync_data()
-    }
-
-    /// Removes the rows `from..end` in order, in steps of limited size.
-    pub(super) fn remove_rows(&self, from: u64, end: u64) -> std::io::Result<()> {
-        const STEP: usize = 1024;
-        loop {
-            let mut batch = sled::Batch::default();
-            let mut count = 0;
-            for key in self.log.range(from.to_be_bytes()..end.to_be_bytes()).keys().take(STEP) {
-                batch.remove(key.map_err(db_error)?);
-                count += 1;
-            }
-            if count > 0 {
-                self.log.apply_batch(batch).map_err(db_error)?;
-            }
-            if count < STEP {
-                return Ok(());
-            }
-        }
-    }
 }

@@ -1,0 +1,102 @@
+//! What a node runs on: this machine, or one of [the simulator](../../docs/internals/simulator.md).
+
+use std::io;
+use std::sync::Arc;
+
+use rookery_broker::{Worker, WorkerConfig};
+use rookery_cluster::clock::{SharedClock, SystemClock};
+use rookery_cluster::control::SharedControl;
+use rookery_cluster::log::LogOpenError;
+use rookery_cluster::metadata::Metadata;
+use rookery_cluster::net::{SharedNet, TokioNet};
+use rookery_cluster::rng::SystemRng;
+use rookery_cluster::threads::Threads;
+use rookery_raft::{GroupConfig, Groups};
+
+use crate::api::Service;
+use crate::config::Config;
+use crate::replicas::stores::Stores;
+use crate::telemetry::Health;
+
+/// Gives a node its clock, network, threads and disk. Only a node that starts, or starts a replica, calls it.
+pub trait Host: Send + Sync + 'static {
+    /// The clocks.
+    fn clock(&self) -> SharedClock;
+
+    /// The network between nodes.
+    fn net(&self) -> SharedNet;
+
+    /// Starts `count` threads for tasks.
+    ///
+    /// # Errors
+    /// The system's error.
+    fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads>;
+
+    /// Starts a worker.
+    ///
+    /// # Errors
+    /// The system's error.
+    fn worker(&self, config: WorkerConfig) -> io::Result<Worker>;
+
+    /// Opens the stores in the data folder.
+    ///
+    /// # Errors
+    /// A log is damaged, or the disk fails.
+    fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError>;
+
+    /// Sees each replica before it starts, and may change its settings.
+    fn replica(&self, config: GroupConfig) -> GroupConfig {
+        config
+    }
+
+    /// Sees the client for calls about leases and claims, and may wrap it.
+    fn control(&self, control: SharedControl) -> SharedControl {
+        control
+    }
+
+    /// Offers the host to call the node directly. If it returns `true`, the node opens no ports for administration and
+    /// monitoring.
+    fn administers(&self, _node: Administration) -> bool {
+        false
+    }
+}
+
+/// What the ports for administration and monitoring serve.
+#[derive(Clone)]
+pub struct Administration {
+    /// The administration API.
+    pub service: Service,
+    /// Readiness and metrics.
+    pub health: Arc<dyn Health>,
+    /// Whether the ports for clients are open.
+    pub accepts_clients: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The Raft groups.
+    pub groups: Groups,
+    /// The metadata.
+    pub metadata: Metadata,
+}
+
+/// The machine that this process runs on.
+pub(super) struct ThisMachine;
+
+impl Host for ThisMachine {
+    fn clock(&self) -> SharedClock {
+        Arc::new(SystemClock)
+    }
+
+    fn net(&self) -> SharedNet {
+        Arc::new(TokioNet)
+    }
+
+    fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads> {
+        Threads::start(name, count)
+    }
+
+    fn worker(&self, config: WorkerConfig) -> io::Result<Worker> {
+        Worker::start(config)
+    }
+
+    fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError> {
+        Stores::open(&config.node.data_dir, config.limits.retained, self.clock(), Arc::new(SystemRng)).map(Arc::new)
+    }
+}
