@@ -1,438 +1,345 @@
-//! Model clients. A [`Sock`] has both ends of a connection: the client, which speaks real bytes, and the server's
-//! socket, which a worker reads and writes. A client ID may have several connections, as in reality.
+//! MQTT clients, which record what they do and see. A connection is a pipe to a worker: the network's faults do not
+//! reach it.
 
-use std::collections::BTreeMap;
+mod incoming;
+mod one_connection;
+
+use std::cell::{Ref, RefCell, RefMut};
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::poll_fn;
+use std::num::NonZeroU16;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
-use rookery_broker::core::{ConnKey, Transport};
+use bytes::{Buf, Bytes, BytesMut};
+use rookery_broker::core::Transport;
 use rookery_broker::mqtt::codec::{
-    Ack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter,
-    Unsubscribe, Version, decode, encode, split,
+    Connect, Disconnect, MessageProperties, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
+    Version, Will, encode,
 };
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{Incarnation, NodeId};
+use rookery_broker::transport::Incoming;
+use rookery_broker::{Mail, Services};
+use rookery_check::history::{Conn, End, Event, Message, Node};
+use tokio::io::{AsyncWrite, DuplexStream};
 
-use crate::keeper::WILLS;
-use crate::node::worker::Mail;
-use crate::oracle::MsgId;
 use crate::world::World;
 
-pub type SockId = u64;
+/// Bytes that a connection holds in each direction.
+const SOCKET_BYTES: usize = 64 << 10;
+
+/// What a client asks for in its CONNECT.
+#[derive(Clone, Copy)]
+pub struct Terms {
+    pub version: Version,
+    pub clean: bool,
+    /// Seconds for which the session outlives the connection.
+    pub expiry: u32,
+    /// Longer than any run, since clients do not ping.
+    pub keep_alive: u16,
+    /// Its Receive Maximum, or 0.
+    pub window: u16,
+    /// The delay of its will, seconds. The will is retained at `will/CLIENT/NUMBER`.
+    pub will: Option<u32>,
+    /// The worker that gets the connection. `None`: any.
+    pub worker: Option<usize>,
+}
+
+impl Terms {
+    pub const CLEAN: Self =
+        Self { version: Version::V5, clean: true, expiry: 0, keep_alive: 600, window: 0, will: None, worker: None };
+    pub const KEEP: Self = Self { clean: false, expiry: 3600, ..Self::CLEAN };
+}
 
 /// How a connection looks to its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     Connecting,
     Up,
-    /// CONNACK with that reason.
     Refused(ReasonCode),
     Closed,
 }
 
-pub struct Sock {
-    pub client: Arc<str>,
-    pub jti: String,
-    pub version: Version,
-    /// Its Receive Maximum is so small that messages wait in the session's queue.
-    pub narrow: bool,
-    /// Its Receive Maximum.
-    pub window: usize,
-    // ---- the server's end ----
-    pub incarnation: Option<Incarnation>,
-    pub worker: u16,
-    pub key: Option<ConnKey>,
-    pub unread: BytesMut,
-    pub eof: bool,
-    pub opened: Duration,
-    /// When the server's end was closed.
-    pub gone: Option<Duration>,
-    /// The client reads nothing before this time.
-    pub blocked_until: Duration,
-    pub write_due: bool,
-    pub closing_since: Option<Moment>,
-    /// How many bytes of the waiting output were checked.
-    pub parsed: usize,
-    /// CONNACK with success was written.
-    pub served: bool,
-    /// DISCONNECT 0x8E was written, and not yet sent.
-    pub owes_8e: Option<Moment>,
-    last: [Duration; 2],
-    // ---- the client's end ----
+pub struct Connection {
+    pub client: String,
+    pub node: Node,
     pub phase: Phase,
+    pub session_present: bool,
+    pub will: Option<Message>,
     /// The reason of the server's DISCONNECT.
     pub told: Option<ReasonCode>,
-    inbox: BytesMut,
-    next_id: u16,
-    pub subscribing: BTreeMap<PacketId, Vec<String>>,
-    /// Its publishes without an answer.
-    pub unanswered: BTreeMap<PacketId, MsgId>,
-    /// Reason codes of SUBACKs, by filter.
+    /// The reason codes of SUBACKs, by filter.
     pub subacks: BTreeMap<String, ReasonCode>,
-    pub got: Vec<MsgId>,
-    /// It acknowledges nothing.
-    pub mute: bool,
-    /// It is or was a member of shared subscriptions, so its acknowledgements are tracked.
-    pub shares: bool,
-    pub heard: BytesMut,
-    /// Its acknowledgements that the core may not have performed yet.
-    pub acknowledging: Vec<u16>,
+    pub got: Vec<Message>,
+    /// The client acknowledges nothing.
+    pub is_mute: bool,
+    /// The client reads nothing.
+    pub is_deaf: bool,
+    /// What the client has sent and the socket has not taken.
+    pub unsent: BytesMut,
+    pub session: Rc<RefCell<Session>>,
+    version: Version,
+    unparsed: BytesMut,
+    subscribing: BTreeMap<PacketId, String>,
+    socket: Option<DuplexStream>,
+    /// The node's incarnation that has the connection.
+    services: Option<Arc<dyn Services>>,
+    waiters: Vec<Waker>,
 }
 
-/// All connections.
+/// The client's side of a session.
 #[derive(Default)]
-pub struct Links {
-    all: BTreeMap<SockId, Sock>,
+pub struct Session {
+    last_id: u16,
+    /// Unfinished publishes, the oldest first. The message is `None` after the PUBREC.
+    pub unfinished: Vec<(PacketId, Option<(Message, Publish)>)>,
+    /// Messages of QoS 2 that wait for their PUBREL.
+    unreleased: BTreeSet<PacketId>,
 }
 
-impl Links {
-    pub fn get_mut(&mut self, id: SockId) -> Option<&mut Sock> {
-        self.all.get_mut(&id)
-    }
-
-    pub fn get(&self, id: SockId) -> &Sock {
-        &self.all[&id]
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = (SockId, &Sock)> {
-        self.all.iter().map(|(id, sock)| (*id, sock))
-    }
-
-    pub fn ids(&self, which: impl Fn(&Sock) -> bool) -> Vec<SockId> {
-        self.all.iter().filter(|(_, sock)| which(sock)).map(|(id, _)| *id).collect()
-    }
-
-    pub fn of(&self, client: &str) -> Vec<SockId> {
-        self.ids(|sock| &*sock.client == client)
-    }
+#[derive(Default)]
+pub struct Clients {
+    all: Vec<Connection>,
+    /// The connections that their clients have not closed.
+    open: BTreeSet<Conn>,
+    sessions: BTreeMap<String, Rc<RefCell<Session>>>,
+    /// The reason code of each PUBACK and PUBREC.
+    answers: BTreeMap<Message, ReasonCode>,
+    /// Pairs of admitted connections of one client ID.
+    rivals: Vec<(Conn, Conn)>,
 }
 
-impl Sock {
-    fn new(client: &str, version: Version, jti: String) -> Self {
-        Self {
-            client: client.into(),
-            jti,
-            version,
-            narrow: false,
-            window: usize::from(u16::MAX),
-            incarnation: None,
-            worker: 0,
-            key: None,
-            unread: BytesMut::new(),
-            eof: false,
-            opened: Duration::ZERO,
-            gone: None,
-            blocked_until: Duration::ZERO,
-            write_due: false,
-            closing_since: None,
-            parsed: 0,
-            served: false,
-            owes_8e: None,
-            last: [Duration::ZERO; 2],
-            phase: Phase::Connecting,
-            told: None,
-            inbox: BytesMut::new(),
-            next_id: 0,
-            subscribing: BTreeMap::new(),
-            unanswered: BTreeMap::new(),
-            subacks: BTreeMap::new(),
-            got: Vec::new(),
-            mute: false,
-            shares: false,
-            heard: BytesMut::new(),
-            acknowledging: Vec::new(),
-        }
-    }
-
-    pub fn up(&self) -> bool {
+impl Connection {
+    pub fn is_up(&self) -> bool {
         self.phase == Phase::Up
     }
 
-    pub fn take_id(&mut self) -> PacketId {
-        self.next_id = self.next_id % 60_000 + 1;
-        PacketId::new(self.next_id).expect("not zero")
+    fn next_id(&self) -> PacketId {
+        let mut session = self.session.borrow_mut();
+        session.last_id = session.last_id % 60_000 + 1;
+        PacketId::new(session.last_id).expect("not zero")
     }
 }
 
 impl World {
-    // ---- what a client does ----
-
-    pub fn connect(&mut self, client: &str, node: NodeId) -> SockId {
-        self.connect_as(client, node, Version::V5, client, None)
+    pub fn conn(&self, conn: Conn) -> Ref<'_, Connection> {
+        Ref::map(self.clients.borrow(), |clients| &clients.all[conn as usize])
     }
 
-    /// Connects with the token `jti`; `narrow`: a Receive Maximum.
-    pub fn connect_as(
-        &mut self,
-        client: &str,
-        node: NodeId,
-        version: Version,
-        jti: &str,
-        narrow: Option<u16>,
-    ) -> SockId {
-        let mut connect = Connect::new(version, client);
+    pub fn conn_mut(&self, conn: Conn) -> RefMut<'_, Connection> {
+        RefMut::map(self.clients.borrow_mut(), |clients| &mut clients.all[conn as usize])
+    }
+
+    pub fn connections_of(&self, client: &str) -> Vec<Conn> {
+        (0..).zip(&self.clients.borrow().all).filter(|(_, it)| it.client == client).map(|(conn, _)| conn).collect()
+    }
+
+    /// The reason code with which a message was acknowledged.
+    pub fn answer(&self, message: Message) -> Option<ReasonCode> {
+        self.clients.borrow().answers.get(&message).copied()
+    }
+
+    /// For a task: waits until `done` or the end of the connection, at most for `limit`. Returns whether it is done.
+    pub async fn wait_on(&self, conn: Conn, limit: Duration, done: impl Fn(&Connection) -> bool) -> bool {
+        let over = poll_fn(|cx| {
+            if done(&self.conn(conn)) || !self.clients.borrow().open.contains(&conn) {
+                return Poll::Ready(());
+            }
+            self.conn_mut(conn).waiters.push(cx.waker().clone());
+            Poll::Pending
+        });
+        self.tasks.within(limit, over).await;
+        done(&self.conn(conn))
+    }
+
+    pub fn connect(&self, client: &str, node: Node, terms: Terms) -> Conn {
+        let Terms { version, clean, keep_alive, .. } = terms;
+        let (conn, persistent) = (self.clients.borrow().all.len() as Conn, terms.expiry > 0);
+        let session = if persistent { self.resume(client) } else { Rc::default() };
+        self.record(Event::Connect { conn, client: client.to_owned(), node, clean, persistent, keep_alive });
+        let mut connect = Connect { clean_start: clean, keep_alive, ..Connect::new(version, client) };
+        connect.user_name = Some(client.to_owned());
+        connect.password = Some(self.secrets.borrow().credentials[client].token.clone().into());
         if version == Version::V5 {
-            connect.properties.receive_maximum = narrow.and_then(std::num::NonZeroU16::new);
+            connect.properties.session_expiry = Some(terms.expiry);
+            connect.properties.receive_maximum = NonZeroU16::new(terms.window);
         }
-        self.dial(connect, node, jti, narrow.is_some())
-    }
-
-    /// Sends `connect` with the token `jti` over a new connection to `node`.
-    pub fn dial(&mut self, mut connect: Connect, node: NodeId, jti: &str, narrow: bool) -> SockId {
-        let id = self.socks.all.len() as SockId + 1;
-        let mut sock = Sock::new(&connect.client_id, connect.version, jti.into());
-        (sock.narrow, sock.opened) = (narrow, self.now);
-        sock.window = connect.properties.receive_maximum.map_or(sock.window, |most| usize::from(most.get()));
-        self.note(|| format!("client {}: connects to node {node} ({id})", connect.client_id));
-        self.socks.all.insert(id, sock);
-        connect.user_name = Some("token".into());
-        connect.password = Some(Bytes::copy_from_slice(jti.as_bytes()));
-        let arrives = self.rng.micros(100, 2000);
-        self.after(arrives, move |w| w.accept(id, node));
-        self.send_packet(id, &Packet::Connect(Box::new(connect)));
-        id
-    }
-
-    pub fn subscribe(&mut self, id: SockId, filters: &[(&str, QoS)]) {
-        if self.keepers.is(id) {
-            return self.keeper_subscribes(id, filters, None);
+        let will = terms.will.map(|delay| {
+            let message = self.number();
+            let (topic, delay) = (format!("will/{client}/{message}"), Some(delay).filter(|delay| *delay > 0));
+            self.record(Event::Will { conn, message, topic: topic.clone() });
+            let (payload, properties) = (payload(message), MessageProperties::default());
+            connect.will = Some(Will { qos: QoS::AtLeastOnce, retain: true, topic, payload, delay, properties });
+            message
+        });
+        let (socket, services) = self.dial(node, terms.worker).unzip();
+        let (session_present, told, subacks, got, is_mute, is_deaf) = Default::default();
+        let (unsent, unparsed, subscribing, waiters) = Default::default();
+        let (client, phase, is_refused) = (client.to_owned(), Phase::Connecting, socket.is_none());
+        self.clients.borrow_mut().open.insert(conn);
+        self.clients.borrow_mut().all.push(Connection {
+            client,
+            node,
+            phase,
+            session_present,
+            will,
+            told,
+            subacks,
+            got,
+            is_mute,
+            is_deaf,
+            unsent,
+            session,
+            version,
+            unparsed,
+            subscribing,
+            socket,
+            services,
+            waiters,
+        });
+        if is_refused {
+            self.close(conn, End::Broken("the port is closed".to_owned()));
         }
-        filters.iter().for_each(|(filter, _)| self.p09_asked(id, filter));
-        let Some(sock) = self.sock(id) else { return };
-        let packet_id = sock.take_id();
-        let owned: Vec<String> = filters.iter().map(|(f, _)| (*f).to_owned()).collect();
-        sock.subscribing.insert(packet_id, owned);
-        let filters = filters.iter().map(|(filter, qos)| SubscribeFilter::new(*filter, *qos)).collect();
-        let subscribe = Subscribe { packet_id, filters, subscription_id: None, user_properties: Vec::new() };
-        self.send_packet(id, &Packet::Subscribe(subscribe));
+        self.send(conn, &Packet::Connect(Box::new(connect)));
+        conn
     }
 
-    pub fn unsubscribe(&mut self, id: SockId, filter: &str) {
-        if self.keepers.is(id) {
-            return self.keeper_unsubscribes(id, filter);
-        }
-        self.oracle_unsubscribed(id, filter);
-        self.p09_unasked(id, filter);
-        self.shared_left(id, filter);
-        let Some(sock) = self.sock(id) else { return };
-        // This also ends subscriptions whose SUBACK has yet to come.
-        let waiting = sock.subscribing.values_mut().flatten();
-        waiting.filter(|it| *it == filter).for_each(String::clear);
-        let packet_id = sock.take_id();
-        let unsubscribe = Unsubscribe { packet_id, filters: vec![filter.into()], user_properties: Vec::new() };
-        self.send_packet(id, &Packet::Unsubscribe(unsubscribe));
+    /// The session that a client keeps. The client forgets its other connection, without telling the server.
+    fn resume(&self, client: &str) -> Rc<RefCell<Session>> {
+        let session = self.clients.borrow_mut().sessions.entry(client.to_owned()).or_default().clone();
+        let open = self.clients.borrow().open.clone();
+        let earlier: Vec<Conn> =
+            open.into_iter().filter(|conn| Rc::ptr_eq(&self.conn(*conn).session, &session)).collect();
+        earlier.into_iter().for_each(|conn| self.vanish(conn));
+        session
     }
 
-    pub fn publish(&mut self, id: SockId, topic: &str, qos: QoS) -> MsgId {
-        if self.keepers.is(id) {
-            return self.keeper_publishes(id, topic, qos);
-        }
-        self.publish_sized(id, topic, qos, 8)
+    /// Hands a new connection to a worker, as a listener does.
+    fn dial(&self, node: Node, worker: Option<usize>) -> Option<(DuplexStream, Arc<dyn Services>)> {
+        let machine = self.machine(node);
+        machine.administration().filter(|it| (it.accepts_clients)())?;
+        let workers = machine.workers();
+        let worker = worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
+        let (own, served) = tokio::io::duplex(SOCKET_BYTES);
+        let (incoming, from) = (Box::new(Incoming::Local(served)), ([192, 0, 2, 1], 1).into());
+        worker.mailbox.post(Mail::Adopt {
+            incoming,
+            from,
+            server_name: None,
+            transport: Transport::Tcp,
+            spent: Duration::ZERO,
+        });
+        Some((own, worker.services))
     }
 
-    /// A publish with a payload of so many bytes, at least eight.
-    pub fn publish_sized(&mut self, id: SockId, topic: &str, qos: QoS, size: usize) -> MsgId {
-        let msg = self.oracle_published(id, topic, qos);
-        let Some(sock) = self.sock(id) else { return msg };
-        let packet_id = (qos != QoS::AtMostOnce).then(|| sock.take_id());
+    pub fn subscribe(&self, conn: Conn, filter: &str, qos: QoS) {
+        self.record(Event::Subscribe { conn, filter: filter.to_owned() });
+        let packet_id = self.conn(conn).next_id();
+        self.conn_mut(conn).subscribing.insert(packet_id, filter.to_owned());
+        let filters = vec![SubscribeFilter::new(filter, qos)];
+        self.send(
+            conn,
+            &Packet::Subscribe(Subscribe { packet_id, filters, subscription_id: None, user_properties: Vec::new() }),
+        );
+    }
+
+    pub fn publish(&self, conn: Conn, topic: &str, qos: QoS) -> Message {
+        self.publish_with(conn, topic, qos, |_| {})
+    }
+
+    /// Publishes a message that `change` has changed. Its payload is its number.
+    pub fn publish_with(&self, conn: Conn, topic: &str, qos: QoS, change: impl FnOnce(&mut Publish)) -> Message {
+        let (message, packet_id) = (self.number(), (qos != QoS::AtMostOnce).then(|| self.conn(conn).next_id()));
+        let mut publish =
+            Publish { topic: topic.into(), qos, packet_id, payload: payload(message), ..Publish::default() };
+        change(&mut publish);
         if let Some(packet_id) = packet_id {
-            sock.unanswered.insert(packet_id, msg);
+            self.conn(conn).session.borrow_mut().unfinished.push((packet_id, Some((message, publish.clone()))));
         }
-        let mut payload = msg.to_be_bytes().to_vec();
-        payload.resize(size, 0);
-        let publish = Publish { topic: topic.into(), qos, packet_id, payload: payload.into(), ..Publish::default() };
-        self.send_packet(id, &Packet::Publish(Box::new(publish)));
-        msg
+        self.send_message(conn, message, publish);
+        message
     }
 
-    /// Sends DISCONNECT and closes the socket.
-    pub fn disconnect(&mut self, id: SockId) {
-        if let Some(conn) = self.keepers.conns.get_mut(&id) {
-            conn.goodbye = true;
+    fn send_message(&self, conn: Conn, message: Message, publish: Publish) {
+        let (topic, qos, retain) = (publish.topic.clone(), publish.qos as u8, publish.retain);
+        // The checkers know neither of deletions nor of messages that expire.
+        if !publish.payload.is_empty() && publish.properties.message_expiry.is_none() {
+            self.record(Event::Publish { conn, message, topic, qos, retain });
         }
-        self.send_packet(id, &Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
-        self.hang_up(id);
+        self.send(conn, &Packet::Publish(Box::new(publish)));
     }
 
-    /// Closes the socket.
-    pub fn hang_up(&mut self, id: SockId) {
-        self.vanish(id);
-        self.send_bytes(id, None);
+    /// Sends DISCONNECT. The server closes the connection.
+    pub fn disconnect(&self, conn: Conn) {
+        if self.conn(conn).is_up() {
+            self.record(Event::Disconnect { conn });
+            self.send(conn, &Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
+            self.conn_mut(conn).is_mute = true;
+        }
     }
 
-    /// Closes the client's end without telling the server.
-    pub fn vanish(&mut self, id: SockId) {
-        if let Some(sock) = self.sock(id)
-            && matches!(sock.phase, Phase::Connecting | Phase::Up)
+    /// Closes the connection without a DISCONNECT.
+    pub fn hang_up(&self, conn: Conn) {
+        self.close(conn, End::HungUp);
+    }
+
+    /// The client gives the connection up, and the server does not notice.
+    pub fn vanish(&self, conn: Conn) {
+        let socket = self.conn_mut(conn).socket.take();
+        self.close(conn, End::HungUp);
+        self.conn_mut(conn).socket = socket;
+    }
+
+    fn close(&self, conn: Conn, end: End) {
+        if self.clients.borrow_mut().open.remove(&conn) {
+            self.record(Event::Closed { conn, end });
+        }
+        let mut it = self.conn_mut(conn);
+        if matches!(it.phase, Phase::Connecting | Phase::Up) {
+            it.phase = Phase::Closed;
+        }
+        (it.socket, it.services) = (None, None);
+        it.waiters.drain(..).for_each(Waker::wake);
+        self.wake_soon(it.node);
+    }
+
+    /// A node's process has ended, and its connections with it.
+    pub fn drop_clients(&self, node: Node) {
+        for conn in self.open_at(node) {
+            self.close(conn, End::Closed);
+        }
+    }
+
+    fn open_at(&self, node: Node) -> Vec<Conn> {
+        let clients = self.clients.borrow();
+        clients.open.iter().copied().filter(|conn| clients.all[*conn as usize].node == node).collect()
+    }
+
+    fn send(&self, conn: Conn, packet: &Packet) {
+        let mut it = self.conn_mut(conn);
+        if matches!(it.phase, Phase::Connecting | Phase::Up) && !it.is_mute {
+            encode(packet, it.version, &mut it.unsent).expect("a packet that encodes");
+            self.flush(&mut it);
+        }
+    }
+
+    fn flush(&self, it: &mut Connection) {
+        let Some(socket) = it.socket.as_mut().filter(|_| !it.unsent.is_empty()) else { return };
+        if let Poll::Ready(Ok(taken)) = Pin::new(socket).poll_write(&mut Context::from_waker(Waker::noop()), &it.unsent)
         {
-            sock.phase = Phase::Closed;
-            self.note(|| format!("client: connection {id} closed at its end"));
+            it.unsent.advance(taken);
+            self.wake_soon(it.node);
         }
     }
 
-    pub fn send_packet(&mut self, id: SockId, packet: &Packet) {
-        let Some(sock) = self.sock(id) else { return };
-        let mut bytes = BytesMut::new();
-        encode(packet, sock.version, &mut bytes).expect("a packet that encodes");
-        self.send_bytes(id, Some(bytes.freeze()));
-    }
-
-    // ---- the wire ----
-
-    fn send_bytes(&mut self, id: SockId, bytes: Option<Bytes>) {
-        let at = self.arrival(id, 0);
-        self.after(at, move |w| {
-            let Some(sock) = w.sock(id) else { return };
-            match bytes {
-                Some(bytes) => sock.unread.extend_from_slice(&bytes),
-                None => sock.eof = true,
-            }
-            if let Some(incarnation) = sock.incarnation {
-                let worker = sock.worker;
-                w.turn_soon(incarnation, worker);
-            }
-        });
-    }
-
-    /// When what is sent now arrives: in order.
-    fn arrival(&mut self, id: SockId, way: usize) -> Duration {
-        let (delay, now) = (self.rng.micros(50, 1500), self.now);
-        let Some(sock) = self.sock(id) else { return delay };
-        sock.last[way] = sock.last[way].max(now + delay);
-        sock.last[way] - now
-    }
-
-    /// Bytes (or the end) on their way to the client.
-    pub fn send_back(&mut self, id: SockId, bytes: Option<Bytes>) {
-        let at = self.arrival(id, 1);
-        self.after(at, move |w| match bytes {
-            Some(bytes) => w.on_bytes(id, &bytes),
-            None => w.vanish(id),
-        });
-    }
-
-    /// The socket comes to a node, which hands it to a worker if it serves.
-    fn accept(&mut self, id: SockId, node: NodeId) {
-        let worker = self.rng.below(u64::from(self.cfg.workers)) as u16;
-        let it = self.node(node);
-        let incarnation = it.broker.as_ref().map(|b| b.incarnation).filter(|_| it.up);
-        let Some(incarnation) = incarnation else { return self.send_back(id, None) };
-        let Some(sock) = self.sock(id) else { return };
-        (sock.incarnation, sock.worker) = (Some(incarnation), worker);
-        self.post(incarnation, worker, Mail::Adopt(id));
-    }
-
-    /// The worker takes the socket over.
-    pub fn adopt(&mut self, incarnation: Incarnation, worker: u16, id: SockId) {
-        let now = self.local(incarnation.node);
-        let Some(it) = self.worker(incarnation, worker) else { return };
-        let key = it.core.open(now, ([127, 0, 0, 1], 1).into(), None, Transport::Tcp);
-        it.socks.insert(key, id);
-        if let Some(sock) = self.sock(id) {
-            sock.key = Some(key);
-        }
-    }
-
-    /// The node is gone: its clients hear of it, sooner or later.
-    pub fn drop_socks_of(&mut self, node: NodeId) {
-        for id in self.socks.ids(|sock| sock.incarnation.is_some_and(|l| l.node == node)) {
-            let now = self.now;
-            if let Some(sock) = self.sock(id) {
-                (sock.incarnation, sock.key, sock.gone) = (None, None, Some(now));
-            }
-            let notice = self.rng.millis(0, 800);
-            self.after(notice, move |w| w.vanish(id));
-        }
-    }
-
-    // ---- what a client hears ----
-
-    fn on_bytes(&mut self, id: SockId, bytes: &[u8]) {
-        let Some(sock) = self.sock(id).filter(|s| s.phase != Phase::Closed) else { return };
-        sock.inbox.extend_from_slice(bytes);
-        let mut inbox = std::mem::take(&mut sock.inbox);
-        let version = sock.version;
-        while let Some(frame) = split(&inbox, usize::MAX).expect("frames that are well formed") {
-            let taken = inbox.split_to(frame.total);
-            let packet = decode(Some(version), Sender::Server, frame.first_byte, frame.body(&taken));
-            self.on_packet(id, packet.expect("packets that decode"));
-        }
-        if let Some(sock) = self.sock(id) {
-            sock.inbox = inbox;
-        }
-    }
-
-    fn on_packet(&mut self, id: SockId, packet: Packet) {
-        if self.keepers.is(id) {
-            return self.keeper_hears(id, packet);
-        }
-        let Some(sock) = self.sock(id).filter(|s| s.phase != Phase::Closed) else { return };
-        match packet {
-            Packet::Connack(connack) => {
-                let admitted = connack.reason == ReasonCode::SUCCESS;
-                sock.phase = if admitted { Phase::Up } else { Phase::Refused(connack.reason) };
-                let reason = connack.reason;
-                self.note(|| format!("client: connection {id} gets connack {reason}"));
-            }
-            Packet::Suback(suback) => {
-                let filters = sock.subscribing.remove(&suback.packet_id).unwrap_or_default();
-                for (filter, reason) in filters.into_iter().zip(suback.reasons) {
-                    self.on_suback(id, filter, reason);
-                }
-            }
-            Packet::Publish(publish) => self.on_message(id, &publish),
-            Packet::Puback(ack) => {
-                if let Some(msg) = sock.unanswered.remove(&ack.packet_id) {
-                    self.oracle_answered(msg, ack.reason);
-                } else {
-                    self.broken(format!("connection {id} got a puback for nothing"));
-                }
-            }
-            Packet::Disconnect(disconnect) => {
-                sock.told = Some(disconnect.reason);
-                let reason = disconnect.reason;
-                self.note(|| format!("client: connection {id} gets disconnect {reason}"));
-            }
-            Packet::Unsuback(_) | Packet::Pingresp => {}
-            other => self.broken(format!("connection {id} got {other:?}")),
-        }
-    }
-
-    fn on_suback(&mut self, id: SockId, filter: String, reason: ReasonCode) {
-        if let Some(sock) = self.sock(id) {
-            sock.subacks.insert(filter.clone(), reason);
-        }
-        if !reason.is_error() && !filter.is_empty() && !self.shared_joined(id, &filter) {
-            self.oracle_subscribed(id, filter);
-        }
-    }
-
-    fn on_message(&mut self, id: SockId, publish: &Publish) {
-        if !self.p14_heard(id, publish)
-            && let Some(msg) = msg_of(&publish.payload)
-        {
-            if let Some(sock) = self.sock(id) {
-                sock.got.push(msg);
-            }
-            // Only these have an order: retained messages come with every SUBSCRIBE, and a shared message may come
-            // again when a member leaves.
-            let as_published = !publish.retain && publish.subscription_ids.is_empty();
-            if as_published && (self.keepers.publishers.contains_key(&msg) || msg >= WILLS) {
-                self.p06_check(id, msg, publish.qos, publish.dup);
-            } else if as_published {
-                self.p07_check(id, msg, publish.qos);
-            }
-        }
-        if let Some(packet_id) = publish.packet_id
-            && !self.socks.get(id).mute
-        {
-            self.send_packet(id, &Packet::Puback(Ack::new(packet_id, ReasonCode::SUCCESS)));
-        }
+    fn wake_soon(&self, node: Node) {
+        let delay = self.rng().micros(50, 1000);
+        self.machine(node).wake(self.now() + delay);
     }
 }
 
-/// The message of a payload; `None` for an empty one, which deletes a retained message.
-pub fn msg_of(payload: &[u8]) -> Option<MsgId> {
-    payload.first_chunk().map(|bytes| MsgId::from_be_bytes(*bytes))
+fn payload(message: Message) -> Bytes {
+    Bytes::copy_from_slice(&message.to_be_bytes())
 }

@@ -1,77 +1,110 @@
-//! Several whole nodes of the pure rooms in one thread, from one seed: worker cores, interest, forwarding, session
-//! shards, metadata and leases over a simulated log, network, clocks and disks, with model clients that speak MQTT
-//! bytes. Faults come at random; promises are checked at every step that could break them; then all is healed and
-//! must work again.
-//!
-//! `SIM_SEED=n cargo test --test sim` runs one seed, `SIM_SEEDS=n` as many, `SIM_TRACE=1` tells what happens.
+//! Whole nodes on simulated machines, in one thread, from one seed: docs/internals/simulator.md.
 
-mod admin;
 mod client;
-mod clock;
-mod converge;
-mod disk;
-mod faults;
-mod invariants;
-mod keeper;
-mod keeping;
-mod log;
+mod judge;
+mod machine;
+mod nemesis;
 mod net;
-mod node;
-mod oracle;
-mod prove;
-mod retain;
+mod operator;
+mod process;
+mod random;
+mod replicas;
 mod rng;
 mod scenarios;
-mod share;
-mod socket;
-mod watching;
-mod workload;
+mod tasks;
+mod time;
+mod trace;
+mod workloads;
 mod world;
 
-use std::process::Command;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Seeds of a run that nobody asked more of.
-const SEEDS: u64 = 100;
+use crate::judge::Summary;
+use crate::process::{number, own_seed, this_test};
+use crate::random::Plan;
+use crate::world::World;
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
+/// How many seeds run unless `SIM_SEEDS` says otherwise.
+const SEEDS: u64 = 16;
+/// The process of a run prints its summary after this word.
+const SUMMARY: &str = "summary ";
+
+/// If this is the process of a run, plays its seed and returns `true`.
+fn plays_own_seed() -> bool {
+    let Some(seed) = own_seed() else { return false };
+    let plan = Plan::of(seed);
+    eprintln!("{plan:?}");
+    let summary = plan.play(&World::new(seed, plan.shape.clone()));
+    println!("\n{SUMMARY}{}", serde_json::to_string(&summary).expect("a summary is JSON"));
+    true
 }
 
-/// What the run of a seed finds, if anything.
-fn run_seed(seed: u64) -> Option<String> {
-    let world = converge::run(seed);
-    if !world.oracle.failed() {
-        return None;
-    }
-    let commit = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
-    let commit = commit.map(|out| String::from_utf8_lossy(&out.stdout).trim().to_owned()).unwrap_or_default();
-    let what = world.oracle.broken.join("\n  ");
-    let found =
-        format!("seed {seed}, commit {commit}:\n  {what}\n  again: SIM_SEED={seed} cargo test --test sim random_runs");
-    eprintln!("{found}");
-    Some(found)
+/// Plays a seed in a new process. Returns its summary, and what it has printed.
+fn play(test: &str, seed: u64, environment: &[(&str, &str)]) -> (Summary, String) {
+    let ran = process::run(test, seed, environment);
+    let line = ran.stdout.lines().find_map(|line| line.strip_prefix(SUMMARY)).filter(|_| ran.passed);
+    let crashed = || Summary { failures: vec!["the run's process has failed".to_owned()], ..Summary::default() };
+    (line.map_or_else(crashed, |line| serde_json::from_str(line).expect("a summary")), ran.stderr)
 }
 
 #[test]
 fn random_runs() {
-    let (first, seeds) = match number("SIM_SEED") {
-        Some(seed) => (seed, 1),
-        None => (number("SIM_FIRST").unwrap_or(0), number("SIM_SEEDS").unwrap_or(SEEDS)),
+    if plays_own_seed() {
+        return;
+    }
+    let (test, one) = (this_test(), number("SIM_SEED"));
+    let first = one.or(number("SIM_FIRST")).unwrap_or(0);
+    let seeds = if one.is_some() { 1 } else { number("SIM_SEEDS").unwrap_or(SEEDS) };
+    let next = AtomicU64::new(first);
+    let play_next = || {
+        let seed = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + seeds)?;
+        let (summary, printed) = play(&test, seed, &[]);
+        if one.is_some() || !summary.failures.is_empty() {
+            eprintln!("seed {seed}: {printed}  {}", summary.failures.join("\n  "));
+        }
+        Some((seed, summary))
     };
-    let threads = std::thread::available_parallelism().map_or(1, |n| n.get() as u64);
-    let run = |thread: u64| (first..first + seeds).filter(|s| s % threads == thread).filter_map(run_seed).count();
-    let failed: usize = std::thread::scope(|scope| {
-        let all: Vec<_> = (0..threads).map(|thread| scope.spawn(move || run(thread))).collect();
-        all.into_iter().map(|it| it.join().expect("a run that comes to its end")).sum()
+    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let runs: BTreeMap<u64, Summary> = std::thread::scope(|scope| {
+        let start = |_| scope.spawn(|| std::iter::from_fn(play_next).collect::<Vec<_>>());
+        let threads: Vec<_> = (0..number("SIM_THREADS").unwrap_or(cores)).map(start).collect();
+        threads.into_iter().flat_map(|thread| thread.join().expect("a thread only starts processes")).collect()
     });
-    assert_eq!(failed, 0, "so many of {seeds} seeds failed");
+    let mut counts = BTreeMap::<&str, u64>::new();
+    for (what, count) in runs.values().flat_map(|summary| &summary.counts).filter(|(_, count)| **count > 0) {
+        *counts.entry(what).or_default() += count;
+    }
+    eprintln!("{seeds} seeds from {first}: {counts:?}");
+    let failed: Vec<_> = runs.iter().filter(|(_, run)| !run.failures.is_empty()).map(|(seed, _)| seed).collect();
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} failed; again: SIM_SEED={} SIM_TRACE=info cargo test --test sim random_runs",
+        failed[0]
+    );
+    if seeds >= SEEDS {
+        let promises = "P1 P2 P3 P4 P5 P6 P7 P8 P9 P10 P14 Shared Availability Health";
+        let events = ["snapshots installed", "fault members-grow", "fault power-one"];
+        for what in promises.split(' ').map(|promise| format!("checked {promise}")).chain(events.map(str::to_owned)) {
+            assert!(counts.contains_key(what.as_str()), "no run has counted `{what}`");
+        }
+    }
 }
 
+/// The second run prints a trace, which must change nothing either.
 #[test]
 fn the_same_seed_is_the_same_run() {
-    for seed in [3, 17] {
-        let (one, two) = (converge::run(seed), converge::run(seed));
-        assert!(one.happened > 2_000, "something happens: {}", one.happened);
-        assert_eq!((one.digest, one.happened, one.now), (two.digest, two.happened, two.now));
+    if plays_own_seed() {
+        return;
+    }
+    let is_rich = |plan: Plan| plan.changes_members && plan.shape.nodes == 3 && plan.faults.contains(&"power-one");
+    let rich = (0..).find(|seed| is_rich(Plan::of(*seed))).expect("some seed is");
+    let mut digests = Vec::new();
+    for seed in number("SIM_SEED").map_or(vec![rich, rich + 1], |seed| vec![seed]) {
+        let ((one, _), (two, _)) = (play(&this_test(), seed, &[]), play(&this_test(), seed, &[("SIM_TRACE", "debug")]));
+        assert!(one.counts.get("seconds") > Some(&10), "seed {seed} has ended early: {:?}", one.failures);
+        assert_eq!(one, two, "seed {seed}");
+        assert!(!digests.contains(&one.digest), "two seeds have one digest");
+        digests.push(one.digest);
     }
 }

@@ -1,210 +1,335 @@
-//! The network between nodes: datagrams that may be lost or late, and streams that are in order but may stall and
-//! break. Both obey cuts, which have a direction.
+//! The network between the machines. It delays, loses and cuts. As with TCP, a stream loses nothing in the middle: it
+//! sends a lost segment again, and the later ones wait behind it.
 
-use std::cell::RefCell;
+mod sockets;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
-use rookery_cluster::ids::NodeId;
+use bytes::BytesMut;
+use parking_lot::{Mutex, MutexGuard};
+use rookery_check::history::Node;
+use rookery_cluster::net::SharedNet;
+use rookery_cluster::pki::{ALPN_DATA, ALPN_RELAY};
 
-use crate::world::{Job, World};
+use crate::rng::{Rng, hash};
+use crate::time::{Time, ms};
 
-pub type StreamId = u64;
+/// After this time a lost segment is sent again.
+const RESEND: Duration = ms(200);
 
-/// Which way a stream's message goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
-    /// From the node that opened the stream.
-    Out = 0,
-    /// To the node that opened it.
-    Back = 1,
+/// The address of a machine's port for other nodes.
+pub fn address(node: Node) -> SocketAddr {
+    ([10, 0, 0, u8::try_from(node).expect("at most 255 machines")], 7000).into()
 }
 
-#[derive(Default)]
-pub struct Net {
-    cuts: BTreeSet<(NodeId, NodeId)>,
-    /// Percent of datagrams that are lost.
+/// The way from one machine to another.
+#[derive(Clone, Copy, Default)]
+pub struct Link {
+    /// How many faults cut it.
+    pub cuts: u32,
+    /// The usual delay, which varies by a quarter.
+    pub distance: Duration,
+    /// The most delay that is added at random.
+    pub jitter: Duration,
+    /// Percent of packets that are lost.
     pub loss: u64,
-    /// Percent of datagrams that are late by up to a second.
-    pub late: u64,
-    streams: BTreeMap<StreamId, Stream>,
-    next: StreamId,
-    /// Datagrams that a scenario wants to be lost: how many more, by kind and receiver.
-    pub lose: BTreeMap<(&'static str, NodeId), u32>,
-    /// Datagrams that a scenario wants to be late: by how much, by kind and sender.
-    pub slow: BTreeMap<(&'static str, NodeId), Duration>,
-    /// How many messages were sent between nodes, by the kind of datagram or stream.
-    pub sent: BTreeMap<&'static str, u64>,
+    /// The streams of publishes stand still, and the others do not.
+    holds_publishes: bool,
 }
 
-struct Stream {
-    kind: &'static str,
-    ends: [NodeId; 2],
-    queues: [VecDeque<Job>; 2],
-    last: [Duration; 2],
-    on_end: Job,
+enum Segment {
+    Open,
+    Accepted,
+    Data(Vec<u8>),
+    End,
+    Reset,
 }
 
-/// A continuation that is called once: by the answer or by the timeout, whichever comes first.
-pub struct Once<T>(Rc<RefCell<Option<Continuation<T>>>>);
-type Continuation<T> = Box<dyn FnOnce(&mut World, T)>;
-
-impl<T> Clone for Once<T> {
-    fn clone(&self) -> Self {
-        Self(self.0.clone())
-    }
+/// One end of a connection. The other end's number differs in the lowest bit.
+struct End {
+    node: Node,
+    peer: Node,
+    /// What it has sent and has not arrived, with the earliest time of arrival.
+    sent: VecDeque<(Duration, Segment)>,
+    received: BytesMut,
+    is_accepted: bool,
+    has_sent_end: bool,
+    has_received_end: bool,
+    is_reset: bool,
+    /// The protocol that this end has asked for. Its first bytes name it unencrypted.
+    purpose: Option<&'static [u8]>,
+    /// Nothing that it sends arrives until the network is healed.
+    is_held: bool,
+    /// No process has it any more.
+    is_closed: bool,
+    waker: Option<Waker>,
 }
 
-impl<T> Once<T> {
-    pub fn new(then: impl FnOnce(&mut World, T) + 'static) -> Self {
-        Self(Rc::new(RefCell::new(Some(Box::new(then)))))
-    }
-
-    pub fn call(&self, world: &mut World, value: T) {
-        let then = self.0.borrow_mut().take();
-        if let Some(then) = then {
-            then(world, value);
-        }
-    }
+/// What waits at a bound port.
+struct Port<T> {
+    /// Tells it from a later socket with the same address.
+    id: u64,
+    waiting: VecDeque<T>,
+    waker: Option<Waker>,
 }
 
-impl Net {
-    /// Whether a message from `a` gets to `b`.
-    pub fn reaches(&self, a: NodeId, b: NodeId) -> bool {
-        a == b || !self.cuts.contains(&(a, b))
-    }
-
-    pub fn both_ways(&self, a: NodeId, b: NodeId) -> bool {
-        self.reaches(a, b) && self.reaches(b, a)
-    }
-
-    pub fn is_cut(&self) -> bool {
-        !self.cuts.is_empty()
-    }
-
-    pub fn heal(&mut self) {
-        self.cuts.clear();
-        self.loss = 0;
-        self.late = 0;
-        self.lose.clear();
-        self.slow.clear();
-    }
-
-    pub fn heal_one(&mut self, a: NodeId, b: NodeId) {
-        self.cuts.remove(&(a, b));
-    }
-
-    pub fn streams(&self) -> Vec<StreamId> {
-        self.streams.keys().copied().collect()
-    }
+enum Arrival {
+    /// The oldest segment that this end has sent.
+    Segment(usize),
+    Datagram(Node, Node, Vec<u8>),
 }
 
-impl World {
-    /// Cuts the way from `a` to `b`. Streams between them stall, and break if that lasts.
-    pub fn cut(&mut self, a: NodeId, b: NodeId) {
-        if a == b || !self.net.cuts.insert((a, b)) {
-            return;
-        }
-        let keepalive = self.rng.millis(1500, 5000);
-        self.after(keepalive, move |w| {
-            if !w.net.both_ways(a, b) {
-                w.break_streams(|ends| ends.contains(&a) && ends.contains(&b));
-            }
-        });
-    }
+pub struct State {
+    time: Time,
+    rng: Rng,
+    links: BTreeMap<(Node, Node), Link>,
+    /// Machines without power. They answer nothing.
+    off: BTreeSet<Node>,
+    ends: Vec<End>,
+    listeners: BTreeMap<Node, Port<usize>>,
+    datagrams: BTreeMap<Node, Port<(Node, Vec<u8>)>>,
+    arrivals: BTreeMap<(Duration, u64), Arrival>,
+    next_id: u64,
+    /// No node reaches another through a third.
+    pub holds_relays: bool,
+    /// A hash of all that has arrived, and when.
+    pub digest: u64,
+    /// Packets that have arrived.
+    pub packets: u64,
+}
 
-    pub fn isolate(&mut self, node: NodeId) {
-        for other in self.all_nodes() {
-            self.cut(node, other);
-            self.cut(other, node);
-        }
-    }
+#[derive(Clone)]
+pub struct Network(Arc<Mutex<State>>);
 
-    /// Sends a datagram: `job` runs at `to` if it arrives and somebody is up there.
-    pub fn datagram(&mut self, from: NodeId, to: NodeId, kind: &'static str, job: impl FnOnce(&mut World) + 'static) {
-        let delay = if from == to { self.rng.micros(5, 50) } else { self.delay() };
-        let delay = self.net.slow.get(&(kind, from)).copied().unwrap_or(delay);
-        if from != to {
-            *self.net.sent.entry(kind).or_default() += 1;
-        }
-        if let Some(left) = self.net.lose.get_mut(&(kind, to)).filter(|left| **left > 0) {
-            *left -= 1;
-            return;
-        }
-        let lost = from != to && (!self.net.reaches(from, to) || self.rng.percent(self.net.loss));
-        if lost {
-            return;
-        }
-        self.after(delay, move |w| {
-            if w.net.reaches(from, to) && w.node(to).up {
-                job(w);
-            }
-        });
-    }
-
-    fn delay(&mut self) -> Duration {
-        if self.rng.percent(self.net.late) { self.rng.millis(20, 1000) } else { self.rng.micros(100, 3000) }
-    }
-
-    /// Opens a stream. `on_end` runs when `from` has noticed that the stream is over. (The other end need not know:
-    /// it hears nothing more.)
-    pub fn open_stream(
-        &mut self,
-        from: NodeId,
-        to: NodeId,
-        kind: &'static str,
-        on_end: impl FnOnce(&mut World) + 'static,
-    ) -> StreamId {
-        self.net.next += 1;
-        let stream = Stream {
-            kind,
-            ends: [from, to],
-            queues: [VecDeque::new(), VecDeque::new()],
-            last: [self.now; 2],
-            on_end: Box::new(on_end),
+impl Network {
+    pub fn new(time: Time, rng: Rng) -> Self {
+        let (links, off, ends, listeners, datagrams, arrivals) = Default::default();
+        let (next_id, holds_relays, digest, packets) = (0, false, 0, 0);
+        let state = State {
+            time,
+            rng,
+            links,
+            off,
+            ends,
+            listeners,
+            datagrams,
+            arrivals,
+            next_id,
+            holds_relays,
+            digest,
+            packets,
         };
-        self.net.streams.insert(self.net.next, stream);
-        self.net.next
+        Self(Arc::new(Mutex::new(state)))
     }
 
-    /// Sends on a stream: in order with what was sent before on the same way.
-    pub fn stream_send(&mut self, id: StreamId, way: Way, job: impl FnOnce(&mut World) + 'static) {
-        let delay = self.rng.micros(80, 2500);
-        let now = self.now;
-        let Some(stream) = self.net.streams.get_mut(&id) else { return };
-        *self.net.sent.entry(stream.kind).or_default() += 1;
-        let at = (now + delay).max(stream.last[way as usize]);
-        stream.last[way as usize] = at;
-        stream.queues[way as usize].push_back(Box::new(job));
-        self.after(at - now, move |w| w.pump_stream(id, way));
+    pub fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.lock()
     }
 
-    fn pump_stream(&mut self, id: StreamId, way: Way) {
-        let Some(stream) = self.net.streams.get_mut(&id) else { return };
-        let [a, b] = stream.ends;
-        let dead = !self.node(a).up || !self.node(b).up;
-        // Without acknowledgements, messages still arrive until the buffers are full or the stream ends.
-        let passes = if way == Way::Out { self.net.reaches(a, b) } else { self.net.reaches(b, a) };
-        if dead || !passes {
-            let again = self.rng.millis(20, 60);
-            return self.after(again, move |w| w.pump_stream(id, way));
+    /// The network as a new process on this machine sees it.
+    pub fn for_process(&self, node: Node) -> SharedNet {
+        self.lock().off.remove(&node);
+        Arc::new(sockets::Sockets { network: self.clone(), node })
+    }
+}
+
+impl State {
+    pub fn link(&mut self, from: Node, to: Node) -> &mut Link {
+        self.links.entry((from, to)).or_default()
+    }
+
+    /// Closes the sockets of a process that has ended. Without power, the other ends hear nothing of it.
+    pub fn end_process(&mut self, node: Node, has_power: bool) {
+        self.listeners.remove(&node);
+        self.datagrams.remove(&node);
+        if !has_power {
+            self.off.insert(node);
         }
-        let job = self.net.streams.get_mut(&id).and_then(|s| s.queues[way as usize].pop_front());
-        if let Some(job) = job {
-            job(self);
+        for id in 0..self.ends.len() {
+            let end = &mut self.ends[id];
+            if end.node == node && has_power {
+                self.close(id);
+            } else if end.node == node {
+                (end.is_closed, end.has_sent_end) = (true, true);
+                end.sent.clear();
+            }
         }
     }
 
-    /// Breaks a stream. Messages on their way are lost, and the opening node notices after a random time.
-    pub fn break_stream(&mut self, id: StreamId) {
-        let Some(stream) = self.net.streams.remove(&id) else { return };
-        let notice = if self.rng.percent(70) { self.rng.millis(0, 5) } else { self.rng.millis(5, 1500) };
-        self.after(notice, stream.on_end);
+    /// Resets the connections between the machines that `chosen` picks, with all that is on its way.
+    pub fn reset(&mut self, chosen: impl Fn(Node, Node) -> bool) {
+        for end in self.ends.iter_mut().filter(|end| chosen(end.node, end.peer) || chosen(end.peer, end.node)) {
+            end.is_reset = true;
+            end.sent.clear();
+            end.waker.take().into_iter().for_each(Waker::wake);
+        }
     }
 
-    pub fn break_streams(&mut self, which: impl Fn(&[NodeId; 2]) -> bool) {
-        let ids: Vec<_> = self.net.streams.iter().filter(|(_, s)| which(&s.ends)).map(|(id, _)| *id).collect();
-        ids.into_iter().for_each(|id| self.break_stream(id));
+    /// Holds what one machine sends to another over their present connections. New connections work.
+    pub fn hold_streams(&mut self, from: Node, to: Node) {
+        self.ends.iter_mut().filter(|end| (end.node, end.peer) == (from, to)).for_each(|end| end.is_held = true);
+    }
+
+    pub fn hold_publishes(&mut self, from: Node, to: Node) {
+        self.link(from, to).holds_publishes = true;
+    }
+
+    /// Ends all cuts, and lets go of what is held.
+    pub fn heal(&mut self) {
+        self.links.values_mut().for_each(|link| (link.cuts, link.holds_publishes) = (0, false));
+        self.ends.iter_mut().for_each(|end| end.is_held = false);
+    }
+
+    pub fn next_arrival(&self) -> Option<Duration> {
+        self.arrivals.first_key_value().map(|((at, _), _)| *at)
+    }
+
+    /// Delivers what is due, and returns the machines that got something.
+    pub fn deliver(&mut self) -> Vec<Node> {
+        let (now, mut reached) = (self.time.now(), Vec::new());
+        while let Some(next) = self.arrivals.first_entry().filter(|next| next.key().0 <= now) {
+            reached.extend(match next.remove() {
+                Arrival::Segment(from) => self.deliver_segment(from),
+                Arrival::Datagram(from, to, bytes) => self.deliver_datagram(from, to, bytes),
+            });
+        }
+        reached
+    }
+
+    fn deliver_datagram(&mut self, from: Node, to: Node, bytes: Vec<u8>) -> Option<Node> {
+        self.passes(from, to).then(|| self.count(to, &bytes))?;
+        self.datagrams.get_mut(&to)?.push((from, bytes));
+        Some(to)
+    }
+
+    fn deliver_segment(&mut self, from: usize) -> Option<Node> {
+        let (now, End { node, peer, .. }) = (self.time.now(), &self.ends[from]);
+        let (node, peer, due) = (*node, *peer, self.ends[from].sent.front()?.0);
+        if due > now || self.is_held(from) || !self.passes(node, peer) {
+            self.arrives(if due > now { due } else { now + RESEND }, Arrival::Segment(from));
+            return None;
+        }
+        let (_, segment) = self.ends[from].sent.pop_front()?;
+        if let Some((next, _)) = self.ends[from].sent.front() {
+            self.arrives(now.max(*next), Arrival::Segment(from));
+        }
+        self.count(peer, if let Segment::Data(bytes) = &segment { bytes } else { &[] });
+        self.receive(from ^ 1, segment);
+        Some(peer)
+    }
+
+    fn receive(&mut self, id: usize, segment: Segment) {
+        let end = &mut self.ends[id];
+        end.waker.take().into_iter().for_each(Waker::wake);
+        match segment {
+            Segment::Reset => {
+                end.is_reset = true;
+                end.sent.clear();
+            }
+            Segment::Open => {
+                let listener = self.listeners.get_mut(&end.node);
+                end.is_closed = listener.is_none();
+                let answer = listener.map(|listener| listener.push(id)).map_or(Segment::Reset, |()| Segment::Accepted);
+                self.send(id, answer);
+            }
+            Segment::Accepted | Segment::Data(_) if end.is_closed => self.send(id, Segment::Reset),
+            Segment::Accepted => end.is_accepted = true,
+            Segment::Data(bytes) => end.received.extend_from_slice(&bytes),
+            Segment::End => end.has_received_end = true,
+        }
+    }
+
+    fn is_held(&self, id: usize) -> bool {
+        let End { node, peer, is_held, purpose, .. } = self.ends[id];
+        let holds_publishes = || self.links.get(&(node, peer)).is_some_and(|link| link.holds_publishes);
+        is_held || purpose == Some(ALPN_RELAY) && self.holds_relays || purpose == Some(ALPN_DATA) && holds_publishes()
+    }
+
+    fn passes(&mut self, from: Node, to: Node) -> bool {
+        let Link { cuts, loss, .. } = *self.link(from, to);
+        cuts == 0 && !self.off.contains(&to) && !self.rng.percent(loss)
+    }
+
+    /// The packets are encrypted, so their last bytes depend on all of their content.
+    fn count(&mut self, to: Node, bytes: &[u8]) {
+        let head = self.time.now().as_micros() as u64 ^ u64::from(to) << 56 ^ (bytes.len() as u64) << 32;
+        self.digest = hash(self.digest ^ head, &bytes[bytes.len().saturating_sub(8)..]);
+        self.packets += 1;
+    }
+
+    fn arrival(&mut self, from: Node, to: Node) -> Duration {
+        let Link { distance, jitter, .. } = *self.link(from, to);
+        let varies = (distance / 4 + jitter).as_micros() as u64;
+        self.time.now() + distance + self.rng.micros(100, 600 + varies)
+    }
+
+    fn arrives(&mut self, at: Duration, arrival: Arrival) {
+        self.next_id += 1;
+        self.arrivals.insert((at, self.next_id), arrival);
+    }
+
+    /// Returns the end that connects.
+    fn open(&mut self, node: Node, peer: Node) -> usize {
+        let id = self.ends.len();
+        self.ends.extend([End::new(node, peer, false), End::new(peer, node, true)]);
+        self.send(id, Segment::Open);
+        id
+    }
+
+    fn send(&mut self, id: usize, segment: Segment) {
+        let End { node, peer, is_reset: false, .. } = self.ends[id] else { return };
+        if let (Segment::Data(hello), None) = (&segment, self.ends[id].purpose) {
+            let is_named = |name: &&[u8]| hello.windows(name.len()).any(|bytes| bytes == *name);
+            self.ends[id].purpose = Some([ALPN_DATA, ALPN_RELAY].into_iter().find(is_named).unwrap_or_default());
+        }
+        let at = self.arrival(node, peer);
+        if self.ends[id].sent.is_empty() {
+            self.arrives(at, Arrival::Segment(id));
+        }
+        self.ends[id].sent.push_back((at, segment));
+    }
+
+    fn shut_down(&mut self, id: usize) {
+        if !std::mem::replace(&mut self.ends[id].has_sent_end, true) {
+            self.send(id, Segment::End);
+        }
+    }
+
+    fn close(&mut self, id: usize) {
+        if !std::mem::replace(&mut self.ends[id].is_closed, true) {
+            self.shut_down(id);
+        }
+    }
+}
+
+impl End {
+    fn new(node: Node, peer: Node, is_closed: bool) -> Self {
+        let (sent, received, is_accepted, has_sent_end, has_received_end, is_reset, waker) = Default::default();
+        let (purpose, is_held) = Default::default();
+        Self {
+            node,
+            peer,
+            purpose,
+            is_held,
+            sent,
+            received,
+            is_accepted,
+            has_sent_end,
+            has_received_end,
+            is_reset,
+            is_closed,
+            waker,
+        }
+    }
+}
+
+impl<T> Port<T> {
+    fn push(&mut self, item: T) {
+        self.waiting.push_back(item);
+        self.waker.take().into_iter().for_each(Waker::wake);
     }
 }

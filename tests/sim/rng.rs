@@ -1,4 +1,4 @@
-//! The one source of chance: SplitMix64, so that a seed means the same run everywhere and for ever.
+//! The simulator's own random numbers: SplitMix64, so that a seed means the same everywhere.
 
 use std::time::Duration;
 
@@ -44,4 +44,15 @@ impl Rng {
     pub fn pick<T: Clone>(&mut self, from: &[T]) -> T {
         from[self.below(from.len() as u64) as usize].clone()
     }
+}
+
+/// FNV-1a of `bytes`, continued from an earlier hash.
+pub fn hash(earlier: u64, bytes: &[u8]) -> u64 {
+    let (mut hash, mut at) = (earlier ^ 0xcbf2_9ce4_8422_2325, 0);
+    // Without optimization, an iterator would take several times as long.
+    while at < bytes.len() {
+        hash = (hash ^ bytes[at] as u64).wrapping_mul(0x100_0000_01b3);
+        at += 1;
+    }
+    hash
 }

@@ -1,217 +1,172 @@
-//! The world: true time, what happens next, and everything that exists. One thread, one seed, one run.
+//! The world: the machines, the network between them, the clients and the history. One thread, one seed, one run.
 
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell, RefMut};
+use std::ops::Deref;
+use std::rc::Rc;
 use std::time::Duration;
 
-use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
+use parking_lot::Mutex;
+use rookery_check::history::{Entry, Event, Node, Setup};
 
-use crate::client::{Links, SockId};
-use crate::invariants::p14_events::Events;
-use crate::keeper::Keepers;
-use crate::log::Group;
-use crate::net::Net;
-use crate::node::Node;
-use crate::oracle::Oracle;
+use crate::client::Clients;
+use crate::machine::calls::LostCalls;
+use crate::machine::host::Sizes;
+use crate::machine::{Ended, Machine};
+use crate::net::Network;
+use crate::operator::Secrets;
+use crate::replicas::Replicas;
 use crate::rng::Rng;
-
-pub const BROKER: BrokerId = BrokerId(0xb0b << 100);
+use crate::tasks::Tasks;
+use crate::time::{Time, ms};
+use crate::trace;
 
 /// How often a condition is looked at.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const LOOK_EVERY: Duration = ms(5);
 
-/// A thing that will happen.
-pub type Job = Box<dyn FnOnce(&mut World)>;
+/// A panic that has not been recorded yet. tokio would catch it, and the node would go on without the task.
+static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
-/// One process of a node: what it meant to do ends with it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Proc {
-    pub node: NodeId,
-    pub boot: u64,
-}
-
-/// A bug that is put in on purpose: the simulator must find it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Sabotage {
-    #[default]
-    None,
-    /// The claim is released before DISCONNECT 0x8E was flushed.
-    ReleaseBeforeFlush,
-    /// Interest is acknowledged before the workers saw it.
-    SeenBeforeWorkers,
-    /// PUBACK does not wait for the peers.
-    AcceptedWhenSent,
-    /// A lease counts from its answer, and without a margin.
-    LeaseWithoutMargin,
-    /// Leases are renewed without a quorum round.
-    RenewUnconfirmed,
-    /// A new connection's batches are taken as if none had come before it.
-    ForgetInbox,
-    /// Workers are not told that tokens were revoked.
-    NoRecheck,
-    /// Proposals to shards are not numbered.
-    NoNumbers,
-    /// A claim takes over from any holder, however long the claim was on its way.
-    TakeFromAnybody,
-    /// A client's next connection reuses a claim that was already released.
-    GoOnAnyhow,
-    /// The shard is not told that a new connection uses a resting claim. The shard may then end the connection for the
-    /// sake of an older claim.
-    NoRenewal,
-    /// A retained message is acknowledged before it is on disk.
-    StoredWhenTaken,
-    /// A starting node sends retained messages to subscribers before it has copied all of them.
-    AnswerAtOnce,
-    /// A page of retained messages is sent as it was read, even if some have been replaced since.
-    StalePages,
-    /// All workers of a receiving node choose a member for a shared message.
-    AllServeShares,
-    /// No worker of a receiving node chooses a member.
-    NobodyServesShares,
-    /// A session's state is fetched without waiting for the messages that are on their way to its home.
-    NoDrain,
-    /// A session moves without its queue.
-    ForgetQueue,
-    /// SUBACK does not wait for the shard to have the subscription.
-    PersistNothing,
-    /// Messages have no deduplication keys.
-    NoDedupKeys,
-    /// The shard is not told that a will was published.
-    NoConfirmation,
-    /// A DISCONNECT counts as a lost connection, so the will is published.
-    WillAnyhow,
-    /// A session ends with its connection.
-    EndSession,
-}
-
+/// What the nodes and their machines are like.
 #[derive(Clone, Debug)]
-pub struct Config {
-    pub nodes: u64,
-    pub workers: u16,
+pub struct Shape {
+    pub nodes: u32,
+    pub workers: u32,
     pub shards: u32,
-    /// Percent of entries that are in the log twice.
-    pub duplicates: u64,
-    /// Percent of answers to proposals that are lost.
-    pub lost_answers: u64,
-    /// Percent of clients' actions that are connects.
-    pub connects: u64,
-    /// Percent of clients' actions that are a DISCONNECT and a quick return.
-    pub returns: u64,
-    /// Percent of publishes that are retained.
-    pub retains: u64,
-    /// Percent of clients' actions that are those of members of shared subscriptions.
-    pub shares: u64,
-    /// How many clients keep their sessions.
-    pub keepers: u64,
-    /// Whether sockets and workers are sometimes slow.
-    pub dawdle: bool,
-    pub sabotage: Sabotage,
+    pub sizes: Sizes,
+    /// The longest time that a sync takes on a healthy disk.
+    pub sync_time: Duration,
+    /// The machines are in three regions, with this delay between them. Zero: they are in one.
+    pub distance: Duration,
 }
 
-impl Config {
-    /// Nothing goes wrong unless a scenario says so.
-    pub fn calm(nodes: u64) -> Self {
-        let (duplicates, lost_answers, returns, retains, shares, keepers) = Default::default();
-        let (dawdle, sabotage) = Default::default();
-        let (workers, shards, connects) = (2, 2, 0);
-        Self {
-            nodes,
-            workers,
-            shards,
-            duplicates,
-            lost_answers,
-            connects,
-            returns,
-            retains,
-            shares,
-            keepers,
-            dawdle,
-            sabotage,
-        }
+/// Clones are the same world.
+#[derive(Clone)]
+pub struct World(Rc<Contents>);
+
+pub struct Contents {
+    pub shape: Shape,
+    pub time: Time,
+    pub tasks: Tasks,
+    pub net: Network,
+    pub lost_calls: LostCalls,
+    pub replicas: Replicas,
+    pub machines: RefCell<Vec<Rc<Machine>>>,
+    /// The machines whose nodes are the cluster.
+    pub members: RefCell<Vec<Node>>,
+    pub secrets: RefCell<Secrets>,
+    pub clients: RefCell<Clients>,
+    pub history: RefCell<Vec<Entry>>,
+    /// What the simulator's own checks have found. The first finding ends the run.
+    pub broken: RefCell<Vec<String>>,
+    rng: RefCell<Rng>,
+    numbers: Cell<u64>,
+    is_traced: bool,
+}
+
+impl Deref for World {
+    type Target = Contents;
+
+    fn deref(&self) -> &Contents {
+        &self.0
     }
-}
-
-pub struct World {
-    pub cfg: Config,
-    pub now: Duration,
-    pub rng: Rng,
-    pub net: Net,
-    pub groups: BTreeMap<GroupId, Group>,
-    nodes: Vec<Node>,
-    pub socks: Links,
-    pub oracle: Oracle,
-    pub keepers: Keepers,
-    /// `None`: the broker has no client events.
-    pub events: Option<Events>,
-    /// When the end of a run last tried something on a connection.
-    pub tried: BTreeMap<(SockId, &'static str), Duration>,
-    queue: BTreeMap<(Duration, u64), Job>,
-    scheduled: u64,
-    /// Hash of all that happened: two runs of one seed must agree.
-    pub digest: u64,
-    pub happened: u64,
-    trace: bool,
 }
 
 impl World {
-    pub fn new(seed: u64, cfg: Config) -> Self {
-        let mut rng = Rng::new(seed);
-        let nodes = (1..=cfg.nodes).map(|id| Node::new(NodeId(id), &mut rng)).collect();
-        let mut world = Self {
-            now: Duration::ZERO,
-            groups: crate::node::founding(&cfg),
-            rng,
-            net: Net::default(),
-            nodes,
-            socks: Links::default(),
-            oracle: Oracle::default(),
-            keepers: Keepers::default(),
-            events: None,
-            tried: BTreeMap::new(),
-            queue: BTreeMap::new(),
-            scheduled: 0,
-            digest: 0,
-            happened: 0,
-            trace: std::env::var_os("SIM_TRACE").is_some(),
-            cfg,
-        };
-        let groups: Vec<GroupId> = world.groups.keys().copied().collect();
-        groups.into_iter().for_each(|group| world.watch_leader(group));
-        for node in world.all_nodes() {
-            world.start_node(node);
-        }
+    /// A world without machines.
+    pub fn new(seed: u64, shape: Shape) -> Self {
+        let (time, mut rng) = (Time::default(), Rng::new(seed));
+        let (lost_calls, replicas, machines, members, secrets, clients, history, broken, numbers) = Default::default();
+        let world = Self(Rc::new(Contents {
+            shape,
+            tasks: Tasks::new(time.clone()),
+            net: Network::new(time.clone(), Rng::new(rng.next())),
+            time,
+            lost_calls,
+            replicas,
+            machines,
+            members,
+            secrets,
+            clients,
+            history,
+            broken,
+            rng: RefCell::new(rng),
+            numbers,
+            is_traced: trace::begin(),
+        }));
+        let print = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |panic| {
+            PANIC.lock().get_or_insert(panic.to_string());
+            print(panic);
+        }));
+        world.record(Event::Begin(Box::new(Setup { memory_mib: u64::MAX, ..Setup::default() })));
         world
     }
 
-    // ---- time ----
-
-    /// `job` happens after `delay` of true time.
-    pub fn after(&mut self, delay: Duration, job: impl FnOnce(&mut World) + 'static) {
-        self.scheduled += 1;
-        self.queue.insert((self.now + delay, self.scheduled), Box::new(job));
+    pub fn now(&self) -> Duration {
+        self.time.now()
     }
 
-    /// `job` happens after `delay` of the node's own time, if that process still runs then.
-    pub fn later(&mut self, at: Proc, delay: Duration, job: impl FnOnce(&mut World) + 'static) {
-        let truth = self.node(at.node).clock.truth_of(delay);
-        self.after(truth, move |w| {
-            if w.alive(at) {
-                job(w);
+    pub fn rng(&self) -> RefMut<'_, Rng> {
+        self.rng.borrow_mut()
+    }
+
+    /// A number for a message, call or fault, higher than all earlier ones.
+    pub fn number(&self) -> u64 {
+        self.numbers.set(self.numbers.get() + 1);
+        self.numbers.get()
+    }
+
+    pub fn machine(&self, node: Node) -> Rc<Machine> {
+        self.machines.borrow()[node as usize - 1].clone()
+    }
+
+    pub fn members(&self) -> Vec<Node> {
+        self.members.borrow().clone()
+    }
+
+    pub fn some_member(&self) -> Node {
+        self.rng().pick(&self.members.borrow())
+    }
+
+    pub fn record(&self, event: Event) {
+        if self.is_traced {
+            trace::print(self.now(), format_args!("{event:?}"));
+        }
+        self.history.borrow_mut().push(Entry { at: self.now().as_micros() as u64, event });
+    }
+
+    /// One of the simulator's own checks has failed.
+    pub fn fail(&self, what: String) {
+        self.broken.borrow_mut().push(format!("at {:.3} s: {what}", self.now().as_secs_f64()));
+    }
+
+    pub fn has_failed(&self) -> bool {
+        !self.broken.borrow().is_empty()
+    }
+
+    /// Waits for a random time between so many milliseconds.
+    pub async fn pause(&self, least: u64, most: u64) {
+        let pause = self.rng().millis(least, most);
+        self.tasks.sleep(pause).await;
+    }
+
+    /// For a task: waits until `done`, at most for `limit`. Returns whether it came to that.
+    pub async fn wait(&self, limit: Duration, mut done: impl FnMut() -> bool) -> bool {
+        let end = self.now() + limit;
+        while !done() {
+            if self.now() >= end {
+                return false;
             }
-        });
+            self.tasks.sleep(4 * LOOK_EVERY).await;
+        }
+        true
     }
 
-    /// Lets everything happen that is due within `time`.
-    pub fn run(&mut self, time: Duration) {
-        let end = self.now + time;
-        while self.step(end) && !self.oracle.failed() {}
-        self.now = end.max(self.now);
-    }
-
-    /// Runs until `done`, looking every few milliseconds, at most for `limit`; whether it came to that.
-    pub fn until(&mut self, limit: Duration, mut done: impl FnMut(&mut World) -> bool) -> bool {
-        let end = self.now + limit;
+    /// Lets the world run until `done`, at most for `limit`. Returns whether it came to that.
+    pub fn run_until(&self, limit: Duration, mut done: impl FnMut(&World) -> bool) -> bool {
+        let end = self.now() + limit;
         while !done(self) {
-            if self.oracle.failed() || self.now >= end {
+            if self.has_failed() || self.now() >= end {
                 return false;
             }
             self.run(LOOK_EVERY);
@@ -219,52 +174,106 @@ impl World {
         true
     }
 
-    fn step(&mut self, end: Duration) -> bool {
-        let Some(next) = self.queue.first_entry().filter(|e| e.key().0 <= end) else { return false };
-        let ((at, number), job) = next.remove_entry();
-        self.now = at;
-        self.happened += 1;
-        self.digest = (self.digest ^ (at.as_nanos() as u64) ^ number.rotate_left(32)).wrapping_mul(0x100_0000_01b3);
-        job(self);
-        true
+    /// Lets the world run while `lacks` holds, at most for `limit`. It looks seldom, so `lacks` may be costly. Returns
+    /// whether `lacks` has ceased to hold.
+    pub fn run_while(&self, limit: Duration, lacks: impl Fn(&World) -> bool) -> bool {
+        let end = self.now() + limit;
+        while !self.has_failed() && self.now() < end && lacks(self) {
+            self.run(20 * LOOK_EVERY);
+        }
+        !lacks(self)
     }
 
-    // ---- what exists ----
-
-    pub fn all_nodes(&self) -> Vec<NodeId> {
-        (1..=self.cfg.nodes).map(NodeId).collect()
+    /// Lets the world run until `task` is done. `None` if a check fails first.
+    pub fn run_task<T: 'static, F: Future<Output = T> + 'static>(&self, task: impl FnOnce(World) -> F) -> Option<T> {
+        let output = Rc::new(RefCell::new(None));
+        let (task, result) = (task(self.clone()), output.clone());
+        self.tasks.spawn(async move { drop(result.replace(Some(task.await))) });
+        self.run_until(Duration::from_secs(3600), |_| output.borrow().is_some());
+        output.take()
     }
 
-    pub fn node(&mut self, id: NodeId) -> &mut Node {
-        &mut self.nodes[id.0 as usize - 1]
-    }
-
-    pub fn proc(&mut self, id: NodeId) -> Proc {
-        Proc { node: id, boot: self.node(id).boot }
-    }
-
-    pub fn alive(&mut self, it: Proc) -> bool {
-        let node = self.node(it.node);
-        node.up && node.boot == it.boot
-    }
-
-    // ---- what is told ----
-
-    pub fn note(&mut self, what: impl FnOnce() -> String) {
-        if self.trace {
-            eprintln!("{:>10.3} {}", self.now.as_secs_f64() * 1000.0, what());
+    /// Lets everything happen that is due within `time`.
+    pub fn run(&self, time: Duration) {
+        let end = self.now() + time;
+        while !self.has_failed() {
+            self.tasks.run();
+            let mut next = self.tasks.next_timer().unwrap_or(Duration::MAX);
+            next = next.min(self.net.lock().next_arrival().unwrap_or(next));
+            for machine in self.machines.borrow().iter() {
+                next = next.min(machine.next_due().unwrap_or(next));
+            }
+            self.time.advance_to(next.min(end));
+            if next > end {
+                return;
+            }
+            self.step();
         }
     }
 
-    /// An invariant does not hold.
-    pub fn broken(&mut self, what: String) {
-        self.note(|| format!("BROKEN {what}"));
-        let at = self.now.as_secs_f64();
-        self.oracle.broken.push(format!("at {at:.3} s: {what}"));
+    fn step(&self) {
+        let (now, reached) = (self.now(), self.net.lock().deliver());
+        for machine in self.machines.borrow().iter() {
+            if reached.contains(&machine.node) {
+                machine.wake(now);
+            }
+            if machine.next_due().is_none_or(|due| due > now) {
+                continue;
+            }
+            trace::now_runs(now, machine.node);
+            let stepped = machine.step(now, &mut self.rng());
+            match stepped {
+                Ok(false) => {}
+                Ok(true) => self.after_running(machine.node),
+                Err(Ended::Stopped) => self.kill(machine.node),
+                Err(Ended::PowerOut) => self.cut_power(machine.node),
+                Err(Ended::Failed(status)) => {
+                    self.record(Event::Exited { node: machine.node, status });
+                    self.kill(machine.node);
+                }
+            }
+        }
     }
 
-    /// The connection, for readers.
-    pub fn sock(&mut self, id: SockId) -> Option<&mut crate::client::Sock> {
-        self.socks.get_mut(id)
+    fn after_running(&self, node: Node) {
+        self.serve_clients(node);
+        if let Some(line) = PANIC.lock().take() {
+            self.fail(format!("node {node} {line}"));
+        }
+        if let Some(what) = self.replicas.lock().broken.pop() {
+            self.fail(what);
+        }
+    }
+
+    /// Ends a node's process at once.
+    pub fn kill(&self, node: Node) {
+        self.end_process(node, true);
+    }
+
+    /// The machine loses its power until its node is started again.
+    pub fn cut_power(&self, node: Node) {
+        self.end_process(node, false);
+    }
+
+    fn end_process(&self, node: Node, has_power: bool) {
+        trace::now_runs(self.now(), node);
+        self.net.lock().end_process(node, has_power);
+        self.machine(node).end_process(has_power);
+        self.after_running(node);
+        self.drop_clients(node);
+    }
+
+    /// Adds a cut to the links from each of `from` to each of `to`, or takes one away.
+    pub fn cut(&self, from: &[Node], to: &[Node], is_cut: bool) {
+        let mut net = self.net.lock();
+        for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (*from, *to))) {
+            let link = net.link(from, to);
+            link.cuts = if is_cut { link.cuts + 1 } else { link.cuts.saturating_sub(1) };
+        }
+    }
+
+    /// The machines besides these.
+    pub fn others(&self, than: &[Node]) -> Vec<Node> {
+        (1..=self.machines.borrow().len() as Node).filter(|node| !than.contains(node)).collect()
     }
 }

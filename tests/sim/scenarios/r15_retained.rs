@@ -1,97 +1,134 @@
 //! R15: retained messages on several nodes, with wrong clocks and slow disks.
 
+use rookery_cluster::retained::store::Store;
+
 use super::*;
-use crate::oracle::{MsgId, Retain};
 
 /// Milliseconds of a wall clock.
 const HOUR: i64 = 3_600_000;
+/// Two workers of one node.
+const FIRST: Terms = Terms { worker: Some(0), ..Terms::CLEAN };
+const SECOND: Terms = Terms { worker: Some(1), ..Terms::CLEAN };
 
 impl Scene {
-    fn retained(&mut self, by: SockId, topic: &str, what: Retain) -> MsgId {
-        let msg = self.0.publish_retained(by, topic, QoS::AtLeastOnce, what);
-        self.acknowledged(msg, 4000);
-        msg
+    fn retain(&self, by: Conn, topic: &str) -> Message {
+        self.publish_sized(by, topic, 0, true)
     }
 
-    fn retained_within(&mut self, by: SockId, topic: &str, millis: u64) -> MsgId {
-        let msg = self.0.publish_retained(by, topic, QoS::AtLeastOnce, Retain::Stays);
-        self.acknowledged(msg, millis);
-        msg
+    fn delete(&self, by: Conn, topic: &str) -> Message {
+        self.publish_with(by, topic, AtLeastOnce, |publish| {
+            (publish.retain, publish.payload) = (true, Default::default())
+        })
     }
 
-    fn acknowledged(&mut self, msg: MsgId, millis: u64) {
-        self.must("acknowledged", millis, |w| w.oracle.msg(msg).answered.is_some_and(|(_, why)| !why.is_error()));
+    #[track_caller]
+    fn acknowledged(&self, message: Message, within: u64) -> Message {
+        self.must("acknowledged", within, || self.accepted(&[message]));
+        message
+    }
+
+    #[track_caller]
+    fn retained(&self, by: Conn, topic: &str) -> Message {
+        self.acknowledged(self.retain(by, topic), 4000)
+    }
+
+    #[track_caller]
+    fn deleted(&self, by: Conn, topic: &str) {
+        self.acknowledged(self.delete(by, topic), 4000);
+    }
+
+    fn store(&self, node: Node) -> Option<Store> {
+        self.machine(node).look(|parts| Some(parts.stores.as_ref()?.retained.clone()))
+    }
+
+    fn has_all(&self, node: Node) -> bool {
+        self.is_ready(node) && self.store(node).is_some_and(|store| store.complete())
+    }
+
+    /// What a node's store has on a topic.
+    fn retained_at(&self, node: Node, topic: &str) -> Option<Message> {
+        let store = self.store(node)?;
+        let record = store.record(self.broker(node), topic).filter(|record| !record.gone(store.cluster_time()))?;
+        record.message?.last_chunk().copied().map(Message::from_be_bytes)
     }
 
     /// The retained messages of a topic that a new subscriber at `node` gets.
-    fn read(&mut self, client: &str, node: NodeId, topic: &str) -> Vec<MsgId> {
-        let id = self.up(client, node);
-        self.0.subscribe(id, &[(topic, QoS::AtLeastOnce)]);
-        self.must("read", 8000, |w| w.oracle.reading.done.contains(&(id, topic.to_owned())));
-        self.run(20);
-        self.0.socks.get(id).got.clone()
+    #[track_caller]
+    fn read(&self, client: &str, node: Node, topic: &str) -> Vec<Message> {
+        let conn = self.up(client, node);
+        self.subscribe(conn, topic, AtLeastOnce);
+        self.must("it may answer", 9000, || self.suback(conn, topic).is_some() && self.has_all(node));
+        self.run(100);
+        self.got(conn)
     }
 
-    fn ended(&mut self, node: NodeId) {
-        self.0.kill_node(node);
-        self.must("its incarnation is over", 8000, |w| {
-            w.node(ONE).live().iter().all(|incarnation| incarnation.node != node)
-        });
+    #[track_caller]
+    fn comes_back(&self, node: Node) {
+        self.start(node);
+        self.must("it serves", 4000, || self.is_ready(node));
+    }
+
+    fn set_clocks(&self, ahead: [i64; 3]) {
+        [A, B, C].into_iter().zip(ahead).for_each(|(node, ahead)| self.machine(node).clock.set_ahead(ahead));
     }
 }
 
-/// A message is acknowledged while a node is down. A message that is published at that node after its return must
-/// replace the first one, although the node's clock is behind.
+/// Messages are acknowledged while a node starts. The first message that is published at that node must replace them,
+/// although the node's clock is behind.
 #[test]
 fn r15_a_node_that_comes_back_writes_after_what_was_acknowledged() {
-    let mut s = Scene::new(3);
-    (s.0.node(ONE).shelf.ahead, s.0.node(TWO).shelf.ahead, s.0.node(THREE).shelf.ahead) = (230, -240, 0);
-    let publisher = s.up("ann", ONE);
-    s.ended(TWO);
-    s.0.net.lose.extend([(("compare", ONE), 1), (("compare", THREE), 1)]);
-    s.0.group(META).slow = ms(100);
-    s.0.start_node(TWO);
-    s.must("it registers", 3000, |w| w.group(META).waiting() > 0);
-    s.retained(publisher, "t", Retain::Stays);
-    s.must("it serves", 300, |w| w.all_serve());
-    let late = s.up("bob", TWO);
-    let last = s.retained(late, "t", Retain::Stays);
-    s.run(5000);
-    assert_eq!(s.read("cid", THREE, "t"), [last]);
-    s.end();
+    scene(|s| {
+        s.set_clocks([230, -240, 0]);
+        let publisher = s.up("ann", A);
+        s.ended(B);
+        s.start(B);
+        s.net.lock().hold_publishes(A, B);
+        let mut newest = s.retain(publisher, "t");
+        s.must("it serves", 4000, || {
+            if s.accepted(&[newest]) && !s.is_ready(B) {
+                newest = s.retain(publisher, "t");
+            }
+            s.is_ready(B)
+        });
+        s.heal_network();
+        s.acknowledged(newest, 4000);
+        let last = s.retained(s.up("bob", B), "t");
+        s.run(5000);
+        assert_eq!(s.read("cid", C, "t"), [last]);
+        s.end();
+    });
 }
 
 /// All machines lose power, and the publisher's node never returns. The acknowledged message is still there.
 #[test]
 fn r15_a_power_loss_of_all_loses_nothing() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    let last = s.retained(publisher, "t", Retain::Stays);
-    for node in [ONE, TWO, THREE] {
-        s.0.kill_without_power(node);
-    }
-    s.run(100);
-    s.0.start_node(TWO);
-    s.0.start_node(THREE);
-    s.must("they serve", 15_000, |w| w.lease_holds(TWO) && w.lease_holds(THREE));
-    assert_eq!(s.read("bob", TWO, "t"), [last]);
-    assert_eq!(s.read("cid", THREE, "t"), [last]);
-    s.end();
+    scene(|s| {
+        // Other nodes would write later than they answer, if they did not wait for their disks.
+        [B, C].into_iter().for_each(|node| s.machine(node).sync_time.set([ms(1), ms(1), ms(200)]));
+        s.run(100);
+        let last = s.retained(s.up("ann", A), "t");
+        [A, B, C].into_iter().for_each(|node| s.cut_power(node));
+        s.run(100);
+        [B, C].into_iter().for_each(|node| s.start(node));
+        s.must("they serve", 15_000, || s.is_ready(B) && s.is_ready(C));
+        assert_eq!(s.read("bob", B, "t"), [last]);
+        assert_eq!(s.read("cid", C, "t"), [last]);
+        s.end();
+    });
 }
 
 /// A message is deleted while a node is down. The node must not bring it back.
 #[test]
 fn r15_a_deletion_reaches_who_was_away() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.retained(publisher, "t", Retain::Stays);
-    s.ended(TWO);
-    s.retained(publisher, "t", Retain::Deletes);
-    s.0.start_node(TWO);
-    s.must("it serves", 3000, |w| w.all_serve());
-    assert!(s.read("bob", TWO, "t").is_empty());
-    assert!(s.read("cid", THREE, "t").is_empty());
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.retained(publisher, "t");
+        s.ended(B);
+        s.deleted(publisher, "t");
+        s.comes_back(B);
+        assert_eq!((s.read("bob", B, "t"), s.read("cid", C, "t")), (vec![], vec![]));
+        s.end();
+    });
 }
 
 /// A starting node first compares its store with the peer that deleted a message. The tombstone is not sent, because
@@ -99,225 +136,220 @@ fn r15_a_deletion_reaches_who_was_away() {
 /// it.
 #[test]
 fn r15_what_one_peer_has_deleted_is_not_copied_from_another() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.ended(TWO);
-    s.retained(publisher, "t", Retain::Stays);
-    s.0.cut(ONE, THREE);
-    s.0.after(ms(1300), |w| w.net.heal_one(ONE, THREE));
-    let deletion = s.0.publish_retained(publisher, "t", QoS::AtLeastOnce, Retain::Deletes);
-    s.0.start_node(TWO);
-    s.must("it serves", 3000, |w| w.all_serve());
-    s.must("acknowledged", 4000, |w| w.oracle.msg(deletion).answered.is_some_and(|(_, why)| !why.is_error()));
-    assert!(s.read("bob", TWO, "t").is_empty());
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.ended(B);
+        s.retained(publisher, "t");
+        s.net.lock().hold_publishes(A, C);
+        s.net.lock().link(C, B).distance = ms(20);
+        let deletion = s.delete(publisher, "t");
+        s.comes_back(B);
+        assert!(s.retained_at(C, "t").is_some(), "it does not know of the deletion");
+        s.run(1000);
+        s.heal_network();
+        s.acknowledged(deletion, 4000);
+        assert_eq!(s.read("bob", B, "t"), NOTHING);
+        s.end();
+    });
 }
 
 /// Clocks are set while the nodes run, back and forward, by minutes, hours and a year. No publisher has to wait, and
 /// the last message wins on every node.
 #[test]
 fn r15_clocks_that_are_set_refuse_nobody() {
-    let mut s = Scene::new(3);
-    let publishers = [s.up("ann", ONE), s.up("bob", TWO), s.up("cid", THREE)];
-    for [one, two, three] in [[0, 0, 0], [-2 * HOUR; 3], [-2 * HOUR, 0, HOUR], [HOUR, 9000 * HOUR, 0], [-60_000, 0, 0]]
-    {
-        for (node, ahead) in [(ONE, one), (TWO, two), (THREE, three)] {
-            s.0.node(node).shelf.ahead = ahead;
-        }
-        for publisher in publishers {
-            let msg = s.retained_within(publisher, "t", 300);
-            for node in [ONE, TWO, THREE] {
-                assert_eq!(s.0.retained_at(node, "t"), Some(msg));
+    scene(|s| {
+        let publishers = [s.up("ann", A), s.up("bob", B), s.up("cid", C)];
+        for ahead in [[0, 0, 0], [-2 * HOUR; 3], [-2 * HOUR, 0, HOUR], [HOUR, 9000 * HOUR, 0], [-60_000, 0, 0]] {
+            s.set_clocks(ahead);
+            for publisher in publishers {
+                let message = s.acknowledged(s.retain(publisher, "t"), 300);
+                assert_eq!([A, B, C].map(|node| s.retained_at(node, "t")), [Some(message); 3]);
             }
         }
-    }
-    s.end();
+        s.end();
+    });
 }
 
 /// A message expires at the same time on all nodes, and not too early, although the publisher's node has a clock that
 /// is an hour behind and another clock jumps.
 #[test]
 fn r15_a_message_expires_when_its_time_has_passed_whatever_clocks_show() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.0.node(ONE).shelf.ahead = -HOUR;
-    let msg = s.retained(publisher, "t", Retain::Expires);
-    let seconds = s.0.oracle.msg(msg).expiry.expect("it expires");
-    s.0.node(TWO).shelf.ahead = 9000 * HOUR;
-    s.run(u64::from(seconds) * 1000 - 500);
-    assert_eq!([ONE, TWO, THREE].map(|node| s.0.retained_at(node, "t")), [Some(msg); 3]);
-    s.run(1000);
-    assert_eq!([ONE, TWO, THREE].map(|node| s.0.retained_at(node, "t")), [None; 3]);
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.set_clocks([-HOUR, 0, 0]);
+        let message = s.publish_with(publisher, "t", AtLeastOnce, |publish| {
+            (publish.retain, publish.properties.message_expiry) = (true, Some(3));
+        });
+        s.acknowledged(message, 300);
+        s.set_clocks([-HOUR, 9000 * HOUR, 0]);
+        s.run(2500);
+        assert_eq!([A, B, C].map(|node| s.retained_at(node, "t")), [Some(message); 3]);
+        s.run(1000);
+        assert_eq!([A, B, C].map(|node| s.retained_at(node, "t")), [None; 3]);
+        s.end();
+    });
 }
 
 /// All machines were off for weeks, and start with clocks that are right, behind, and a year ahead.
 #[test]
 fn r15_machines_that_were_off_for_weeks_have_what_they_had() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    let msg = s.retained(publisher, "t", Retain::Stays);
-    s.run(1000);
-    for (node, ahead) in [(ONE, 500 * HOUR), (TWO, 0), (THREE, 9000 * HOUR)] {
-        s.0.kill_without_power(node);
-        s.0.node(node).shelf.ahead = ahead;
-    }
-    s.run(100);
-    [ONE, TWO, THREE].into_iter().for_each(|node| s.0.start_node(node));
-    s.must("they have everything", 20_000, |w| [ONE, TWO, THREE].iter().all(|node| w.has_all_retained(*node)));
-    assert_eq!(s.read("bob", TWO, "t"), [msg]);
-    let other = s.up("dan", TWO);
-    let last = s.retained(other, "t", Retain::Stays);
-    assert_eq!(s.read("cid", THREE, "t"), [last]);
-    s.end();
+    scene(|s| {
+        let message = s.retained(s.up("ann", A), "t");
+        s.run(1000);
+        [A, B, C].into_iter().for_each(|node| s.cut_power(node));
+        s.set_clocks([500 * HOUR, 0, 9000 * HOUR]);
+        s.run(100);
+        [A, B, C].into_iter().for_each(|node| s.start(node));
+        s.must("they have everything", 20_000, || [A, B, C].into_iter().all(|node| s.has_all(node)));
+        assert_eq!(s.read("bob", B, "t"), [message]);
+        let last = s.retained(s.up("dot", B), "t");
+        assert_eq!(s.read("cid", C, "t"), [last]);
+        s.end();
+    });
 }
 
-/// Node 2 was down while a message was written and deleted, so it knows neither. Node 3 was down only during the
-/// deletion, and returns with the message. Node 2 must not copy it from node 3.
+/// One node was down while a message was written and deleted, so it knows neither. Another was down only during the
+/// deletion, and returns with the message. The first must not copy it from the second.
 #[test]
 fn r15_a_deletion_is_not_undone_by_who_returns_last() {
-    let (four, five) = (NodeId(4), NodeId(5));
-    let mut s = Scene::new(5);
-    let publisher = s.up("ann", ONE);
-    s.ended(TWO);
-    s.retained(publisher, "t", Retain::Stays);
-    s.ended(THREE);
-    s.retained(publisher, "t", Retain::Deletes);
-    s.0.start_node(TWO);
-    s.must("it has everything", 9000, |w| w.has_all_retained(TWO));
-    // The nodes that know of the deletion answer late.
-    s.0.net.lose.extend([ONE, four, five].map(|node| (("compare", node), 1)));
-    s.0.start_node(THREE);
-    s.must("it serves", 3000, |w| w.all_serve());
-    s.run(1000);
-    assert!(s.read("bob", TWO, "t").is_empty());
-    s.must("all have everything", 9000, |w| w.has_all_retained(THREE));
-    assert!(s.read("cid", THREE, "t").is_empty());
-    s.end();
+    scene_of(
+        |shape| (shape.nodes, shape.workers) = (5, 1),
+        |s| {
+            let publisher = s.up("ann", 1);
+            s.ended(2);
+            s.retained(publisher, "t");
+            s.ended(3);
+            s.deleted(publisher, "t");
+            s.start(2);
+            s.must("it has everything", 9000, || s.has_all(2));
+            // The nodes that know of the deletion answer late.
+            [1, 4, 5].into_iter().for_each(|node| s.net.lock().link(node, 3).distance = ms(100));
+            s.start(3);
+            s.must("it serves", 9000, || s.all_serve());
+            s.run(1000);
+            assert_eq!((s.read("bob", 2, "t"), s.read("cid", 3, "t")), (vec![], vec![]));
+            s.end();
+        },
+    );
 }
 
 /// A node starts with a clock that is two hours behind. Its first message must replace the one that was acknowledged in
 /// the meantime.
 #[test]
 fn r15_a_node_whose_clock_is_behind_follows_the_others() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.ended(TWO);
-    s.retained(publisher, "t", Retain::Stays);
-    s.0.node(TWO).shelf.ahead = -2 * HOUR;
-    s.0.start_node(TWO);
-    s.must("it serves", 3000, |w| w.all_serve());
-    let other = s.up("bob", TWO);
-    let msg = s.retained(other, "t", Retain::Stays);
-    assert_eq!(s.read("cid", THREE, "t"), [msg]);
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.ended(B);
+        s.retained(publisher, "t");
+        s.set_clocks([0, -2 * HOUR, 0]);
+        s.comes_back(B);
+        let message = s.retained(s.up("bob", B), "t");
+        assert_eq!(s.read("cid", C, "t"), [message]);
+        s.end();
+    });
 }
 
-/// A disk hangs for 20 seconds. Publishers wait no longer for it than for a dead node, and later not at all. The node
-/// serves again once its disk works.
+/// A disk hangs. Publishers wait no longer for it than for a dead node, and later not at all. The node serves again once
+/// its disk works.
 #[test]
 fn r15_a_disk_that_hangs_is_not_waited_for() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.0.node(TWO).shelf.slow = ms(20_000);
-    let msg = s.retained_within(publisher, "t", 7900);
-    assert!(!s.0.lease_holds(TWO) && s.0.lease_holds(THREE));
-    s.0.node(TWO).shelf.slow = ms(0);
-    let other = s.retained_within(publisher, "u", 300);
-    s.must("it serves again", 20_000, |w| w.all_serve());
-    assert_eq!(s.read("bob", TWO, "t"), [msg]);
-    assert_eq!(s.read("cid", TWO, "u"), [other]);
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.hang(Writer::Retained, &[B]);
+        let message = s.acknowledged(s.retain(publisher, "t"), 7900);
+        assert!(!s.is_ready(B) && s.is_ready(C));
+        let other = s.acknowledged(s.retain(publisher, "u"), 300);
+        s.hang(Writer::Retained, &[]);
+        s.must("it serves again", 20_000, || s.all_serve());
+        assert_eq!((s.read("bob", B, "t"), s.read("cid", B, "u")), (vec![message], vec![other]));
+        s.end();
+    });
 }
 
 /// All disks hang at the same time, as those of virtual machines may. All nodes go on serving, because no node could
 /// take over.
 #[test]
 fn r15_if_all_disks_hang_all_nodes_serve_on() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    for node in [ONE, TWO, THREE] {
-        s.0.node(node).shelf.slow = ms(7500);
-    }
-    s.retained_within(publisher, "t", 7900);
-    s.0.heal_disks();
-    assert!(s.0.all_serve() && s.0.socks.get(publisher).up());
-    s.end();
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.hang(Writer::Retained, &[A, B, C]);
+        let message = s.retain(publisher, "t");
+        s.run(7500);
+        assert_eq!(s.answer(message), None);
+        s.hang(Writer::Retained, &[]);
+        s.acknowledged(message, 400);
+        assert!(s.all_serve() && s.is_up(publisher));
+        s.end();
+    });
 }
 
 /// A node was down for more than a week, and the others have forgotten the tombstone of a deleted message. The node
 /// must copy all messages again.
 #[test]
 fn r15_a_node_away_for_long_copies_afresh() {
-    let mut s = Scene::new(3);
-    let publisher = s.up("ann", ONE);
-    s.retained(publisher, "t", Retain::Stays);
-    let other = s.retained(publisher, "u", Retain::Stays);
-    s.ended(TWO);
-    s.retained(publisher, "t", Retain::Deletes);
-    for node in [ONE, THREE] {
-        s.0.kill_node(node);
-        s.0.node(node).shelf.ahead += 8 * 24 * HOUR;
-        s.0.start_node(node);
-    }
-    s.must("nobody remembers", 90_000, |w| [ONE, THREE].iter().all(|node| !w.records(*node).contains_key("t")));
-    // Its own clock knows nothing of the week.
-    s.0.start_node(TWO);
-    s.must("it serves", 3000, |w| w.all_serve());
-    assert!(s.read("bob", TWO, "t").is_empty());
-    assert_eq!(s.read("cid", TWO, "u"), [other]);
-    assert!(s.0.shown(ONE).iter().all(|(topic, _)| topic != "t"));
+    scene(|s| {
+        let publisher = s.up("ann", A);
+        s.retained(publisher, "t");
+        let (other, broker) = (s.retained(publisher, "u"), s.broker(A));
+        s.ended(B);
+        s.deleted(publisher, "t");
+        [A, C].into_iter().for_each(|node| s.kill(node));
+        // The clock of the node that is away knows nothing of the week.
+        s.set_clocks([8 * 24 * HOUR, 0, 8 * 24 * HOUR]);
+        [A, C].into_iter().for_each(|node| s.start(node));
+        let has_forgotten = |node| s.store(node).is_some_and(|store| store.record(broker, "t").is_none());
+        s.must("nobody remembers", 90_000, || has_forgotten(A) && has_forgotten(C));
+        s.comes_back(B);
+        assert_eq!((s.read("bob", B, "t"), s.read("cid", B, "u")), (vec![], vec![other]));
+        assert_eq!(s.retained_at(A, "t"), None);
+        s.end();
+    });
 }
 
 /// A worker has collected publishes for its store, but cannot write them because another worker is stalled. A node that
 /// starts and copies in the meantime must get them, too.
 #[test]
 fn r15_what_waits_for_the_store_is_not_missed_by_who_copies() {
-    let mut s = Scene::new(3);
-    s.ended(TWO);
-    let (publisher, subscriber) = on_two_workers(&mut s);
-    s.0.subscribe(subscriber, &[("t/#", QoS::AtLeastOnce)]);
-    s.must("subscribed", 1000, |w| w.socks.get(subscriber).subacks.contains_key("t/#"));
-    s.0.group(META).slow = ms(100);
-    s.0.start_node(TWO);
-    s.must("it registers", 3000, |w| w.group(META).waiting() > 0);
-    let (sibling, until) = (usize::from(s.0.socks.get(subscriber).worker), s.0.now + ms(1200));
-    s.0.node(ONE).broker.as_mut().expect("serves").workers[sibling].stalled_until = until;
-    for n in 0..40 {
-        let (topic, qos) = (format!("t/{n}"), QoS::AtLeastOnce);
-        s.0.publish_retained_sized(publisher, &topic, qos, Retain::Stays, 200_000);
-    }
-    s.must("all answered", 5000, |w| w.socks.get(publisher).unanswered.is_empty());
-    assert!(s.0.socks.get(publisher).up());
-    s.end();
+    scene(|s| {
+        s.ended(B);
+        let publisher = s.admitted("ann", A, FIRST);
+        let subscriber = s.subscribes(s.admitted("bob", A, SECOND), "t/#", AtLeastOnce);
+        s.stall_one(A, 1, 2000);
+        let topics: Vec<String> = (0..40).map(|number| format!("t/{number}")).collect();
+        let messages: Vec<_> = topics.iter().map(|topic| s.publish_sized(publisher, topic, 200_000, true)).collect();
+        s.run(200);
+        s.start(B);
+        s.must("all answered", 6000, || s.accepted(&messages) && s.got(subscriber) == messages);
+        s.must("it has everything", 3000, || s.has_all(B));
+        let (store, broker) = (s.store(B).expect("it runs"), s.broker(B));
+        assert!(topics.iter().all(|topic| store.record(broker, topic).is_some()));
+        s.end();
+    });
 }
 
 /// A client subscribes while another client publishes a retained message. The subscriber must get the last message: as
 /// a publish, as a retained message, or as both.
-#[test]
-fn r15_who_subscribes_meanwhile_hears_what_stays() {
-    for nodes in [1, 3] {
-        let mut s = Scene::new(nodes);
-        let (publisher, subscriber) =
-            if nodes == 1 { on_two_workers(&mut s) } else { (s.up("ann", ONE), s.up("bob", TWO)) };
-        for n in 0..150 {
-            let topic: &'static str = format!("t/{n}").leak();
-            s.retained(publisher, topic, Retain::Stays);
-            let delay = s.0.rng.micros(0, 3000);
-            s.0.after(delay, move |w| w.subscribe(subscriber, &[(topic, QoS::AtLeastOnce)]));
-            let last = s.retained(publisher, topic, Retain::Stays);
-            s.must("read", 8000, |w| w.oracle.reading.done.contains(&(subscriber, topic.to_owned())));
-            s.must("its last", 1000, |w| w.socks.get(subscriber).got.contains(&last));
-        }
-        s.end();
+fn subscribe_meanwhile(s: Scene, at: Node) {
+    let (publisher, subscriber) = (s.admitted("ann", A, FIRST), s.admitted("bob", at, SECOND));
+    for round in 0..40 {
+        let topic = format!("t/{round}");
+        s.retained(publisher, &topic);
+        let last = s.retain(publisher, &topic);
+        s.run_micros(round * 50);
+        s.subscribe(subscriber, &topic, AtLeastOnce);
+        s.must("it hears what stays", 1000, || s.got(subscriber).contains(&last) && s.accepted(&[last]));
+        s.run(10);
+        assert_eq!(s.got(subscriber).last(), Some(&last));
     }
+    s.end();
 }
 
-/// A publisher and a subscriber at node 1, at different workers.
-fn on_two_workers(s: &mut Scene) -> (SockId, SockId) {
-    let publisher = s.up("pub", ONE);
-    let worker = s.0.socks.get(publisher).worker;
-    let all: Vec<SockId> = (0..20).map(|n| s.up(&format!("sub{n}"), ONE)).collect();
-    let other = all.into_iter().find(|id| s.0.socks.get(*id).worker != worker);
-    (publisher, other.expect("one of twenty is at the other worker"))
+#[test]
+fn r15_who_subscribes_meanwhile_at_another_worker_hears_what_stays() {
+    scene_of(|shape| shape.nodes = 1, |s| subscribe_meanwhile(s, A));
+}
+
+#[test]
+fn r15_who_subscribes_meanwhile_at_another_node_hears_what_stays() {
+    scene(|s| subscribe_meanwhile(s, B));
 }

@@ -1,53 +1,54 @@
-//! 100 nodes: the counts of messages that docs/internals/scale.md computes with. Raft's own messages are not simulated.
-
-use std::collections::BTreeMap;
+//! Which nodes an operation concerns, as docs/internals/scale.md computes with.
 
 use super::*;
 
-const NODES: u64 = 100;
-const PEERS: u64 = NODES - 1;
+const NODES: Node = 6;
 
 impl Scene {
-    /// The messages between nodes during `action` and the next 100 ms, by kind. Without those of the leases.
-    fn count(&mut self, action: impl FnOnce(&mut Self)) -> BTreeMap<&'static str, u64> {
-        self.0.net.sent.clear();
-        action(self);
+    /// The batches of publishes, and the entries of the shard and of the metadata, that `action` causes.
+    fn cost(&self, action: impl FnOnce()) -> [u64; 3] {
+        let batches = |node| self.metric(node, "rookery_forward_total{what=\"batches_sent\"}");
+        let entries = |group| self.status(self.leader(group).expect("a leader"), group).applied.0;
+        let count = || [self.members().into_iter().map(batches).sum(), entries(SHARD), entries(META)];
+        let before = count();
+        action();
         self.run(100);
-        self.0.net.sent.clone().into_iter().filter(|(kind, _)| !kind.starts_with("renew")).collect()
+        let after = count();
+        [0, 1, 2].map(|at| after[at] - before[at])
     }
 }
 
 #[test]
-fn messages_among_100_nodes() {
-    let mut s = Scene::of(NODES, Config { workers: 1, shards: 1, ..Config::calm(NODES) });
-    let streams = NODES * PEERS * 2;
-    s.must("a stream for interest, and one for each worker", 5000, |w| w.net.streams().len() as u64 == streams);
-    s.run(1500);
+fn an_operation_concerns_only_the_nodes_that_it_needs() {
+    scene_of(
+        |shape| (shape.nodes, shape.workers) = (NODES, 1),
+        |s| {
+            assert_eq!(s.cost(|| s.run(2900)), [0; 3], "leases are renewed without a log");
+            let mut conns = Vec::new();
+            assert_eq!(s.cost(|| conns = vec![s.up("ann", 1), s.up("bob", 1), s.up("cid", 2)]), [0, 3, 0]);
 
-    assert_eq!(s.count(|s| s.run(2900)), [].into(), "idle nodes only renew their leases");
-    assert!((PEERS * 2..=PEERS * 4).contains(&s.0.net.sent["renew"]), "about one a second: {:?}", s.0.net.sent);
+            for peer in 2..=NODES {
+                let filter = format!("t/{peer}");
+                s.stall(peer, 200);
+                s.subscribe(conns[0], &filter, AtLeastOnce);
+                s.run(150);
+                assert_eq!(s.suback(conns[0], &filter), None, "a new filter goes to node {peer}");
+                s.must("granted", 100, || s.suback(conns[0], &filter).is_some());
+            }
+            s.isolate(1);
+            s.subscribe(conns[1], "t/2", AtLeastOnce);
+            s.must("a filter that the node has goes nowhere", 20, || s.suback(conns[1], "t/2").is_some());
+            s.heal_network();
+            s.run(500);
 
-    let mut socks = Vec::new();
-    let connects = s.count(|s| socks = vec![s.up("ann", ONE), s.up("bob", ONE), s.up("cy", TWO)]);
-    assert_eq!(connects, [("propose", 3), ("answer", 3)].into(), "a connect concerns only its shard");
-
-    let subscribe = |s: &mut Scene, id| s.0.subscribe(id, &[("t", QoS::AtLeastOnce)]);
-    assert_eq!(s.count(|s| subscribe(s, socks[0])), [("interest", PEERS * 2)].into(), "a new filter, and its answers");
-    assert_eq!(s.count(|s| subscribe(s, socks[1])), [].into(), "a filter that the node has already");
-
-    let publish = |s: &mut Scene, topic| _ = s.0.publish(socks[2], topic, QoS::AtLeastOnce);
-    assert_eq!(
-        s.count(|s| publish(s, "t")),
-        [("data", 2)].into(),
-        "one batch to the subscribers' node, and its answer"
+            assert_eq!(
+                s.cost(|| _ = s.publish(conns[2], "t/2", AtLeastOnce)),
+                [1, 0, 0],
+                "one batch to the subscribers' node"
+            );
+            assert!(conns[..2].iter().all(|conn| s.got(*conn).len() == 1));
+            assert_eq!(s.cost(|| _ = s.publish(conns[2], "u", AtLeastOnce)), [0; 3], "a message without subscribers");
+            s.end();
+        },
     );
-    assert!(socks[..2].iter().all(|id| s.0.socks.get(*id).got.len() == 1));
-    assert_eq!(s.count(|s| publish(s, "u")), [].into(), "a message without subscribers");
-
-    // A third of the nodes is lost.
-    (34..=66).for_each(|node| s.0.kill_node(NodeId(node)));
-    s.must("their leases end", 12_000, |w| w.node(ONE).live().len() == 67);
-    s.run(500);
-    assert_eq!(s.count(|s| s.0.subscribe(socks[0], &[("v", QoS::AtLeastOnce)]))["interest"], 66 * 2);
-    assert!(s.0.socks.get(socks[0]).subacks.contains_key("v"));
 }

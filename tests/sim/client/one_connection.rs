@@ -1,0 +1,36 @@
+//! P3, exactly. A history shows two connections of one client ID only if both get answers. Here it is enough that both
+//! are open at one instant, each at a node whose own clock says that it may serve.
+
+use rookery_check::history::Conn;
+use rookery_cluster::clock::Clock;
+
+use crate::world::World;
+
+impl World {
+    /// Whether the connection is admitted and open, and its node holds its lease.
+    pub fn is_served(&self, conn: Conn) -> bool {
+        let it = self.conn(conn);
+        let now = self.machine(it.node).clock.now();
+        it.is_up() && it.services.as_ref().is_some_and(|services| now < services.view().serving_until())
+    }
+
+    /// A connection was admitted. Notes the other open ones of its client.
+    pub(super) fn find_rivals(&self, new: Conn) {
+        let clients = &mut *self.clients.borrow_mut();
+        let of = |conn: Conn| &clients.all[conn as usize];
+        let is_rival = |old: &&Conn| **old != new && of(**old).is_up() && of(**old).client == of(new).client;
+        let rivals: Vec<_> = clients.open.iter().filter(is_rival).map(|old| (*old, new)).collect();
+        clients.rivals.extend(rivals);
+    }
+
+    pub(super) fn check_rivals(&self) {
+        let mut rivals = std::mem::take(&mut self.clients.borrow_mut().rivals);
+        // A client that reads nothing does not see that the server has closed its connection.
+        rivals
+            .retain(|(old, new)| [old, new].iter().all(|conn| self.conn(**conn).is_up() && !self.conn(**conn).is_deaf));
+        if let Some((old, new)) = rivals.iter().find(|(old, new)| self.is_served(*old) && self.is_served(*new)) {
+            self.fail(format!("P3: connections {old} and {new} of {} are served at once", self.conn(*old).client));
+        }
+        self.clients.borrow_mut().rivals = rivals;
+    }
+}

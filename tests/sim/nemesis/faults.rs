@@ -1,0 +1,203 @@
+//! The faults of processes, machines and the network.
+
+use rookery_check::history::{Effect, Event, Node};
+
+use super::Nemesis;
+use crate::machine::clock::MOST_DRIFT;
+use crate::time::ms;
+
+pub const FAULTS: [&str; 23] = [
+    "kill-one",
+    "kill-minority",
+    "kill-all",
+    "kill-by-failed-sync",
+    "power-one",
+    "power-minority",
+    "power-all",
+    "stop-one",
+    "stop-all",
+    "pause-one",
+    "pause-minority",
+    "pause-all",
+    "pause-worker",
+    "partition-one",
+    "partition-halves",
+    "partition-one-way",
+    "partition-link",
+    "network-jitter",
+    "network-loss",
+    "network-reset",
+    "clock",
+    "disk-slow",
+    "disk-hung",
+];
+
+impl Nemesis {
+    /// Injects a fault, lets it last, and heals it.
+    pub(super) async fn inject(&self, kind: &'static str) {
+        let family = kind.split('-').next().unwrap_or(kind);
+        if matches!(family, "partition" | "network") {
+            if self.network.borrow_mut().insert(family) {
+                let nodes = self.victims(kind, self.members());
+                let fault = if family == "network" {
+                    self.bad_network(kind, nodes[0]).await
+                } else {
+                    self.partition(kind, &nodes).await
+                };
+                self.record(Event::Healed { fault });
+                self.network.borrow_mut().remove(family);
+            }
+            return;
+        }
+        let nodes = self.take(kind);
+        if nodes.is_empty() {
+            return;
+        }
+        let fault = match family {
+            "kill" | "power" | "stop" => self.end_processes(kind, &nodes).await,
+            "pause" if kind == "pause-worker" => self.stall(kind, nodes[0]).await,
+            "pause" => self.freeze(kind, &nodes).await,
+            "clock" => self.set_clock(kind, nodes[0]).await,
+            _ => self.slow_disk(kind, nodes[0]).await,
+        };
+        self.record(Event::Healed { fault });
+        self.taken.borrow_mut().retain(|node| !nodes.contains(node));
+    }
+
+    async fn end_processes(&self, kind: &str, nodes: &[Node]) -> u64 {
+        let effect = match kind {
+            "kill-by-failed-sync" => Effect::Failing,
+            "stop-one" | "stop-all" => Effect::Unreliable,
+            _ => Effect::Down,
+        };
+        let (fault, loses_power) = (self.begin(kind, nodes, effect, String::new()), kind.starts_with("power"));
+        for machine in nodes.iter().map(|node| self.machine(*node)) {
+            match effect {
+                Effect::Failing => machine.disk.fail_sync_in(self.rng().below(3)),
+                Effect::Unreliable => machine.stop(),
+                // The power fails between two steps of a write, if there is one soon.
+                _ if loses_power => machine.disk.power_fails_in(self.rng().range(1, 5)),
+                _ => self.kill(machine.node),
+            }
+        }
+        let ended = |node: &Node| !self.machine(*node).runs();
+        if effect == Effect::Unreliable && !self.wait(ms(60_000), || nodes.iter().all(ended)).await {
+            self.fail(format!("nodes {nodes:?} do not stop"));
+        }
+        // If several machines lose power, they do so within a moment.
+        self.wait(ms(if loses_power { 700 } else { 3000 }), || nodes.iter().any(ended)).await;
+        for node in nodes.iter().copied() {
+            // After a failed sync, only a restart of the machine shows what its disk has.
+            if loses_power || effect == Effect::Failing {
+                self.cut_power(node);
+            }
+        }
+        self.last().await;
+        for node in nodes.iter().copied() {
+            self.start(node);
+            let most = self.rng().pick(&[0, 1500]);
+            self.pause(0, most).await;
+        }
+        fault
+    }
+
+    async fn freeze(&self, kind: &str, nodes: &[Node]) -> u64 {
+        let fault = self.begin(kind, nodes, Effect::Down, String::new());
+        nodes.iter().for_each(|node| self.machine(*node).pause(true));
+        self.last().await;
+        nodes.iter().for_each(|node| self.machine(*node).pause(false));
+        fault
+    }
+
+    async fn stall(&self, kind: &str, node: Node) -> u64 {
+        let (fault, workers) =
+            (self.begin(kind, &[node], Effect::Unreliable, String::new()), self.machine(node).workers());
+        let worker = (!workers.is_empty()).then(|| self.rng().pick(&workers));
+        worker.iter().for_each(|worker| worker.stall(true));
+        self.last().await;
+        worker.iter().for_each(|worker| worker.stall(false));
+        fault
+    }
+
+    /// The drift stays after the fault.
+    async fn set_clock(&self, kind: &str, node: Node) -> u64 {
+        let ahead = self.rng().pick(&[-7_200_000, -20_000, -300, 300, 20_000, 1_200_000]);
+        let (drift, clock) = (self.rng().pick(&[-MOST_DRIFT, MOST_DRIFT]), self.machine(node).clock.clone());
+        let fault =
+            self.begin(kind, &[node], Effect::Unreliable, format!("{ahead} ms ahead, {drift} thousandths fast"));
+        clock.set_ahead(ahead);
+        clock.set_drift(drift);
+        self.last().await;
+        clock.set_ahead(0);
+        fault
+    }
+
+    async fn slow_disk(&self, kind: &str, node: Node) -> u64 {
+        let (fault, machine) = (self.begin(kind, &[node], Effect::Unreliable, String::new()), self.machine(node));
+        if kind == "disk-hung" {
+            machine.hangs.set([true; 3]);
+        } else {
+            machine.sync_time.set([self.rng().millis(50, 900); 3]);
+        }
+        self.last().await;
+        machine.hangs.take();
+        machine.sync_time.set([self.shape.sync_time; 3]);
+        fault
+    }
+
+    async fn partition(&self, kind: &str, nodes: &[Node]) -> u64 {
+        let (inside, mut outside) = (nodes.to_vec(), self.others(nodes));
+        let (out, back) = match kind {
+            "partition-one-way" => self.rng().pick(&[(true, false), (false, true)]),
+            _ => (true, true),
+        };
+        let fault = match kind {
+            "partition-link" if !outside.is_empty() => {
+                outside = vec![self.rng().pick(&outside)];
+                self.begin(kind, &[nodes[0], outside[0]], Effect::Unreliable, String::new())
+            }
+            _ if out && back => self.begin(kind, nodes, Effect::CutOff, String::new()),
+            _ => self.begin(
+                kind,
+                nodes,
+                Effect::Unreliable,
+                format!("nothing {} them", if out { "leaves" } else { "reaches" }),
+            ),
+        };
+        let cut = |is_cut| {
+            self.cut(&inside, if out { &outside } else { &[] }, is_cut);
+            self.cut(if back { &outside } else { &[] }, &inside, is_cut);
+        };
+        cut(true);
+        self.last().await;
+        cut(false);
+        fault
+    }
+
+    async fn bad_network(&self, kind: &str, node: Node) -> u64 {
+        let (jitter, loss) = match kind {
+            "network-jitter" => (self.rng().millis(20, 1200), 0),
+            "network-loss" => (ms(0), self.rng().range(2, 40)),
+            _ => (ms(0), 0),
+        };
+        let fault = self.begin(kind, &[node], Effect::Unreliable, format!("{jitter:?} of jitter, {loss}% lost"));
+        let set = |jitter, loss| {
+            for (from, to) in self.others(&[node]).into_iter().flat_map(|other| [(node, other), (other, node)]) {
+                let mut net = self.net.lock();
+                (net.link(from, to).jitter, net.link(from, to).loss) = (jitter, loss);
+            }
+        };
+        if kind == "network-reset" {
+            let times = self.rng().range(1, 4);
+            for _ in 0..times {
+                self.net.lock().reset(|from, _| from == node);
+                self.pause(1, 400).await;
+            }
+        } else {
+            set(jitter, loss);
+            self.last().await;
+            set(ms(0), 0);
+        }
+        fault
+    }
+}

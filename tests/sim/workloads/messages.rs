@@ -1,0 +1,53 @@
+//! Workloads for the delivery of messages: P4 to P8, and shared subscriptions.
+
+use rookery_broker::mqtt::codec::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+
+use super::Stage;
+use crate::client::Terms;
+
+/// Subscribers without sessions.
+pub fn stream(stage: &Stage, clients: Vec<String>) {
+    for (place, client) in clients.into_iter().enumerate() {
+        let window = stage.rng().pick(&[0, 0, 1]);
+        let terms = stage.any_version(Terms { window, ..Terms::CLEAN });
+        match place {
+            0 => stage.subscriber(client, terms, "stream/#", AtLeastOnce, 30_000),
+            1 => stage.subscriber(client, terms, "stream/+", AtLeastOnce, 1500),
+            _ => stage.publisher(client, terms, |stage, conn| {
+                let topic = stage.rng().pick(&["stream/a", "stream/b"]);
+                // Across a reconnect, QoS 0 has no order. So each connection has a topic of its own for it.
+                if stage.rng().percent(15) {
+                    stage.publish(conn, &format!("stream/{conn}"), AtMostOnce);
+                } else {
+                    stage.publish(conn, topic, AtLeastOnce);
+                }
+            }),
+        }
+    }
+}
+
+/// Sessions that move between nodes.
+pub fn queue(stage: &Stage, clients: Vec<String>) {
+    for (place, client) in clients.into_iter().enumerate() {
+        let terms = stage.any_version(Terms::KEEP);
+        match place {
+            0 => stage.subscriber(client, terms, "queue/#", AtLeastOnce, 3000),
+            1 => stage.subscriber(client, terms, "queue/#", AtLeastOnce, 15_000),
+            2 => stage.subscriber(client, terms, "queue/#", ExactlyOnce, 3000),
+            3 => {
+                stage.publisher(client, Terms::KEEP, |stage, conn| _ = stage.publish(conn, "queue/exact", ExactlyOnce))
+            }
+            _ => stage.publisher(client, terms, |stage, conn| _ = stage.publish(conn, "queue/any", AtLeastOnce)),
+        }
+    }
+}
+
+pub fn shared(stage: &Stage, clients: Vec<String>) {
+    for (place, client) in clients.into_iter().enumerate() {
+        match place {
+            0 => stage.publisher(client, Terms::CLEAN, |stage, conn| _ = stage.publish(conn, "jobs/a", AtLeastOnce)),
+            1 => stage.subscriber(client, Terms::KEEP, "$share/crew/jobs/#", AtLeastOnce, 8000),
+            _ => stage.subscriber(client, Terms::CLEAN, "$share/crew/jobs/#", AtLeastOnce, 8000),
+        }
+    }
+}
