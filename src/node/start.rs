@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::RwLock;
@@ -282,7 +283,7 @@ fn administration(service: &Service, health: &Arc<NodeHealth>) -> Administration
         health: health.clone(),
         groups: admin.groups.clone(),
         metadata: admin.metadata.clone(),
-        accepts_clients: Arc::new(move || *admin.serving.read()),
+        accepts_clients: Arc::new(move || admin.links.ports_open.load(Ordering::Relaxed)),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::path::Path;
 
 use rookery_check::history::Event;
 use rookery_check::{Finding, Known, Outcome, Promise, Verdict};
@@ -61,12 +60,8 @@ impl World {
 
     /// Judges a random run.
     pub fn judge(&self) -> Summary {
-        let read = |file| {
-            let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(file)).expect(file);
-            toml::from_str::<KnownFile>(&text).expect(file).violation
-        };
-        let (verdict, mut failures) =
-            self.verdict(&["jepsen/known.toml", "tests/sim/known.toml"].map(read).concat(), &[]);
+        let known: KnownFile = toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
+        let (verdict, mut failures) = self.verdict(&known.violation, &[]);
         let (history, mut counts) = (self.history.borrow(), BTreeMap::new());
         let mut count = |what: String, count: u64| *counts.entry(what).or_default() += count;
         for Finding { promise, checked, violations, .. } in &verdict.findings {
