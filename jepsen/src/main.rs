@@ -65,7 +65,7 @@ enum Command {
     Mutants(Batch),
     /// Shows that each known violation still occurs
     Known(Batch),
-    /// A few short runs, the mutants and the known violations
+    /// Two short runs with five nodes
     Quick(Batch),
     /// The mutants, the known violations, and a sweep of two hours
     Nightly(Batch),

@@ -13,7 +13,7 @@ use crate::admin::problem;
 use crate::hosts::{Host, Hosts};
 use crate::recorder::Recorder;
 
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const ASK_EVERY: Duration = Duration::from_secs(1);
 const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Monitor {

@@ -183,7 +183,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "cluster/src/retained/store",
         &["crc32c", "parking_lot"],
-        &[CLOCK, DISK, IDS, LIMITS, LOG, QUOTA, RETAINED, RNG],
+        &[MUTANTS, CLOCK, DISK, IDS, LIMITS, LOG, QUOTA, RETAINED, RNG],
     ),
     driver(BACKUP, &["crc32c", "postcard"], &[CLOCK, HANDLE, IDS, LIMITS, METADATA, SESSIONS]),
     driver(SAVED, &["crc32c", "parking_lot", "postcard"], &[CLOCK, DISK, HANDLE, IDS]),
@@ -300,6 +300,7 @@ pub const MODULES: &[Module] = &[
         "broker/src/core",
         &["serde_json"],
         &[
+            MUTANTS,
             CLOCK,
             HANDLE,
             IDS,
@@ -334,7 +335,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/auth",
         &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
-        &[CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
+        &[MUTANTS, CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
     ),
     driver(
         "src/client",
@@ -352,6 +353,7 @@ pub const MODULES: &[Module] = &[
         "src/features/hooks",
         &["base64", "futures_util", "parking_lot", "tokio"],
         &[
+            MUTANTS,
             QUOTA,
             CLOCK,
             CONDITIONS,
@@ -905,6 +907,7 @@ pub const MODULES: &[Module] = &[
         "src/cli",
         &["base64", "clap", "futures_util", "rand", "reqwest", "rustix", "serde_json", "tokio", "toml", "tonic"],
         &[
+            MUTANTS,
             BACKOFF,
             BACKUP,
             CLOCK,

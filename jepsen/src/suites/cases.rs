@@ -17,13 +17,12 @@ const MUTANTS: [(&str, Promise, &str); 5] = [
     ("pass-hook-on-timeout", Promise::P11, "--workload hook --faults server-slow --hold 14"),
     ("skip-sync", Promise::P9, "--workload retained --faults power-all --hold 0"),
 ];
-const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --time 4 --seed 1";
+const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --rate 40 --time 4 --seed 1";
 
-/// Short runs with five nodes.
+/// Short runs with five nodes. Their load is so small that two cores bear it with a program that is not optimized.
 const QUICK: [&str; 2] = [
-    "--workload all --faults kill-one,partition-one,pause-one --regions 3 --start grown --sessions 200 --hold 6 --rate 10 --seed 1",
-    "--workload metadata,retained,takeover,live,will,ingest --faults power-all,clock,members-replace --regions 1 --start formed \
-     --sessions 200 --hold 2 --rate 20 --seed 2",
+    "--workload metadata,takeover,live,subscribe,will --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
+    "--workload revoke,retained,hook,ingest --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
 /// A sweep begins with the shape in which faults have the most to break: five nodes in three regions, formed or grown,
@@ -96,7 +95,7 @@ pub fn known(violations: Vec<Known>) -> impl Iterator<Item = Case> {
 }
 
 pub fn quick() -> impl Iterator<Item = Case> {
-    QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --time 10")))
+    QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --sessions 20 --rate 4 --time 10")))
 }
 
 /// Runs without end. In each round, all workloads meet each fault alone, and after every third comes a mix of a few

@@ -49,8 +49,7 @@ pub fn known(batch: &Batch) -> Result<Outcome> {
 }
 
 pub fn quick(batch: &Batch) -> Result<Outcome> {
-    let cases = cases::quick().chain(cases::known(known_violations())).chain(cases::mutants());
-    batch.run("quick", cases, Duration::MAX, &Judging::default())
+    batch.run("quick", cases::quick(), Duration::MAX, &Judging::default())
 }
 
 pub fn nightly(batch: &Batch) -> Result<Outcome> {

@@ -108,7 +108,7 @@ pub async fn order(stage: &mut Stage) -> Result<()> {
         };
         if number < 3 { plan } else { Publishing { stays: 500..5000, ..plan } }
     });
-    for mut client in broker.clients("script", 1, |_| clean()).await? {
+    for mut client in broker.clients("script", (stage.env.rate as usize / 5).clamp(1, 8), |_| clean()).await? {
         // Like a script that calls a command-line tool in a loop.
         stage.act(async move |env| {
             while env.is_loading() {

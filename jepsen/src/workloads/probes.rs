@@ -39,7 +39,7 @@ pub async fn start_probes(stage: &mut Stage, nodes: Node) -> Result<Rc<Cell<usiz
                     }
                     idle.borrow_mut().push_back(client);
                 }
-                sleep(env.dice.millis(200..400)).await;
+                sleep(env.dice.millis(200..400).max(env.pace(6))).await;
             }
         });
     }
