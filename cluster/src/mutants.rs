@@ -1,4 +1,4 @@
-//! Faults that the program has on purpose, so that the chaos suite can show that it finds them.
+//! Deliberate bugs. The chaos suite must catch each of them, which shows that its checks can fail.
 //!
 //! They exist only with the build feature `mutants`, which tests have and releases do not. The variable `CHAOS_MUTANT`
 //! then turns one of them on.

@@ -25,7 +25,7 @@ struct Inner {
     last_number: u64,
 }
 
-/// The history of a run. It goes to its file at once, so that a run that is killed leaves most of it.
+/// The history of a run. Entries are written to the file as they come, so a killed run loses only the last few.
 #[derive(Clone)]
 pub struct Recorder {
     began: Instant,

@@ -169,7 +169,7 @@ impl State {
         }
     }
 
-    /// Holds what one machine sends to another over their present connections. New connections work.
+    /// Stalls the open connections from one machine to another. New connections work.
     pub fn hold_streams(&mut self, from: Node, to: Node) {
         self.ends.iter_mut().filter(|end| (end.node, end.peer) == (from, to)).for_each(|end| end.is_held = true);
     }

@@ -1,7 +1,7 @@
 //! The folder with a run's disks and settings, and the removal of all that a run has made.
 //!
-//! A run holds a lock on its folder, and names its network namespaces after it. So whoever gets the lock knows that the
-//! run is gone, and finds what it left.
+//! A run holds a lock on its folder, and names its network namespaces after it. If `clean` gets the lock, the run
+//! has ended, and the folder's name leads to its namespaces.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -27,7 +27,7 @@ pub struct Scratch {
 impl Scratch {
     pub fn create() -> Result<Self> {
         let path = parent()?.join(format!("{PREFIX}{}-{:08x}", std::process::id(), rand::random::<u32>()));
-        // It gets its name only when it is locked, so that `clean` cannot take it for abandoned.
+        // Lock the folder under a hidden name first. Otherwise `clean` could remove it before it is locked.
         let new = path.with_file_name(format!(".{}", name(&path)));
         DirBuilder::new().mode(0o700).create(&new).with_context(|| format!("cannot create {}", new.display()))?;
         let lock = lock(&new).context("cannot lock the run's folder")?;

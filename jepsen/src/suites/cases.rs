@@ -19,7 +19,7 @@ const MUTANTS: [(&str, Promise, &str); 5] = [
 ];
 const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --rate 40 --time 4 --seed 1";
 
-/// Short runs with five nodes. Their load is so small that two cores bear it with a program that is not optimized.
+/// Short runs with five nodes. The load is light, because CI runs them with a debug build on two cores.
 const QUICK: [&str; 2] = [
     "--workload metadata,takeover,live,subscribe,will --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
     "--workload revoke,retained,hook,ingest --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",

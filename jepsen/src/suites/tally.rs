@@ -14,7 +14,7 @@ use crate::report::{Summary, plain};
 #[derive(Default)]
 struct Found {
     runs: usize,
-    /// The faults under which it occurred when there was no other fault.
+    /// Each fault that was the only one active when this violation occurred.
     alone: BTreeSet<String>,
     example: String,
 }

@@ -26,7 +26,7 @@ async fn a_removed_node_is_out_and_its_clients_are_served_elsewhere() {
     connect(&cluster, 1, &client).await;
     said(&cluster, 3, "node 3 was removed from its cluster").await;
 
-    // It stays a learner of the metadata group until it has heard of its removal, so that group drops it last.
+    // The metadata group drops the node last: the node stays a learner until it knows that it was removed.
     let is_in_no_group = async || {
         let status = cluster.cli(2, &["cluster", "status", "--output", "json"]).await.expect("answers");
         let status: serde_json::Value = serde_json::from_str(&status).expect("json");

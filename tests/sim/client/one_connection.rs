@@ -1,5 +1,5 @@
-//! P3, exactly. A history shows two connections of one client ID only if both get answers. Here it is enough that both
-//! are open at one instant, each at a node whose own clock says that it may serve.
+//! P3, exactly. A history shows two connections of one client ID only if both get answers. This check is stricter:
+//! it fails if two such connections are open at the same instant, at nodes whose leases are valid by their own clocks.
 
 use rookery_check::history::Conn;
 use rookery_cluster::clock::Clock;

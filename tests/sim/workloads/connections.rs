@@ -53,7 +53,7 @@ pub fn takeover(stage: &Stage, clients: Vec<String>) {
 }
 
 pub fn wills(stage: &Stage, mut clients: Vec<String>) {
-    // It gets the wills that it has missed when it subscribes again, since they are retained.
+    // The wills are retained, so the subscriber gets the missed ones when it subscribes again.
     stage.subscriber(clients.remove(0), Terms::CLEAN, "will/#", AtLeastOnce, 60_000);
     for client in clients {
         stage.come_and_go(client, stage.any_version(Terms { will: Some(0), ..Terms::CLEAN }), "will/hello");

@@ -14,7 +14,7 @@ pub const RECOVERY: Time = 15 * SECOND;
 const RETURN: Time = 45 * SECOND;
 /// A node without a majority serves nobody after this time: its lease of 4 seconds, and the time to inject the fault.
 const LEASE_END: Time = 6 * SECOND;
-/// By this time its clients have noticed that it closed their connections.
+/// After this time, the clients of a node without a majority must have seen their connections close.
 const CLOSED: Time = 9 * SECOND;
 
 /// A time in which something held, with the entries that show its beginning and its end.

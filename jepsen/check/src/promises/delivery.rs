@@ -8,8 +8,8 @@ use crate::history::{End, Event, Message, SECOND, Time};
 
 /// A message that is published so soon after a SUBACK tests P8, and a later one P4.
 const JUST_SUBSCRIBED: Time = SECOND;
-/// MQTT does not order the messages of different publishers. But a connection that gets a message which was published
-/// so long after the acknowledgement of another one has outlived the delivery of that one.
+/// MQTT does not order the messages of different publishers. So a later message shows that an earlier one is lost only
+/// if it was published at least this long after the earlier one's acknowledgement.
 const OUTLIVED: Time = SECOND;
 
 pub fn connected(facts: &Facts<'_>, finding: &mut Finding) {
