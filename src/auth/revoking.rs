@@ -29,8 +29,7 @@ const TIME_DIGITS: usize = 12;
 const MAX_SERIAL_DIGITS: usize = 40;
 /// Longest client ID that is stored as text; of a longer one, the hash is stored.
 const PLAIN_BYTES: usize = MAX_JTI_BYTES - CLIENT.len() - 1 - TIME_DIGITS;
-/// Most milliseconds by which the clocks of two nodes may differ so that a revocation still covers all of a client's
-/// credentials.
+/// The revocation of a client reaches so many milliseconds ahead, for credentials from clocks that are a little ahead.
 const CLOCKS_DIFFER_MS: u64 = 3_600_000;
 /// The level from which on every node respects revocations of clients.
 const CLIENTS_SINCE: Level = Level::CLIENT_REVOCATION;

@@ -20,7 +20,10 @@ use rookery_cluster::rng::SystemRng;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
-use rookery_proto::admin::{CreateBrokerRequest, CreateNamespaceRequest, Credential, IssueRequest, RemoveNodeRequest};
+use rookery_proto::admin::{
+    CreateBrokerRequest, CreateNamespaceRequest, Credential, IssueRequest, RemoveNodeRequest, RevokeRequest,
+};
+use tokio::sync::oneshot::error::TryRecvError;
 use tonic::service::Routes;
 use tonic::{Code, Request, Response, Status};
 
@@ -90,6 +93,13 @@ impl World {
         let by_client = issued.credentials.into_iter().map(|credential| (credential.client_id.clone(), credential));
         self.secrets.borrow_mut().credentials.extend(by_client);
         Ok(())
+    }
+
+    /// Revokes a credential by its ID, or all credentials of a client.
+    pub async fn revoke(&self, node: Node, named: String) -> Result<(), Status> {
+        let (namespace, broker) = (NAMESPACE.into(), BROKER.into());
+        let request = RevokeRequest { namespace, broker, jtis: vec![named], ..Default::default() };
+        self.call(node, request, async |api, request| BrokersClient::new(api).revoke(request).await).await.map(drop)
     }
 
     /// Calls the API of a node. Without an answer, the code is `DeadlineExceeded`.
@@ -163,9 +173,12 @@ impl World {
         });
         let (config, token, members) =
             (machine.config.clone(), self.secrets.borrow().join_token.clone(), self.members());
-        machine.start(self.now(), host.parts.clone(), |stop| async move {
+        machine.start(self.now(), host.parts.clone(), |mut stop| async move {
             let mut members = members.iter().cycle();
             while NodeFiles::load(&config.node.data_dir).map_err(|error| error.to_string())?.is_none() {
+                if stop.try_recv() == Err(TryRecvError::Closed) {
+                    return Ok(());
+                }
                 let at = address(*members.next().ok_or("there is no cluster")?).to_string();
                 if let Err(error) = bootstrap::join(&config, &*host.net(), host.clock(), &at, &token).await {
                     tracing::warn!(target: "rookery", %error, "`cluster join` has failed");

@@ -3,9 +3,10 @@
 pub mod auth_type;
 pub mod stored;
 
-use rookery_cluster::ids::BrokerId;
+use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::ids::{BrokerId, NamespaceId};
 use rookery_cluster::limits::MAX_CREDENTIALS_PER_CALL;
-use rookery_cluster::metadata::{CommandBody, Position};
+use rookery_cluster::metadata::{CommandBody, Position, State};
 use rookery_proto::admin;
 
 use crate::api::audit::About;
@@ -17,6 +18,9 @@ use crate::auth::{self, Clients, Credential, Order, Revoked, TopicAcl, issue_cer
 /// Stands for no credential. A command must name at least one, and is written even if nothing was revoked, so that a
 /// retry gets the same outcome.
 const NOBODY: &str = "-";
+/// The actions in the audit log that hand out credentials.
+const ISSUE_CREDENTIALS: &str = "issue credentials";
+const ISSUE_PASSWORDS: &str = "issue passwords";
 
 /// The kind of credential that a caller asks for.
 enum Wanted {
@@ -36,7 +40,7 @@ pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::Issue
         return stored::issue_passwords(call, &target, order, &r.request_id).await.map(reply);
     }
     parse::request_id(&r.request_id)?;
-    let caller = call.audited(Access::USER, "issue credentials", |it| it.about_broker(&target)).await?;
+    let caller = call.audited(Access::USER, ISSUE_CREDENTIALS, |it| it.about_broker(&target)).await?;
     let (state, broker) = (&caller.state, caller.broker(&target)?.id);
     let issued = match wanted {
         Wanted::Certificate(request) => certificates(&caller, broker, order, request.as_deref()).await?,
@@ -53,9 +57,10 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
     let (target, named) = (BrokerRef::parse(&r.namespace, &r.broker)?, jtis(r.jtis)?);
     let caller =
         call.change(Access::USER, "revoke credentials", &r.request_id, |it| about(it, &target, &named)).await?;
-    let (state, now, mut replaced) = (&caller.state, caller.clock.wall(), Vec::new());
+    let (state, mut replaced) = (&caller.state, Vec::new());
     let command = || {
-        let (broker, mut jtis) = (caller.broker(&target)?.id, Vec::new());
+        let (record, mut jtis) = (caller.broker(&target)?, Vec::new());
+        let (broker, now) = (record.id, caller.clock.wall().max(latest_issue(state, record.namespace)));
         for text in &named {
             let revoked = revocable(state, broker, text).map_err(|why| ApiError::invalid(why.to_string()))?;
             jtis.extend(revoked.entries(state, broker, now));
@@ -77,6 +82,14 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
         reply.client_ids.extend(matches!(revoked, Revoked::Client(_)).then(|| text.clone()));
     }
     Ok(reply)
+}
+
+/// The latest time at which a node has issued credentials in this namespace, by that node's clock. The revocation of a
+/// client must reach that far, also if this node's clock is behind.
+fn latest_issue(state: &State, namespace: NamespaceId) -> UnixMillis {
+    let records = state.audit_after(0).map(|(_, record)| record).filter(|it| it.event.namespace == Some(namespace));
+    let issues = records.filter(|it| [ISSUE_CREDENTIALS, ISSUE_PASSWORDS].contains(&it.event.action.as_str()));
+    issues.map(|record| record.at).max().unwrap_or(UnixMillis(0))
 }
 
 pub async fn unrevoke(call: Call, r: admin::UnrevokeRequest) -> ApiResult<admin::UnrevokeReply> {

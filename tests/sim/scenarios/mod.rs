@@ -17,6 +17,7 @@ mod r13_retries;
 mod r14_moves;
 mod r15_retained;
 mod r16_wills;
+mod revocations;
 mod sabotage;
 mod scale;
 mod scene;

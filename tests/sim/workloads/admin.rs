@@ -2,7 +2,7 @@
 
 use rookery_check::history::{Event, Node, Reply, Request};
 use rookery_proto::admin::brokers_client::BrokersClient;
-use rookery_proto::admin::{DescribeBrokerRequest, RevokeRequest, UpdateBrokerRequest};
+use rookery_proto::admin::{DescribeBrokerRequest, UpdateBrokerRequest};
 use tonic::{Code, Status};
 
 use super::Stage;
@@ -77,13 +77,9 @@ pub fn revoke(stage: &Stage, clients: Vec<String>) {
                 }
             });
             stage.pause(500, 6000).await;
-            let jtis = vec![stage.secrets.borrow().credentials[&client].jti.clone()];
-            let request =
-                RevokeRequest { namespace: NAMESPACE.into(), broker: BROKER.into(), jtis, ..Default::default() };
-            let revoke = async |node| {
-                stage.call(node, request, async |api, request| BrokersClient::new(api).revoke(request).await).await?;
-                Ok(Reply::Done)
-            };
+            let jti = stage.secrets.borrow().credentials[&client].jti.clone();
+            let named = if stage.rng().percent(50) { jti } else { client.clone() };
+            let revoke = async |node| stage.revoke(node, named).await.map(|()| Reply::Done);
             stage.recorded(Request::Revoke { client }, revoke).await;
         }
     });

@@ -26,7 +26,7 @@ pub(super) async fn issue_passwords(
         Clients::Named(clients) => it.about_broker(target).with(format!("for clients {}", clients.join(", "))),
         Clients::Generate(number) => it.about_broker(target).setting("number", Some(number)),
     };
-    let caller = call.change(Access::USER, "issue passwords", request_id, about).await?;
+    let caller = call.change(Access::USER, super::ISSUE_PASSWORDS, request_id, about).await?;
     let (broker, count, seed) = (caller.broker(target)?.id, order.clients.count(), caller.seed().await?);
     let (now, rng) = (caller.clock.wall(), caller.rng.as_ref());
     let command = || Ok(CommandBody::Stored(new_passwords(&caller.state, broker, order, &seed, now, rng)?));
