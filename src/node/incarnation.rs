@@ -20,7 +20,6 @@ use super::{End, Node, follow, homes};
 use crate::client_tls::ClientCertificates;
 use crate::config::Config;
 use crate::lifecycle::NodeError;
-use crate::listeners::reload::ReloadStats;
 use crate::listeners::{Bounds, Listeners};
 use crate::metrics::ServingStats;
 use crate::peers::{card, datagrams};
@@ -33,11 +32,12 @@ pub(super) struct Running {
     pub workers: Vec<Worker>,
     pub forward: Forward,
     pub accountant: Arc<Accountant>,
-    pub listeners: Listeners,
-    pub reloads: Option<Arc<ReloadStats>>,
+    /// Whether the workers have the sessions that were saved on disk. Until then, that file must stay as it is.
+    pub has_sessions: bool,
+    pub listeners: Option<Listeners>,
     pub members: Members,
     pub swim: JoinHandle<()>,
-    pub _tasks: JoinSet<()>,
+    pub tasks: JoinSet<()>,
 }
 
 impl Node {
@@ -57,29 +57,25 @@ impl Node {
             }
             tokio::time::sleep(READ_PAUSE).await;
         };
-        let begun = self.begin(incarnation, view).await?;
-        *self.admin.members.write() = Some(begun.members.clone());
-        *self.health.serving.write() = Some(ServingStats {
-            workers: begun.workers.iter().map(Worker::stats).collect(),
-            forward: begun.forward.clone(),
-            listeners: begun.listeners.counters(),
-            reloads: begun.reloads.clone(),
-            accountant: begun.accountant.clone(),
-            retained: self.stores.retained.clone(),
-        });
-        self.serving = Some(begun);
-        self.admin.links.ports_open.store(true, Ordering::Relaxed);
-        tracing::info!(%incarnation, "serving");
-        // An error means that the lease's driver has ended, and then nothing renews the lease.
-        let over = status
-            .wait_for(|status| status.incarnation != Some(incarnation))
-            .await
-            .map(|status| *status)
-            .unwrap_or_default();
+        let running = self.begin(incarnation, view).await?;
+        self.serving = Some(running);
+        let serves = async {
+            self.open(incarnation).await?;
+            std::future::pending().await
+        };
+        // Loading sessions takes long, and cannot succeed once the incarnation has ended.
+        let over = tokio::select! {
+            failed = serves => return failed,
+            // An error means that the lease's driver has ended, and then nothing renews the lease.
+            over = status.wait_for(|status| status.incarnation != Some(incarnation)) => {
+                over.map(|status| *status).unwrap_or_default()
+            }
+        };
         check_alone(&self.config, &over)?;
         Ok(End::IncarnationOver)
     }
 
+    /// Starts the workers, and what connects them to other nodes.
     async fn begin(&self, incarnation: Incarnation, view: Arc<State>) -> Result<Running, NodeError> {
         let mailboxes = self.services.mailboxes().to_vec();
         let ports: Vec<SharedWorkerPort> = mailboxes.iter().map(|m| m.clone() as SharedWorkerPort).collect();
@@ -133,19 +129,38 @@ impl Node {
             self.stores.retained.clone(),
         ));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
-        homes::take_up(&self.services, &self.stores.disk, &self.config.node.data_dir).await;
-        tasks.spawn(homes::look_after(self.services.clone()));
-        let local = || self.services.local(&self.rng);
-        let visits = self.services.features.start(&mut tasks, incarnation, local).await.map_err(NodeError::Feature)?;
-        let certificates =
-            ClientCertificates::load(&self.config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
+        Ok(Running { workers, forward, accountant, has_sessions: false, listeners: None, members, swim, tasks })
+    }
+
+    /// Loads the saved sessions, starts the features, and opens the ports for clients.
+    async fn open(&mut self, incarnation: Incarnation) -> Result<(), NodeError> {
+        let Self { serving: Some(running), services, config, .. } = self else { return Ok(()) };
+        homes::take_up(services, &self.stores.disk, &config.node.data_dir).await;
+        running.has_sessions = true;
+        running.tasks.spawn(homes::look_after(services.clone()));
+        let local = || services.local(&self.rng);
+        let visits =
+            services.features.start(&mut running.tasks, incarnation, local).await.map_err(NodeError::Feature)?;
+        let certificates = ClientCertificates::load(config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
         let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
-        let (bounds, threads) = (Bounds::of(&self.config.limits), self.handshake_threads.handle());
-        let (ports, budgets) = (&self.config.listeners, &self.services.budgets);
+        let (bounds, threads) = (Bounds::of(&config.limits), self.handshake_threads.handle());
+        let (ports, budgets, mailboxes) = (&config.listeners, &services.budgets, services.mailboxes().to_vec());
         let listeners = Listeners::start_with(ports, bounds, Some(tls), mailboxes, Some(visits), budgets, &threads)
             .map_err(NodeError::Listen)?;
-        tasks.spawn(certificates.keep());
-        Ok(Running { workers, forward, accountant, listeners, reloads, members, swim, _tasks: tasks })
+        running.tasks.spawn(certificates.keep());
+        *self.admin.members.write() = Some(running.members.clone());
+        *self.health.serving.write() = Some(ServingStats {
+            workers: running.workers.iter().map(Worker::stats).collect(),
+            forward: running.forward.clone(),
+            listeners: listeners.counters(),
+            reloads,
+            accountant: running.accountant.clone(),
+            retained: self.stores.retained.clone(),
+        });
+        running.listeners = Some(listeners);
+        self.admin.links.ports_open.store(true, Ordering::Relaxed);
+        tracing::info!(%incarnation, "serving");
+        Ok(())
     }
 
     /// The store of retained messages, without those of deleted brokers.

@@ -12,6 +12,7 @@ use super::homes::{self, SessionSaver};
 use super::incarnation::Running;
 use super::{End, Node};
 use crate::lifecycle::NodeError;
+use crate::listeners::Listeners;
 
 /// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
 /// expires.
@@ -38,17 +39,17 @@ impl Node {
     }
 
     async fn end_incarnation(&mut self, running: Running, end: &Result<End, NodeError>) {
-        running.listeners.stop_accepting();
+        running.listeners.iter().for_each(Listeners::stop_accepting);
         let reason = match end {
             Ok(End::IncarnationOver) | Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => {
                 ReasonCode::USE_ANOTHER_SERVER
             }
             Ok(End::Stopped) | Err(_) => ReasonCode::SERVER_SHUTTING_DOWN,
         };
-        if matches!(end, Ok(End::Stopped)) {
+        if running.has_sessions && matches!(end, Ok(End::Stopped)) {
             homes::leave(&self.services, reason).await;
         }
-        let session_saver = self.session_saver(end);
+        let session_saver = if running.has_sessions { self.session_saver(end) } else { SessionSaver::nowhere() };
         for worker in &running.workers {
             worker.mailbox().post(Mail::Stop(Stop { reason, save: session_saver.save() }));
         }

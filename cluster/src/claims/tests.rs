@@ -347,9 +347,10 @@ async fn shards_forget_deleted_brokers() {
 async fn a_node_with_a_stuck_worker_loses_its_lease() {
     let world = World::new();
     let (_one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let incarnation = two.lease.incarnation();
     let _stuck = two.lease.worker_progress(WorkerId(0));
-    two.lease.status().wait_for(|s| s.incarnation > incarnation).await.unwrap();
+    two.lease.status().wait_for(|s| s.incarnation.is_none()).await.unwrap();
+    tokio::time::sleep(2 * LEASE).await;
+    assert_eq!(two.meta.live().len(), 1, "and registers no other incarnation");
 }
 
 #[tokio::test(start_paused = true)]

@@ -213,7 +213,12 @@ impl Lease {
                 error!(%incarnation, %other, "another process runs as this node; this one serves no more");
                 return;
             }
-            warn!(%incarnation, "the cluster ended this node's lease; registering again");
+            warn!(%incarnation, "the cluster ended this node's lease");
+            // Workers belong to one incarnation. The node ends them, and then starts another `Lease`. An incarnation that
+            // was registered before that would make all nodes wait for it in vain.
+            if !self.0.workers.lock().is_empty() {
+                return;
+            }
         }
     }
 

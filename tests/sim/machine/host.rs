@@ -90,12 +90,10 @@ impl Host for SimulatedHost {
     }
 
     fn worker(&self, config: WorkerConfig) -> io::Result<Worker> {
-        let (id, services, brake) = (config.id, config.services.clone(), Arc::<Mutex<Brake>>::default());
+        let (services, brake) = (config.services.clone(), Arc::<Mutex<Brake>>::default());
         let (worker, work) = Worker::without_thread(config);
         let running = RunningWorker { mailbox: worker.mailbox().clone(), services, brake: brake.clone() };
-        let workers = &mut self.parts.lock().workers;
-        workers.truncate(id.0.into());
-        workers.push(running);
+        self.parts.lock().workers.push(running);
         super::spawn(async move {
             let mut work = pin!(work);
             poll_fn(|cx| {
@@ -139,7 +137,10 @@ impl Host for SimulatedHost {
             self.replicas.check_log(self.node, group, &*shards.group(group));
         }
         let stores = Arc::new(Stores { metadata, shards, retained, disk, snapshots: data.join("snapshots") });
-        let earlier = self.parts.lock().stores.replace(stores.clone());
+        let earlier = {
+            let parts = &mut *self.parts.lock();
+            (parts.stores.replace(stores.clone()), std::mem::take(&mut parts.workers))
+        };
         drop(earlier);
         Ok(stores)
     }

@@ -47,3 +47,39 @@ fn r03_claims_of_a_dead_node_are_free_by_comparison() {
         s.end();
     });
 }
+
+/// Saved sessions cannot be loaded under an incarnation that has ended, so the node must not wait for that.
+#[test]
+fn r03_a_node_that_loses_its_lease_while_it_starts_begins_again() {
+    scene_of(
+        |shape| shape.distance = ms(20),
+        |s| {
+            s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
+            s.isolate(A);
+            s.run(6000);
+            s.heal_network();
+            s.must("it has saved the session and starts again", 10_000, || s.machine(A).workers().is_empty());
+            s.must("its workers run", 10_000, || !s.machine(A).workers().is_empty());
+            s.isolate(A);
+            s.run(6000);
+            s.heal_network();
+            s.must("all serve again", 10_000, || s.all_serve());
+            s.end();
+        },
+    );
+}
+
+/// All nodes would wait for a new incarnation, which cannot serve before the workers of the last one have ended.
+#[test]
+fn r03_a_node_with_a_hung_worker_registers_no_incarnation() {
+    scene(|s| {
+        let bob = s.up("bob", B);
+        s.stall(A, 20_000);
+        s.run(6000);
+        for filter in 0..24 {
+            s.subscribes(bob, &filter.to_string(), AtLeastOnce);
+            s.run(500);
+        }
+        s.end();
+    });
+}

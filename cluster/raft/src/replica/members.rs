@@ -81,9 +81,10 @@ impl Replica {
         };
         self.node_heartbeats.hand_over(self.group, term);
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| ProposeError::Stopped(self.stopped()))?;
-        // A leader that has left the group never hears of its successor.
+        // A leader that has left the group never hears of its successor. It goes on leading for a moment, in which
+        // a caller would only transfer again.
         let left = |m: &RaftMetrics<Types>| m.membership_config.membership().get_node(&self.me.0).is_none();
-        let led = metrics.wait_until(|m| m.current_leader == Some(to.0) || left(m));
+        let led = metrics.wait_until(|m| m.current_leader == Some(to.0) || left(m) && !self.leads_by(m));
         match timeout(TRANSFER, led).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(ProposeError::Unknown),

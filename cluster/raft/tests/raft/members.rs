@@ -175,3 +175,16 @@ fn a_node_gets_no_vote_before_it_has_caught_up() {
     set_voters(&mut cluster, 1, &[1, 2, 3]);
     assert_eq!(cluster.settled().order.len(), 20);
 }
+
+/// Its callers transfer again for as long as it leads.
+#[test]
+fn a_leader_that_has_left_its_group_leads_no_more_after_a_transfer() {
+    let mut cluster = Cluster::of(3);
+    let from = cluster.leader();
+    let others = [from.0 % 3 + 1, (from.0 + 1) % 3 + 1].map(NodeId);
+    cluster.node(from).on(async |groups| {
+        groups.change_membership(GROUP, others.to_vec(), vec![]).await.unwrap();
+        let transferred = groups.transfer_leader(GROUP, others[0]).await;
+        assert!(transferred.is_err() || !groups.status(GROUP).leads);
+    });
+}
