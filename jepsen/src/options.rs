@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Parser, ValueEnum, value_parser};
+use rookery_check::family;
 
 use crate::cluster::MAX_NODES;
 use crate::dice::Dice;
 use crate::machine::abilities::Ability;
-use crate::nemesis::{Action, Choice, Fault, Procedure, family};
+use crate::nemesis::{Action, Choice, Fault, Procedure};
 use crate::workloads::Workload;
 
 /// The messages a second of all workloads together, unless `--rate` says otherwise, and the most for one.

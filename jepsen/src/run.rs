@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use rookery_check::history::{Effect, Event};
-use rookery_check::{Finding, RECOVERY};
+use rookery_check::{Finding, RECOVERY, family};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
@@ -18,7 +18,7 @@ use crate::machine::links::{CLIENTS, Links};
 use crate::machine::network::Network;
 use crate::machine::scratch::Scratch;
 use crate::monitor::Monitor;
-use crate::nemesis::{Nemesis, family, steps};
+use crate::nemesis::{Nemesis, steps};
 use crate::options::{Foreign, Plan, Start};
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;

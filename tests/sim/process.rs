@@ -12,7 +12,7 @@ use crate::rng::hash;
 /// Set in the process of a run, to its seed.
 const RUN: &str = "SIM_RUN";
 /// A run that needs more processor time than this spins, seconds.
-const SPINS: u64 = 600;
+const SPINS: u64 = 120;
 
 /// The number in an environment variable.
 pub fn number(name: &str) -> Option<u64> {

@@ -63,7 +63,8 @@ impl Replicas {
         GroupConfig { log, machine, ..config }
     }
 
-    /// Compares a log that was just opened with what it has reported as durable.
+    /// Compares a log that was just opened with what it has reported as durable. From now on, the node relies on all
+    /// that it has found in the log, so that counts as durable too.
     pub fn check_log(&self, node: Node, group: GroupId, log: &dyn GroupLog) {
         let seen = &mut *self.lock();
         let Some(written) = seen.logs.get_mut(&(node, group)) else { return };
@@ -72,13 +73,13 @@ impl Replicas {
         };
         let mut lost = Vec::new();
         written.entries.retain(|index, (write, entry)| {
-            let is_durable = *write <= written.durable;
-            match (has(*index, entry), is_durable) {
+            let is_there = has(*index, entry);
+            match (is_there, *write <= written.durable) {
                 (false, true) => lost.push(format!("entry {index}")),
                 (false, false) => seen.lost_unsynced += 1,
-                (true, _) => {}
+                (true, _) => *write = 0,
             }
-            is_durable
+            is_there
         });
         let vote = log.state().vote;
         if let Some(last) = written.votes.iter().rposition(|(write, _)| *write <= written.durable)
@@ -86,7 +87,7 @@ impl Replicas {
         {
             lost.push("its vote".to_owned());
         }
-        written.votes.retain(|(write, _)| *write <= written.durable);
+        written.votes = Vec::from_iter(vote.map(|vote| (0, vote)));
         if let Some(first) = lost.first() {
             seen.broken.push(format!("the log of group {group} at node {node} has lost {first}, which was durable"));
         }

@@ -9,6 +9,11 @@ pub fn bearable(nodes: usize) -> usize {
     (nodes.saturating_sub(1) / 2).min(2)
 }
 
+/// The family of the fault with this name: its first word.
+pub fn family(fault: &str) -> &str {
+    fault.split('-').next().unwrap_or(fault)
+}
+
 /// One fault, from its injection until it was healed.
 #[derive(Clone, Debug)]
 #[expect(missing_docs, reason = "as in `Event::Fault`")]
@@ -68,8 +73,7 @@ impl Period<'_> {
         let (down, cut_off) = (self.affected(|it| it == Effect::Down), self.affected(|it| it == Effect::CutOff));
         let on_its_side = |other: &&Node| !down.contains(other) && cut_off.contains(other) == cut_off.contains(&node);
         let side = self.members.iter().filter(on_its_side).count();
-        let too_few = if self.members.len() == 2 { 1 } else { bearable(self.members.len()) };
-        self.members.contains(&node) && !down.contains(&node) && side <= too_few
+        self.members.contains(&node) && !down.contains(&node) && side <= bearable(self.members.len())
     }
 }
 

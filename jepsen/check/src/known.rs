@@ -2,6 +2,7 @@
 
 use serde::Deserialize;
 
+use crate::faults::family;
 use crate::promises::{Promise, Violation};
 
 /// The fault of a run whose cluster somebody else breaks. It may be any fault.
@@ -16,22 +17,22 @@ pub struct Known {
     /// What happens, for people.
     pub what: String,
     /// The promises that it breaks, each with a [`Violation::kind`].
+    #[serde(default)]
     pub breaks: Vec<(Promise, String)>,
     /// The same for what it breaks too rarely for one run to show.
     #[serde(default)]
     pub rarely_breaks: Vec<(Promise, String)>,
     /// The faults, or families of faults, of which one must have been active. Empty: it needs no fault.
     pub during: Vec<String>,
-    /// The arguments of a run that shows all of `breaks`.
-    pub shown_by: String,
+    /// The arguments of a run that shows all of `breaks`, if there are any.
+    pub shown_by: Option<String>,
 }
 
 impl Known {
     /// Whether this explains a violation of `promise`.
     pub fn explains(&self, promise: Promise, violation: &Violation) -> bool {
         let is_listed = |fault: &String| {
-            let family = fault.split('-').next();
-            fault == EXTERNAL || self.during.iter().any(|listed| listed == fault || Some(listed.as_str()) == family)
+            fault == EXTERNAL || self.during.iter().any(|listed| listed == fault || listed == family(fault))
         };
         self.breaks.iter().chain(&self.rarely_breaks).any(|(broken, kind)| *broken == promise && kind == violation.kind)
             && (self.during.is_empty() || violation.during.iter().any(is_listed))

@@ -15,7 +15,7 @@ mod verdict;
 #[cfg(test)]
 mod testing;
 
-pub use faults::{Span, bearable, spans};
+pub use faults::{Span, bearable, family, spans};
 pub use known::Known;
 pub use promises::{AFTERMATH, Finding, Promise, RECOVERY, Violation, check};
 pub use verdict::{Outcome, Verdict};

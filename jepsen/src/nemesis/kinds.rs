@@ -1,5 +1,7 @@
 //! The faults that the nemesis knows.
 
+use rookery_check::family;
+
 use crate::machine::abilities::Ability;
 use crate::servers::Mode;
 
@@ -116,11 +118,6 @@ pub const FAULTS: [Fault; 35] = [
     lasting("server-slow", Lasting::Server(Mode::Slow)),
     lasting("server-wrong", Lasting::Server(Mode::Wrong)),
 ];
-
-/// The family of a fault with this name.
-pub fn family(name: &str) -> &str {
-    name.split('-').next().unwrap_or(name)
-}
 
 /// The families, in the order of [`FAULTS`].
 pub fn families() -> Vec<&'static str> {

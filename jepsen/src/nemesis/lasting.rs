@@ -120,8 +120,7 @@ impl Nemesis<'_> {
     }
 
     async fn clock(&self, kind: &str, node: Node, time: Duration) -> Result<()> {
-        // P2 does not hold for a clock that is more than an hour behind.
-        let offset = self.dice.choose(&[10, -10, 300, -300, 86_400, -3000]);
+        let offset = self.dice.choose(&[10, -10, 300, -300, 86_400, -7200]);
         // A node judges credentials and certificates by its own clock, so it may refuse them.
         let number =
             self.begin(kind, Hit { nodes: vec![node], effect: Effect::Unreliable, detail: format!("by {offset:+} s") });

@@ -14,7 +14,7 @@ use anyhow::Result;
 use rookery_check::history::{Effect, Event, Node};
 use tokio::time::sleep;
 
-pub use self::kinds::{Action, Choice, FAULTS, Fault, Procedure, families, family};
+pub use self::kinds::{Action, Choice, FAULTS, Fault, Procedure, families};
 use self::plan::Step;
 pub use self::plan::steps;
 use crate::cluster::Cluster;

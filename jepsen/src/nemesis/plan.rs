@@ -70,7 +70,7 @@ mod tests {
     fn each_word_has_a_turn_before_the_run_may_end() {
         for seed in 0..20 {
             let plan = plan("kill,delay,members", seed);
-            let mut first: Vec<_> = plan[..3].iter().map(|step| crate::nemesis::family(step.fault.name)).collect();
+            let mut first: Vec<_> = plan[..3].iter().map(|step| rookery_check::family(step.fault.name)).collect();
             first.sort();
             assert_eq!(first, ["kill", "members", "network"]);
             assert_eq!(plan.iter().position(|step| step.may_end), Some(2));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rookery_check::{Known, Outcome, Promise};
+use rookery_check::{Known, Outcome, Promise, family};
 
 use crate::dice::Dice;
 use crate::nemesis::{FAULTS, Fault, families};
@@ -25,9 +25,11 @@ const QUICK: [&str; 2] = [
     "--workload revoke,retained,hook,ingest --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
-/// A sweep begins with the shape in which faults have the most to break: five nodes in three regions, formed or grown,
-/// with a thousand sessions on each. Each fault lasts long enough for the cluster to have to serve again.
-const HARD_SHAPE: &str = "--nodes 5 --regions 3 --sessions 5000 --hold 22 --time 15";
+/// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have
+/// to serve again.
+const FIRST_SHAPE: &str = "--nodes 5 --regions 3 --hold 22 --time 15";
+/// The families of faults that every cluster meets. A sweep begins with them.
+const EVERYDAY: [&str; 4] = ["kill", "stop", "partition", "members"];
 
 /// With more nodes, the last release refuses some client IDs before any node is upgraded.
 const UPGRADE_SHAPE: &str = "--nodes 3 --time 15";
@@ -89,29 +91,30 @@ pub fn mutants() -> impl Iterator<Item = Case> {
 }
 
 pub fn known(violations: Vec<Known>) -> impl Iterator<Item = Case> {
-    violations
-        .into_iter()
-        .map(|known| Case { arguments: known.shown_by, expectation: Expectation::Known(known.breaks) })
+    let case = |known: Known| Some(Case { arguments: known.shown_by?, expectation: Expectation::Known(known.breaks) });
+    violations.into_iter().filter_map(case)
 }
 
 pub fn quick() -> impl Iterator<Item = Case> {
     QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --sessions 20 --rate 4 --time 10")))
 }
 
-/// Runs without end. In each round, all workloads meet each fault alone, and after every third comes a mix of a few
-/// workloads and faults. In the first round each fault meets the hard shape; in later ones the seed chooses the shape.
+/// Runs without end. In each round, all workloads meet each fault alone. From the second round on, the seed chooses the
+/// shape, and each run is followed by a mix of a few workloads and faults.
 pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
     let dice = Dice::new(seed, "sweep");
     (0..).flat_map(move |round| {
         let mut cases = Vec::new();
-        for (place, fault) in by_turns(&dice).into_iter().enumerate() {
-            let shape = match (fault.name, round) {
-                ("upgrade", _) => UPGRADE_SHAPE,
-                (_, 0) => HARD_SHAPE,
-                _ => "--time 40",
+        for fault in by_turns(&dice) {
+            let shape = match (family(fault.name), round) {
+                ("upgrade", _) => UPGRADE_SHAPE.to_owned(),
+                // These make nodes hand over their sessions, which gets harder with each session.
+                ("stop" | "members", 0) => format!("{FIRST_SHAPE} --sessions 5000"),
+                (_, 0) => format!("{FIRST_SHAPE} --sessions 300"),
+                _ => "--time 40".to_owned(),
             };
             cases.push(format!("--workload all --faults {} {shape}", fault.name));
-            cases.extend((place % 3 == 2).then(|| mix(&dice)));
+            cases.extend((round > 0).then(|| mix(&dice)));
         }
         cases
             .into_iter()
@@ -120,12 +123,13 @@ pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
     })
 }
 
-/// All faults, with the families taking turns, so that a short sweep meets each family.
+/// All faults. The families take turns, so that a short sweep meets many. The everyday ones have three turns first.
 fn by_turns(dice: &Dice) -> Vec<Fault> {
     let mut turns: BTreeMap<&str, usize> = BTreeMap::new();
     let mut faults = dice.shuffled(FAULTS);
     faults.sort_by_cached_key(|fault| {
-        *turns.entry(crate::nemesis::family(fault.name)).and_modify(|turn| *turn += 1).or_default()
+        let turn = *turns.entry(family(fault.name)).and_modify(|turn| *turn += 1).or_default();
+        if EVERYDAY.contains(&family(fault.name)) { turn } else { turn + 3 }
     });
     faults
 }
@@ -168,6 +172,11 @@ mod tests {
         for fault in known_violations().iter().flat_map(|known| &known.during) {
             assert!(families().contains(&fault.as_str()) || FAULTS.iter().any(|it| it.name == fault), "{fault}");
         }
+    }
+
+    #[test]
+    fn a_known_violation_that_is_not_rare_has_a_run_that_shows_it() {
+        assert!(known_violations().iter().all(|known| known.breaks.is_empty() == known.shown_by.is_none()));
     }
 
     #[test]

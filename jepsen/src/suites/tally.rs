@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
-use rookery_check::{Outcome, Promise};
+use rookery_check::{Outcome, Promise, family};
 
 use super::cases::{Case, Expectation};
-use crate::nemesis::{families, family};
+use crate::nemesis::families;
 use crate::report::{Summary, plain};
 
 /// One kind of violation in all runs.

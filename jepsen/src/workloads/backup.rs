@@ -39,7 +39,8 @@ pub async fn backup(stage: &mut Stage) -> Result<()> {
     let backups = Rc::new(RefCell::new(Vec::new()));
     let (maker, made) = (cluster.clone(), backups.clone());
     stage.act(async move |env| {
-        while env.is_loading() {
+        // One attempt through a node that has failed may outlast the load.
+        while env.is_loading() || made.borrow().is_empty() {
             env.pause(2000..6000).await;
             write(env, BROKER).await;
             let backup = back_up(env, &maker).await;
@@ -47,7 +48,7 @@ pub async fn backup(stage: &mut Stage) -> Result<()> {
         }
     });
     stage.close_with(async move |env| {
-        // The last backup is of the healed cluster, and one from the middle likely of a troubled one.
+        // The last backup is likely of the healed cluster, and one from the middle of a troubled one.
         let backups = backups.take();
         for place in BTreeSet::from([backups.len() / 2, backups.len().saturating_sub(1)]) {
             let Some((call, file)) = backups.get(place) else { continue };

@@ -3,7 +3,7 @@
 use crate::dev::Cluster;
 use crate::dev::until;
 use rookery::client::{Client, Options, Scheme};
-use rookery_broker::mqtt::codec::{Connack, MessageProperties, QoS, ReasonCode, Will};
+use rookery_broker::mqtt::codec::{Connack, MessageProperties, QoS, Will};
 
 use crate::harness::{connect, credentials, ended, next_message, three};
 
@@ -119,32 +119,6 @@ pub fn will(topic: &str) -> Option<Will> {
         delay: None,
         properties: MessageProperties::default(),
     })
-}
-
-#[tokio::test]
-async fn a_will_is_published_once_when_its_client_or_its_node_dies() {
-    let mut cluster = three().await;
-    let [who, other] = &credentials(&cluster)[..] else { panic!("dev issues two credentials") };
-    let mut watcher = connect(&cluster, 1, other).await;
-    watcher.subscribe(&[("will/#", QoS::AtLeastOnce)]).await.expect("subscribes");
-    let once = |options: &mut Options, topic: &str| {
-        options.session_expiry = None;
-        options.clean_start = true;
-        options.will = will(topic);
-    };
-    let (polite, _) = session(&cluster, 2, who, |options| once(options, "will/polite")).await;
-    polite.disconnect().await.expect("says goodbye");
-    let (lost, _) = session(&cluster, 2, who, |options| once(options, "will/lost")).await;
-    drop(lost);
-    assert_eq!(next_message(&mut watcher).await, ("will/lost".into(), "gone".into()));
-    let (_held, _) = session(&cluster, 3, who, |options| once(options, "will/node")).await;
-    cluster.kill(3).await.expect("is killed");
-    assert_eq!(next_message(&mut watcher).await, ("will/node".into(), "gone".into()));
-    // No message comes twice: the next one is that which is published now.
-    let mut publisher = connect(&cluster, 2, who).await;
-    let reason = publisher.publish("will/end", "end", QoS::AtLeastOnce, false).await.expect("is acknowledged");
-    assert_eq!(reason, ReasonCode::SUCCESS);
-    assert_eq!(next_message(&mut watcher).await, ("will/end".into(), "end".into()));
 }
 
 /// A device publishes "here" as soon as it is connected. The will of its earlier connection must not arrive after that

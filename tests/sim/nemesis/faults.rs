@@ -1,12 +1,13 @@
 //! The faults of processes, machines and the network.
 
+use rookery_check::family;
 use rookery_check::history::{Effect, Event, Node};
 
 use super::Nemesis;
 use crate::machine::clock::MOST_DRIFT;
 use crate::time::ms;
 
-pub const FAULTS: [&str; 23] = [
+pub const FAULTS: [&str; 24] = [
     "kill-one",
     "kill-minority",
     "kill-all",
@@ -24,6 +25,7 @@ pub const FAULTS: [&str; 23] = [
     "partition-halves",
     "partition-one-way",
     "partition-link",
+    "partition-flapping",
     "network-jitter",
     "network-loss",
     "network-reset",
@@ -35,8 +37,9 @@ pub const FAULTS: [&str; 23] = [
 impl Nemesis {
     /// Injects a fault, lets it last, and heals it.
     pub(super) async fn inject(&self, kind: &'static str) {
-        let family = kind.split('-').next().unwrap_or(kind);
+        let family = family(kind);
         if matches!(family, "partition" | "network") {
+            let family = if kind == "partition-flapping" { "network" } else { family };
             if self.network.borrow_mut().insert(family) {
                 let nodes = self.victims(kind, self.members());
                 let fault = if family == "network" {
@@ -61,6 +64,9 @@ impl Nemesis {
             _ => self.slow_disk(kind, nodes[0]).await,
         };
         self.record(Event::Healed { fault });
+        if matches!(family, "kill" | "power" | "stop") {
+            self.start_again(&nodes).await;
+        }
         self.taken.borrow_mut().retain(|node| !nodes.contains(node));
     }
 
@@ -93,12 +99,15 @@ impl Nemesis {
             }
         }
         self.last().await;
+        fault
+    }
+
+    async fn start_again(&self, nodes: &[Node]) {
         for node in nodes.iter().copied() {
             self.start(node);
             let most = self.rng().pick(&[0, 1500]);
             self.pause(0, most).await;
         }
-        fault
     }
 
     async fn freeze(&self, kind: &str, nodes: &[Node]) -> u64 {
@@ -176,8 +185,11 @@ impl Nemesis {
 
     async fn bad_network(&self, kind: &str, node: Node) -> u64 {
         let (jitter, loss) = match kind {
-            "network-jitter" => (self.rng().millis(20, 1200), 0),
-            "network-loss" => (ms(0), self.rng().range(2, 40)),
+            "network-jitter" => (self.rng().millis(20, 200), 0),
+            "network-loss" => (ms(0), self.rng().range(2, 10)),
+            // So bad that the node may lose its lease.
+            "partition-flapping" if self.rng().percent(50) => (self.rng().millis(200, 1200), 0),
+            "partition-flapping" => (ms(0), self.rng().range(10, 40)),
             _ => (ms(0), 0),
         };
         let fault = self.begin(kind, &[node], Effect::Unreliable, format!("{jitter:?} of jitter, {loss}% lost"));

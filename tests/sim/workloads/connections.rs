@@ -61,14 +61,20 @@ pub fn wills(stage: &Stage, mut clients: Vec<String>) {
 }
 
 pub fn events(stage: &Stage, clients: Vec<String>) {
-    for (place, client) in clients.into_iter().enumerate() {
-        let terms = if place % 2 == 0 { Terms::CLEAN } else { Terms::KEEP };
-        if place < 2 {
-            stage.subscriber(client, terms, "$events/#", AtLeastOnce, 60_000);
-        } else {
-            stage.come_and_go(client, terms, "nobody");
-        }
+    let terms = |place: usize| if place.is_multiple_of(2) { Terms::CLEAN } else { Terms::KEEP };
+    let mut clients: Vec<_> = clients.into_iter().enumerate().collect();
+    let (devices, keeper) = (clients.split_off(2), clients[1].1.clone());
+    for (place, watcher) in clients {
+        stage.subscriber(watcher, terms(place), "$events/#", AtLeastOnce, 60_000);
     }
+    // No event is due before the watcher with a session has subscribed.
+    stage.act(async move |stage| {
+        let has_subscribed = |conn: Conn| stage.conn(conn).subacks.values().any(|reason| !reason.is_error());
+        while stage.loads() && !stage.connections_of(&keeper).into_iter().any(has_subscribed) {
+            stage.pause(50, 50).await;
+        }
+        devices.into_iter().for_each(|(place, device)| stage.come_and_go(device, terms(place), "nobody"));
+    });
 }
 
 /// Each probe stays at a node until it is served there, or the node leaves the cluster.

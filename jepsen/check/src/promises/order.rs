@@ -18,22 +18,34 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
             if !seen.insert(subscriber) || receipt.dup || members.contains(subscriber) {
                 continue;
             }
-            let stream = (subscriber, publisher.client, message.topic, message.qos, receipt.qos);
+            // Without a session, each connection is a new subscriber.
+            let persistent = facts.connections[&receipt.conn].persistent;
+            let stream = (
+                subscriber,
+                (!persistent).then_some(receipt.conn),
+                publisher.client,
+                message.topic,
+                message.qos,
+                receipt.qos,
+            );
             let Some(later) = earliest.get(&stream).copied().filter(|later| later.position < receipt.position) else {
                 finding.checked += usize::from(earliest.insert(stream, *receipt).is_some());
                 continue;
             };
             let overtaker = &facts.messages[&later.message];
             let is_finished = message.acknowledged.is_some_and(|acknowledged| acknowledged < overtaker.sent);
-            let kind =
-                match () {
-                    () if overtaker.conn == message.conn || is_finished => {
-                        if facts.connections[&receipt.conn].persistent { "reordered-in-session" } else { "reordered" }
+            let kind = match () {
+                () if overtaker.conn == message.conn || is_finished => {
+                    if persistent {
+                        "reordered-in-session"
+                    } else {
+                        "reordered"
                     }
-                    () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
-                    // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
-                    () => continue,
-                };
+                }
+                () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
+                // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
+                () => continue,
+            };
             finding.checked += 1;
             let text = format!("{subscriber} got message {id} of {} after message {}", publisher.client, later.message);
             finding.broken(kind, [message.sent, overtaker.sent, later.position, receipt.position], text);

@@ -1,9 +1,11 @@
-//! Shared subscriptions: one member of a group gets each message. Another one gets it too only if the first has left.
+//! Shared subscriptions: one member of a group gets each message. Another one gets it too only if the first has left,
+//! or a node has failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
 use crate::facts::{Facts, Receipt, matches, shared_filter};
+use crate::history::Effect;
 
 /// The members of a group.
 #[derive(Default)]
@@ -42,8 +44,14 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
                 let newest = facts.connections[&receipt.conn].newest;
                 newest.is_some_and(|newest| facts.messages[&newest.message].sent > until)
             };
+            // A message for a node that fails goes to a member elsewhere. That node may have delivered or kept it.
+            let may_have_failed = |until: usize| {
+                let mut faults = facts.faults.between(facts.time(message.sent), facts.time(until));
+                faults.any(|fault| fault.effect != Effect::None)
+            };
             if let [first, second, ..] = got[..]
                 && !message.was_sent_again()
+                && !may_have_failed(second.position)
                 && stayed(first, second.position)
                 && stayed(second, second.position)
             {

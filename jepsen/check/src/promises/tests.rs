@@ -110,6 +110,8 @@ fn messages_of_one_publisher_keep_their_order() {
     let three = s.send(new, "t", 0, false);
     assert_eq!(after!(s, P7, s.receive(to, one, "t", 0).receive(to, two, "t", 0).receive(to, one, "t", 0)), NOTHING);
     assert_eq!(after!(s, P7, s.receive(to, two, "t", 0).receive(to, one, "t", 0)), ["reordered"]);
+    let anew = s.connect("s", 1);
+    assert_eq!(after!(s, P7, s.receive(to, two, "t", 0).receive(anew, one, "t", 0)), NOTHING);
     s.receive(to, three, "t", 0).receive(to, two, "t", 0);
     assert_eq!(s.found(P7), NOTHING, "the old connection broke");
     assert_eq!(after!(s, P7, s.add(Event::Disconnect { conn: old })), ["overtaken-after-reconnect"]);
@@ -156,6 +158,17 @@ fn a_will_comes_once_and_only_for_a_lost_client() {
 }
 
 #[test]
+fn the_will_of_an_unanswered_connection_may_come_late() {
+    let mut s = Script::new();
+    let (watcher, conn, will) = (s.connect("w", 1), s.number(), s.number());
+    s.add(Event::Connect { conn, client: "d".into(), node: 2, clean: true, persistent: false, keep_alive: 0 });
+    s.add(Event::Will { conn, message: will, topic: "w".into() }).close(conn);
+    let next = s.connect("d", 3);
+    let hello = s.publish(next, "t", 1, false);
+    assert_eq!(s.receive(watcher, hello, "t", 1).receive(watcher, will, "w", 1).found(P10), NOTHING);
+}
+
+#[test]
 fn a_subscriber_gets_only_what_the_hook_returned() {
     let mut s = Script::new();
     s.add(Event::HookSet { filter: "h/#".into() });
@@ -191,6 +204,13 @@ fn a_minority_serves_nobody() {
         assert_eq!(after!(s, P13, s.publish(conn, "t", 1, false)), ["served"]);
         assert_eq!(after!(s, P13, s.probe(1, 5, false)), ["kept-open"]);
     }
+}
+
+#[test]
+fn one_of_two_nodes_has_the_only_vote() {
+    let mut s = Script::new();
+    s.add(Event::Members { nodes: vec![1, 2] }).fault("any", &[1], Effect::CutOff);
+    assert_eq!(s.probe(1, 10, true).found(P13), NOTHING);
 }
 
 #[test]
@@ -256,6 +276,19 @@ fn one_member_of_a_group_gets_each_message() {
     assert_eq!(s.receive(b, later, "t", 1).found(Shared), NOTHING, "the first member may have left");
     let last = s.publish(a, "t", 1, false);
     assert_eq!(s.receive(a, last, "t", 1).found(Shared), ["twice"]);
+}
+
+#[test]
+fn a_group_may_get_a_message_twice_if_a_node_fails() {
+    for (effect, wanted) in [(Effect::None, &["twice"][..]), (Effect::CutOff, &[])] {
+        let mut s = Script::new();
+        let [a, away] = ["a", "b"].map(|client| s.resume(client, false));
+        s.subscribe(a, "$share/g/t").subscribe(away, "$share/g/t").close(away).fault("any", &[2], effect);
+        let (message, b) = (s.publish(a, "t", 1, false), s.resume("b", true));
+        s.receive(a, message, "t", 1).receive(b, message, "t", 1);
+        let [one, two] = [(); 2].map(|()| s.publish(a, "t", 1, false));
+        assert_eq!(s.receive(a, one, "t", 1).receive(b, two, "t", 1).found(Shared), wanted);
+    }
 }
 
 #[test]

@@ -20,6 +20,8 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
         for (place, (_, connection)) in connections.iter().enumerate() {
             let Some(id) = connection.will else { continue };
             let next = connections[place + 1..].iter().find_map(|(conn, _)| first_message.get(conn).copied());
+            // A CONNECT that was never answered may take effect after a later one.
+            let next = next.filter(|_| connection.admitted().is_some());
             published_if_due(facts, finding, connection, id);
             published_once(facts, finding, connection, id, next);
         }
