@@ -1,6 +1,7 @@
 //! Serves clients under one incarnation: starts the workers, the features and the ports for clients.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,8 +33,6 @@ pub(super) struct Running {
     pub workers: Vec<Worker>,
     pub forward: Forward,
     pub accountant: Arc<Accountant>,
-    /// Whether the workers have the sessions that were saved on disk. Until then, that file must stay as it is.
-    pub has_sessions: bool,
     pub listeners: Option<Listeners>,
     pub members: Members,
     pub swim: JoinHandle<()>,
@@ -59,16 +58,18 @@ impl Node {
         };
         let running = self.begin(incarnation, view).await?;
         self.serving = Some(running);
-        let serves = async {
-            self.open(incarnation).await?;
-            std::future::pending().await
-        };
+        // An error means that the lease's driver has ended, and then nothing renews the lease.
+        let mut ended = pin!(async {
+            let over = status.wait_for(|status| status.incarnation != Some(incarnation)).await;
+            over.map(|status| *status).unwrap_or_default()
+        });
         // Loading sessions takes long, and cannot succeed once the incarnation has ended.
         let over = tokio::select! {
-            failed = serves => return failed,
-            // An error means that the lease's driver has ended, and then nothing renews the lease.
-            over = status.wait_for(|status| status.incarnation != Some(incarnation)) => {
-                over.map(|status| *status).unwrap_or_default()
+            over = &mut ended => over,
+            () = homes::take_up(&self.services, &self.stores.disk, &self.config.node.data_dir) => {
+                self.services.has_loaded.store(true, Ordering::Relaxed);
+                self.open(incarnation).await?;
+                ended.await
             }
         };
         check_alone(&self.config, &over)?;
@@ -129,14 +130,12 @@ impl Node {
             self.stores.retained.clone(),
         ));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
-        Ok(Running { workers, forward, accountant, has_sessions: false, listeners: None, members, swim, tasks })
+        Ok(Running { workers, forward, accountant, listeners: None, members, swim, tasks })
     }
 
-    /// Loads the saved sessions, starts the features, and opens the ports for clients.
+    /// Starts the features, and opens the ports for clients.
     async fn open(&mut self, incarnation: Incarnation) -> Result<(), NodeError> {
         let Self { serving: Some(running), services, config, .. } = self else { return Ok(()) };
-        homes::take_up(services, &self.stores.disk, &config.node.data_dir).await;
-        running.has_sessions = true;
         running.tasks.spawn(homes::look_after(services.clone()));
         let local = || services.local(&self.rng);
         let visits =

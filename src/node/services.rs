@@ -45,6 +45,9 @@ pub struct NodeServices {
     pub(super) me: Weak<Self>,
     /// The node is stopping, so it accepts no more sessions.
     pub(super) stops: AtomicBool,
+    /// Whether the workers have the sessions that were saved on disk. Until then, the node saves none, which would replace
+    /// that file. So it takes none over either.
+    pub(super) has_loaded: AtomicBool,
     pub lease: Lease,
     pub metadata: Metadata,
     pub sessions: Claims,
@@ -95,6 +98,7 @@ impl NodeServices {
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             stops: AtomicBool::new(false),
+            has_loaded: AtomicBool::new(false),
             lease,
             metadata,
             sessions,

@@ -46,10 +46,11 @@ impl Node {
             }
             Ok(End::Stopped) | Err(_) => ReasonCode::SERVER_SHUTTING_DOWN,
         };
-        if running.has_sessions && matches!(end, Ok(End::Stopped)) {
+        let has_loaded = self.services.has_loaded.load(Ordering::Relaxed);
+        if has_loaded && matches!(end, Ok(End::Stopped)) {
             homes::leave(&self.services, reason).await;
         }
-        let session_saver = if running.has_sessions { self.session_saver(end) } else { SessionSaver::nowhere() };
+        let session_saver = if has_loaded { self.session_saver(end) } else { SessionSaver::nowhere() };
         for worker in &running.workers {
             worker.mailbox().post(Mail::Stop(Stop { reason, save: session_saver.save() }));
         }

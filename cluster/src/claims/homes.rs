@@ -10,7 +10,7 @@ use crate::consensus::ProposeError;
 use crate::handle::{Home, KeptSession, Subscription};
 use crate::ids::{Epoch, GroupId, Nonce};
 use crate::level::Level;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal};
+use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
 
 /// Pause before a shard that did not answer is asked again.
 const RETRY: Duration = Duration::from_millis(50);
@@ -84,6 +84,8 @@ impl Claims {
             return match self.ask_shard(proposal, &key).await {
                 Ok(Outcome::Moved { epoch }) => Rehomed::Here(epoch),
                 Ok(Outcome::Kept { home }) => Rehomed::Elsewhere(home),
+                // That is about this node's incarnation, and says nothing of the session.
+                Ok(Outcome::Refused(Refusal::Expired)) => Rehomed::Unknown,
                 Ok(Outcome::Refused(_)) => Rehomed::NotKept,
                 // The answer to the first copy was lost.
                 Ok(Outcome::Spent) => continue,

@@ -88,7 +88,10 @@ fn turned(channels: &TlsPeerChannels, dialer: &Dialer, peer: NodeId, turn: Turn)
             channels.renew(peer);
             true
         }
-        Turn::Lost => {
+        Turn::Lost | Turn::RelayLost => {
+            if turn == Turn::RelayLost {
+                channels.disconnect(peer);
+            }
             let at = dialer.address(peer).unwrap_or_default();
             tracing::info!(%peer, at, "node {} is reached neither directly nor through another node", named(peer));
             false

@@ -56,6 +56,9 @@ pub(super) enum Turn {
     Direct(NodeId),
     /// Neither the direct link works nor does another node reach the peer.
     Lost,
+    /// The same for a peer whose connections went through another node. They must end: as long as they work, no answer
+    /// is late, and nothing would check the link again.
+    RelayLost,
 }
 
 /// The ways to all peers that were ever late.
@@ -178,9 +181,10 @@ impl Ways {
 impl Link {
     fn relay_or_rest(&mut self, now: Moment, relay: Option<NodeId>) -> Option<Turn> {
         let Some(relay) = relay else {
-            self.way = Way::Direct;
+            let was_direct = std::mem::take(&mut self.way) == Way::Direct;
+            let turn = if was_direct { Turn::Lost } else { Turn::RelayLost };
             self.rest(now);
-            return (!std::mem::replace(&mut self.lost, true)).then_some(Turn::Lost);
+            return (!std::mem::replace(&mut self.lost, true)).then_some(turn);
         };
         if self.way == Way::Direct {
             let relapse = self.healed.is_some_and(|healed| now.since(healed) < RELAPSE);
@@ -288,6 +292,16 @@ mod tests {
         assert_eq!(setup.check(|_| other), Some((Check::Everything, Some(Turn::Relayed(NodeId(4))))));
         setup.suspect();
         assert_eq!(setup.check(|_| WORKS), Some((Check::Everything, Some(Turn::Direct(NodeId(4))))));
+    }
+
+    #[test]
+    fn connections_through_a_relay_that_is_given_up_end() {
+        let mut setup = Setup::new();
+        setup.suspect();
+        setup.check(|_| BROKEN);
+        setup.suspect();
+        assert_eq!(setup.check(|_| DEAD), Some((Check::Everything, Some(Turn::RelayLost))));
+        assert_eq!(setup.ways.way(PEER), Way::Direct);
     }
 
     #[test]

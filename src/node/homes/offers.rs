@@ -140,6 +140,9 @@ pub(in super::super) async fn offered(services: Arc<NodeServices>, offer: Sessio
         let Some(mailbox) = services.mailboxes().get(usize::from(worker.0)) else { return false };
         return mailbox.ask(|answer| Mail::Offered { offer, answer }).await == Ok(true);
     }
+    if !services.has_loaded.load(Ordering::Relaxed) {
+        return false;
+    }
     let worker = super::worker_for(&services, &offer.session);
     let here = Home { incarnation, worker };
     let Fetched::Described(subscriptions) = fetched(&services, here, offer.at, describes(&offer)).await else {

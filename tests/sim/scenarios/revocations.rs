@@ -1,22 +1,32 @@
 //! P2 with wrong clocks.
 
+use tonic::Status;
+
 use super::*;
+use crate::world::World;
 
 const DAY: i64 = 86_400_000;
+
+impl Scene {
+    /// Runs a call of an administrator, which must succeed.
+    fn done<F: Future<Output = Result<(), Status>> + 'static>(&self, call: impl FnOnce(World) -> F) {
+        self.run_task(call).expect("no check fails").expect("the call succeeds");
+    }
+}
 
 /// A revocation of a client covers its credentials up to a time, and their IDs have the time of the issuer's clock.
 fn revoke_client_with_clocks(issuer_ahead: i64, revoker_ahead: i64) {
     scene(|s| {
-        let issue = |node| s.run_task(async move |world| world.issue(node, vec!["ann".to_owned()]).await).unwrap();
+        let issue = |node| s.done(async move |world| world.issue(node, vec!["ann".to_owned()]).await);
         s.machine(A).clock.set_ahead(issuer_ahead);
         s.machine(B).clock.set_ahead(revoker_ahead);
-        issue(A).unwrap();
+        issue(A);
         let before = s.up("ann", C);
-        s.run_task(async |world| world.revoke(B, "ann".to_owned()).await).unwrap().unwrap();
+        s.done(async |world| world.revoke(B, "ann".to_owned()).await);
         s.must("its connection ends", 10, || s.phase(before) == Phase::Closed);
         let after = s.connect("ann", C, Terms::CLEAN);
         s.must("it is refused", 1000, || s.phase(after) == Phase::Refused(ReasonCode::NOT_AUTHORIZED));
-        issue(B).unwrap();
+        issue(B);
         s.up("ann", C);
         s.end();
     });

@@ -181,10 +181,10 @@ fn a_node_gets_no_vote_before_it_has_caught_up() {
 fn a_leader_that_has_left_its_group_leads_no_more_after_a_transfer() {
     let mut cluster = Cluster::of(3);
     let from = cluster.leader();
-    let others = [from.0 % 3 + 1, (from.0 + 1) % 3 + 1].map(NodeId);
+    let others = [from.0 % 3 + 1, (from.0 + 1) % 3 + 1];
+    set_voters(&mut cluster, from.0, &others);
     cluster.node(from).on(async |groups| {
-        groups.change_membership(GROUP, others.to_vec(), vec![]).await.unwrap();
-        let transferred = groups.transfer_leader(GROUP, others[0]).await;
+        let transferred = groups.transfer_leader(GROUP, NodeId(others[0])).await;
         assert!(transferred.is_err() || !groups.status(GROUP).leads);
     });
 }
