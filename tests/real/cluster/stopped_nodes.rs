@@ -1,6 +1,6 @@
 //! Nodes that are stopped properly lose nothing of their sessions, whether or not other nodes run.
 
-use rookery_broker::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 
 use crate::harness::{connect, credentials, next_message, three};
 use crate::mqtt::sessions::{session, settled};
@@ -38,7 +38,13 @@ async fn a_session_whose_node_died_goes_on_queueing() {
     cluster.kill(1).await.expect("is killed");
     cluster.restart(1).await.expect("starts again");
     let mut publisher = connect(&cluster, 1, other).await;
-    publisher.publish("news/a", "meanwhile", QoS::AtLeastOnce, false).await.expect("is acknowledged");
+    // P5 lets messages be lost until another node keeps the queue. Until then, PUBACK says that nobody subscribes.
+    let queued = async {
+        while publisher.publish("news/a", "meanwhile", QoS::AtLeastOnce, false).await.expect("is acknowledged")
+            == ReasonCode::NO_MATCHING_SUBSCRIBERS
+        {}
+    };
+    tokio::time::timeout(crate::dev::DEADLINE, queued).await.expect("a node keeps the queue");
     let (mut held, connack) = session(&cluster, 2, who, |_| {}).await;
     assert!(connack.session_present);
     assert_eq!(next_message(&mut held).await, ("news/a".into(), "meanwhile".into()));

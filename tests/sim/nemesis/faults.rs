@@ -37,6 +37,8 @@ pub const FAULTS: [&str; 24] = [
 impl Nemesis {
     /// Injects a fault, lets it last, and heals it.
     pub(super) async fn inject(&self, kind: &'static str) {
+        // Without a third node to relay, a broken link cuts a node off.
+        let kind = if kind == "partition-link" && self.members().len() < 3 { "partition-one" } else { kind };
         let family = family(kind);
         if matches!(family, "partition" | "network") {
             let family = if kind == "partition-flapping" { "network" } else { family };
