@@ -55,7 +55,7 @@ pub enum ProposeError {
     /// The command may have been written, or may still be.
     #[error("no answer in time; the write may or may not have taken effect")]
     Unknown,
-    /// The command is larger than `limits::MAX_COMMAND_BYTES`; nothing was written.
+    /// The command is larger than `limits` allows for its group; nothing was written.
     #[error("the command is too large; nothing was written")]
     TooLarge,
     /// This replica stopped: it met an unknown command, or its store is damaged.

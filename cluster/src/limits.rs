@@ -28,14 +28,18 @@ pub const INTEREST_MESSAGE_BYTES: usize = 1 << 30;
 pub const INTEREST_MESSAGE_PARTS: usize = 4096;
 /// Largest gRPC message between nodes, bytes.
 pub const MAX_GRPC_MESSAGE_BYTES: usize = 8 << 20;
-/// Largest command proposed to a Raft group, bytes. Larger ones are refused before they are proposed.
+/// Largest command that shares its Raft entry with others, bytes. The metadata group refuses larger ones, and so do
+/// the shards of release 0.1.0.
 pub const MAX_COMMAND_BYTES: usize = 48 << 10;
+/// Largest command for a shard, bytes: a batch of publishes and its header. One above [`MAX_COMMAND_BYTES`] has a Raft
+/// entry to itself.
+pub const MAX_SHARD_COMMAND_BYTES: usize = FORWARD_BATCH_BYTES + (256 << 10);
 /// Largest will, bytes of its PUBLISH. The command that claims a client ID contains the will, and must not be larger
 /// than [`MAX_COMMAND_BYTES`].
 pub const MAX_WILL_BYTES: usize = 40 << 10;
 /// Largest session that a node takes over from another, bytes: queue and in-flight messages.
 pub const MAX_MOVED_SESSION_BYTES: usize = 256 << 20;
-/// Largest Raft entry: a batch of commands. Below sled's blob limit (values from about 128 KiB up go to files
+/// Largest Raft entry with several commands. Below sled's blob limit (values from about 128 KiB up go to files
 /// that sled never syncs), with room for the entry's header.
 pub const MAX_ENTRY_BYTES: usize = 60 << 10;
 /// Commands in one Raft entry.

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tonic::transport::Channel;
 
 use crate::consensus::BoxFuture;
@@ -78,12 +79,37 @@ pub type SharedNet = Arc<dyn Net>;
 /// (R10).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Purpose {
-    /// Raft messages.
+    /// Heartbeats and votes of all Raft groups, and the entries of the metadata group.
     Raft,
-    /// Leases, claims, interest, forwarded proposals.
+    /// Leases, claims, interest, proposals to the metadata group.
     Control,
     /// Publishes.
     Data,
+    /// The entries of shards, and proposals to them.
+    Shards,
+}
+
+impl Purpose {
+    /// Whether its connections may carry megabytes a second.
+    fn is_bulk(self) -> bool {
+        !matches!(self, Self::Raft | Self::Control)
+    }
+}
+
+/// Where the connections run that can keep a thread busy. All others run on the control plane (R18).
+#[derive(Clone)]
+pub struct PeerThreads {
+    /// For [`Purpose::Data`].
+    pub data: Handle,
+    /// For [`Purpose::Shards`].
+    pub shards: Handle,
+}
+
+impl PeerThreads {
+    /// Everything runs on the caller's runtime.
+    pub fn of_caller() -> Self {
+        Self { data: Handle::current(), shards: Handle::current() }
+    }
 }
 
 /// Who made a connection, as its certificate proves. The peer server puts it into every request's extensions; a service

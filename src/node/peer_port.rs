@@ -12,7 +12,7 @@ use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::net::{Gate, PeerGate, PeerServer, Relay, SharedNet, TlsPeerChannels, serve_peers};
+use rookery_cluster::net::{Gate, PeerGate, PeerServer, PeerThreads, Relay, SharedNet, TlsPeerChannels, serve_peers};
 use rookery_cluster::pki::NodeTls;
 use rookery_raft::Groups;
 use tokio::sync::oneshot;
@@ -40,7 +40,7 @@ pub struct PeerPort {
     pub services: Arc<NodeServices>,
     pub authority: Arc<dyn JoinAuthority>,
     pub forwarding: ForwardService,
-    pub data: tokio::runtime::Handle,
+    pub threads: PeerThreads,
     pub channels: Arc<TlsPeerChannels>,
     /// The other nodes' last known addresses. After a crash, the metadata on this node's disk may have older ones.
     pub last_known: Vec<String>,
@@ -90,7 +90,7 @@ impl PeerPort {
             tls: self.tls,
             gate: gate.clone(),
             peers: peers.routes(),
-            data: self.data,
+            threads: self.threads,
             joins: Some(joins.routes()),
             relay: Some(Relay::new(self.channels, gate)),
         };

@@ -17,7 +17,7 @@ use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::join::{NodeFiles, keep_renewed};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::{self, Metadata};
-use rookery_cluster::net::{SharedPeers, TlsPeerChannels};
+use rookery_cluster::net::{PeerThreads, SharedPeers, TlsPeerChannels};
 use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement::driver::Placement;
 use rookery_cluster::retained::store::Store;
@@ -48,6 +48,7 @@ use crate::replicas::shards::Shards;
 
 /// Threads for TLS handshakes and checks of tokens.
 const HANDSHAKE_THREADS: usize = 2;
+const MOST_SHARD_THREADS: usize = 8;
 /// Pause after a start that failed because the disk was full.
 const FULL_PAUSE: Duration = Duration::from_secs(2);
 
@@ -75,7 +76,9 @@ impl Node {
         let tls = files.tls(clock.clone())?;
         let data_threads = host.threads("data", 1).map_err(NodeError::Threads)?;
         let handshake_threads = host.threads("handshakes", HANDSHAKE_THREADS).map_err(NodeError::Threads)?;
-        let peers = TlsPeerChannels::new(host.net(), tls.clone(), clock.clone(), data_threads.handle());
+        let shard_threads = host.threads("shards", shard_threads(config)).map_err(NodeError::Threads)?;
+        let threads = PeerThreads { data: data_threads.handle(), shards: shard_threads.handle() };
+        let peers = TlsPeerChannels::new(host.net(), tls.clone(), clock.clone(), threads.clone());
         for (node, address) in files.peers.iter().filter(|(node, _)| **node != files.node) {
             peers.set_address(*node, address.clone());
         }
@@ -84,6 +87,7 @@ impl Node {
         let groups = Groups::start(Settings {
             node: files.node,
             peers: shared_peers.clone(),
+            shard_threads: shard_threads.handle(),
             disk: stores.disk.clone(),
             snapshots: stores.snapshots.clone(),
             clock: clock.clone(),
@@ -117,15 +121,11 @@ impl Node {
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
         let retained = stores.retained.clone();
         lease.watch_disk(Box::new(move || retained.disk_wait()));
-        let sessions = Claims::start(
-            files.node,
-            clock.clone(),
-            consensus.clone(),
-            meta.clone(),
-            control.clone(),
-            lease.clone(),
-            local_shards,
-        );
+        let sessions = {
+            let _threads = threads.shards.enter();
+            let (meta, control) = (meta.clone(), control.clone());
+            Claims::start(files.node, clock.clone(), consensus.clone(), meta, control, lease.clone(), local_shards)
+        };
         let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
         let sealer = sealing_key::find_sealer(config, &files).await?;
         let (outbound, budgets, handover) =
@@ -184,7 +184,7 @@ impl Node {
             services: services.clone(),
             authority: authority.clone(),
             forwarding: forwarding.clone(),
-            data: data_threads.handle(),
+            threads,
             channels: peers.clone(),
             last_known: files.peers.values().cloned().collect(),
         };
@@ -268,12 +268,18 @@ impl Node {
             api,
             port: Some(port),
             data_threads,
+            _shard_threads: shard_threads,
             handshake_threads,
             placement: Some(placement),
             tasks,
             serving: None,
         })
     }
+}
+
+/// Threads for the shards and their claims: one for every two workers.
+fn shard_threads(config: &Config) -> usize {
+    usize::from(config.node.workers).div_ceil(2).clamp(1, MOST_SHARD_THREADS)
 }
 
 fn administration(service: &Service, health: &Arc<NodeHealth>) -> Administration {

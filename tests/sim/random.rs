@@ -28,7 +28,7 @@ impl Plan {
         let mut dice = Rng::new(seed ^ 0x5eed << 32);
         let sizes = Sizes {
             snapshot_bytes: dice.pick(&[1 << 10, 4 << 10, 1 << 20]),
-            kept_entries: dice.pick(&[0, 3, 20]),
+            kept_bytes: dice.pick(&[0, 300, 2000]),
             segment_bytes: dice.pick(&[4 << 10, 16 << 10]),
         };
         let shape = Shape {

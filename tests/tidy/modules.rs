@@ -249,6 +249,7 @@ pub const MODULES: &[Module] = &[
     ),
     // The only crate that uses openraft.
     pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS]),
+    pure("cluster/raft/src/log_sizes", &[], &[]),
     driver(
         "cluster/raft/src",
         &[
@@ -262,7 +263,21 @@ pub const MODULES: &[Module] = &[
             "tokio",
             "tonic",
         ],
-        &[CLOCK, CONSENSUS, DISK, BLOCKING, IDS, LIMITS, LOG, NET, PANICS, PROTO, "cluster/raft/src/pulse", RNG],
+        &[
+            CLOCK,
+            CONSENSUS,
+            DISK,
+            BLOCKING,
+            IDS,
+            LIMITS,
+            LOG,
+            NET,
+            PANICS,
+            PROTO,
+            "cluster/raft/src/log_sizes",
+            "cluster/raft/src/pulse",
+            RNG,
+        ],
     ),
     // the broker, pure part
     pure("src/lib", &[], &[]),

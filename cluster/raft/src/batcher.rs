@@ -11,10 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
-use rookery_cluster::limits::{MAX_ENTRY_BYTES, MAX_ENTRY_COMMANDS, PROPOSAL_QUEUE, PROPOSE_TIMEOUT};
+use rookery_cluster::limits::{
+    MAX_COMMAND_BYTES, MAX_ENTRY_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSAL_QUEUE, PROPOSE_TIMEOUT,
+};
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
-use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -25,14 +26,23 @@ use crate::peers::Peers;
 use crate::replica::{self, Replica, Standing};
 use crate::route::Route;
 
-/// Most unanswered entries of one group at a time.
+/// Unanswered entries of one group that leave without a pause.
 const IN_FLIGHT: usize = 4;
+/// Further unanswered entries of a shard, each after [`PACE`]. Without them, proposals over a distance would wait up to
+/// a round trip before they leave.
+const PACED: usize = 44;
+const PACE: Duration = Duration::from_millis(5);
 /// Pause before an entry that was not written is tried again.
 const RETRY: Duration = Duration::from_millis(20);
 
 const QUEUED: u8 = 0;
 const SENT: u8 = 1;
 const GIVEN_UP: u8 = 2;
+
+/// The largest command that `group` takes, bytes.
+pub(crate) fn largest_command(group: GroupId) -> usize {
+    if group == GroupId::METADATA { MAX_COMMAND_BYTES } else { MAX_SHARD_COMMAND_BYTES }
+}
 
 struct Proposal {
     /// The commands of one call. They go into the same entry, where they fit.
@@ -63,15 +73,9 @@ pub(crate) struct Batcher {
 }
 
 impl Batcher {
-    pub(crate) fn start(
-        runtime: &Handle,
-        group: GroupId,
-        replica: Option<Replica>,
-        route: Arc<Route>,
-        peers: Peers,
-    ) -> Self {
-        let (queue, waiting) = mpsc::channel(PROPOSAL_QUEUE);
-        runtime.spawn(Arc::new(Way { group, replica, route, peers }).run(waiting));
+    pub(crate) fn start(group: GroupId, replica: Option<Replica>, route: Arc<Route>, peers: Peers) -> Self {
+        let ((queue, waiting), threads) = (mpsc::channel(PROPOSAL_QUEUE), peers.threads(group).clone());
+        threads.spawn(Arc::new(Way { group, replica, route, peers }).run(waiting));
         Self { queue }
     }
 
@@ -111,10 +115,10 @@ enum Handed {
 
 impl Way {
     async fn run(self: Arc<Self>, mut waiting: mpsc::Receiver<Proposal>) {
-        let room = Arc::new(Semaphore::new(IN_FLIGHT));
+        let paced = if self.group == GroupId::METADATA { 0 } else { PACED };
+        let (prompt, paced) = (Arc::new(Semaphore::new(IN_FLIGHT)), Arc::new(Semaphore::new(paced)));
         let mut spare = None;
         loop {
-            let Ok(permit) = room.clone().acquire_owned().await else { return };
             let first = match spare.take() {
                 Some(first) => first,
                 None => match waiting.recv().await {
@@ -122,6 +126,16 @@ impl Way {
                     None => return,
                 },
             };
+            let after_pause = async {
+                sleep(PACE).await;
+                paced.clone().acquire_owned().await
+            };
+            let permit = tokio::select! {
+                biased;
+                permit = prompt.clone().acquire_owned() => permit,
+                permit = after_pause => permit,
+            };
+            let Ok(permit) = permit else { return };
             let mut entry = collect(first, &mut waiting, &mut spare);
             let handed = self.hand_over(&mut entry).await;
             #[expect(clippy::disallowed_methods, reason = "holds a permit, and ends with the entry's answer")]
@@ -149,7 +163,8 @@ impl Way {
             None => self.route.next(None),
         };
         let Some(leader) = leader else { return Handed::Nowhere };
-        let link = self.peers.link(leader, Purpose::Control);
+        let purpose = if self.group == GroupId::METADATA { Purpose::Control } else { Purpose::Shards };
+        let link = self.peers.link(leader, purpose);
         Handed::There(leader, link.call(self.group, CallKind::Propose, wire::propose_to_bytes(&commands), false))
     }
 

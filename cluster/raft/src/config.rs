@@ -14,6 +14,7 @@ use rookery_cluster::limits;
 use rookery_cluster::log::GroupLog;
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::rng::SharedRng;
+use tokio::runtime::Handle;
 
 use crate::pulse::{IDLE_HEARTBEAT, Times};
 
@@ -21,8 +22,9 @@ use crate::pulse::{IDLE_HEARTBEAT, Times};
 const META_SNAPSHOT_BYTES: u64 = 8 << 20;
 /// Log bytes after which a session shard makes a snapshot.
 const SHARD_SNAPSHOT_BYTES: u64 = 16 << 20;
-/// Entries kept behind a snapshot, so that a follower that lags a little need not get the whole snapshot.
-const KEPT_ENTRIES: u64 = 256;
+/// Log bytes that stay behind a snapshot, so that a follower that lags a little need not get the whole snapshot.
+const META_KEPT_BYTES: u64 = 256 << 10;
+const SHARD_KEPT_BYTES: u64 = 4 << 20;
 /// Installing a snapshot may take this long, besides its transfer.
 const INSTALL: Duration = Duration::from_secs(60);
 /// A leader that is no voter any more goes on this long, so that the change of members reaches all.
@@ -43,6 +45,8 @@ pub struct Settings {
     pub node: NodeId,
     /// Connections to the others.
     pub peers: SharedPeers,
+    /// The threads of the shards. The metadata group runs where [`Groups::start`](crate::Groups::start) is called (R18).
+    pub shard_threads: Handle,
     /// The disk of the snapshots.
     pub disk: SharedDisk,
     /// Where snapshots are kept, one file per group. Created if missing.
@@ -69,8 +73,8 @@ pub struct GroupConfig {
     pub election_max: Duration,
     /// Bytes of log after which a snapshot is made and the log purged.
     pub snapshot_bytes: u64,
-    /// Entries that stay in the log behind a snapshot.
-    pub kept_entries: u64,
+    /// Bytes of log that stay behind a snapshot.
+    pub kept_bytes: u64,
 }
 
 impl GroupConfig {
@@ -84,7 +88,7 @@ impl GroupConfig {
             election_min: limits::META_ELECTION_MIN,
             election_max: limits::META_ELECTION_MAX,
             snapshot_bytes: META_SNAPSHOT_BYTES,
-            kept_entries: KEPT_ENTRIES,
+            kept_bytes: META_KEPT_BYTES,
         }
     }
 
@@ -98,7 +102,7 @@ impl GroupConfig {
             election_min: limits::SHARD_ELECTION_MIN,
             election_max: limits::SHARD_ELECTION_MAX,
             snapshot_bytes: SHARD_SNAPSHOT_BYTES,
-            kept_entries: KEPT_ENTRIES,
+            kept_bytes: SHARD_KEPT_BYTES,
         }
     }
 
@@ -119,9 +123,9 @@ impl GroupConfig {
             install_snapshot_timeout: ms(INSTALL),
             // The log reader limits a message by bytes.
             max_payload_entries: 1024,
-            // By bytes, see `Machine`: a batch of commands is one entry.
+            // openraft counts entries, whose sizes differ too much. `LogSizes` decides both by bytes.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: self.kept_entries,
+            max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(CORE_QUEUE),
             removed_leader_step_down: StepDownPolicy::After(ms(REMOVED_LEADER_LEADS)),
             enable_pre_vote: Some(true),

@@ -16,11 +16,12 @@ use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tonic::service::RoutesBuilder;
 
 pub use self::leaders::Leader;
-use crate::batcher::Batcher;
+use crate::batcher::{Batcher, largest_command};
 use crate::config::{GroupConfig, InitError, Settings, StartError};
 use crate::net::service::RaftService;
 use crate::net::wire::{self, Answer};
@@ -41,7 +42,6 @@ pub struct Groups(Arc<Inner>);
 
 pub(crate) struct Inner {
     me: NodeId,
-    runtime: Handle,
     peers: Peers,
     disk: SharedDisk,
     snapshots: PathBuf,
@@ -80,10 +80,6 @@ impl Inner {
         self.me
     }
 
-    pub(crate) fn runtime(&self) -> &Handle {
-        &self.runtime
-    }
-
     pub(crate) fn peers(&self) -> &Peers {
         &self.peers
     }
@@ -111,7 +107,7 @@ impl Inner {
 
     /// Replaces what is known of a group; what it proposes goes the new way from now on.
     fn put(&self, id: GroupId, replica: Option<Replica>, route: Arc<Route>) {
-        let batcher = Batcher::start(&self.runtime, id, replica.clone(), route.clone(), self.peers.clone());
+        let batcher = Batcher::start(id, replica.clone(), route.clone(), self.peers.clone());
         let (reads, confirmations, reported) = Default::default();
         self.groups.write().insert(id, Arc::new(Group { id, replica, route, batcher, reads, confirmations, reported }));
         self.changes.send_modify(|n| *n += 1);
@@ -119,15 +115,14 @@ impl Inner {
 }
 
 impl Groups {
-    /// Starts with no group. All work is done on the tokio runtime that this is called on, whatever runtime
-    /// the callers of the other methods are on.
+    /// Starts with no group. The metadata group and the heartbeats run on the tokio runtime that this is called on,
+    /// whatever runtime the callers of the other methods are on.
     pub fn start(settings: Settings) -> Self {
         let runtime = Handle::current();
         let node_heartbeats = Arc::new(NodeHeartbeats::new(settings.node, settings.clock, settings.rng));
         let inner = Arc::new(Inner {
             me: settings.node,
-            peers: Peers::new(runtime.clone(), settings.peers),
-            runtime: runtime.clone(),
+            peers: Peers::new(runtime.clone(), settings.shard_threads, settings.peers),
             disk: settings.disk,
             snapshots: settings.snapshots,
             node_heartbeats: node_heartbeats.clone(),
@@ -159,9 +154,16 @@ impl Groups {
             return Err(StartError::Running(id));
         }
         let times = config.times();
-        let snapshots = (&inner.disk, inner.snapshots.as_path());
-        let (peers, node_heartbeats) = (inner.peers.clone(), inner.node_heartbeats.clone());
-        let replica = Replica::start(inner.me, config, snapshots, peers, node_heartbeats, &inner.runtime).await?;
+        let snapshots = (inner.disk.clone(), inner.snapshots.clone());
+        let start = Replica::start(inner.me, config, snapshots, inner.peers.clone(), inner.node_heartbeats.clone());
+        // openraft's tasks run where they are started. The set ends the start if the caller gives up.
+        let (threads, mut starting) = (inner.peers.threads(id), JoinSet::new());
+        starting.spawn_on(start, threads);
+        let Some(Ok(started)) = starting.join_next().await else {
+            return Err(StartError::Replica { group: id, why: "its threads have ended".to_owned() });
+        };
+        let replica = started?;
+        threads.spawn(replica.clone().watch());
         inner.node_heartbeats.add(id, times);
         inner.put(id, Some(replica), known.map_or_else(Arc::default, |group| group.route.clone()));
         inner.node_heartbeats.hurry();
@@ -274,7 +276,7 @@ impl Groups {
 impl Consensus for Groups {
     fn propose(&self, group: GroupId, command: Bytes) -> BoxFuture<'_, Result<Applied, ProposeError>> {
         Box::pin(async move {
-            if command.len() > MAX_COMMAND_BYTES {
+            if command.len() > largest_command(group) {
                 return Err(ProposeError::TooLarge);
             }
             let known = self.0.group(group).ok_or(ProposeError::Unavailable)?;

@@ -16,6 +16,7 @@ mod config;
 #[doc(hidden)]
 pub mod fuzz;
 mod groups;
+mod log_sizes;
 mod machine;
 mod net;
 mod node_heartbeats;

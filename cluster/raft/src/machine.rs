@@ -15,8 +15,9 @@ use rookery_cluster::consensus::{Replicated, UnknownCommand};
 use rookery_cluster::ids::{GroupId, LogIndex};
 use tokio::sync::Notify;
 
+use crate::log_sizes::{LogSizes, Purge};
 use crate::snapshot::SnapshotFile;
-use crate::types::{Batch, LogId, Outcomes, Snapshot, SnapshotMeta, StoredMembership, Types};
+use crate::types::{Batch, Entry, LogId, Outcomes, Snapshot, SnapshotMeta, StoredMembership, Types, command_bytes};
 
 /// How often a snapshot that came from the leader is written, and how long after it failed.
 const INSTALL_TRIES: u32 = 60;
@@ -32,6 +33,10 @@ const RUN: usize = 64;
 pub(crate) struct Signals {
     /// A snapshot is due.
     pub(crate) snapshot_due: Notify,
+    /// A snapshot was saved, so `purge` has changed.
+    pub(crate) snapshot_saved: Notify,
+    /// What the last saved snapshot allows.
+    pub(crate) purge: Mutex<Purge>,
     /// Why the machine stopped, in words for the operator.
     pub(crate) stopped: Mutex<Option<String>>,
     /// Whether the replica was shut down because its node has left the group.
@@ -56,9 +61,7 @@ pub(crate) struct Machine {
     membership: StoredMembership,
     file: SnapshotFile,
     signals: Arc<Signals>,
-    /// Bytes of commands since the last snapshot, and how many make one due.
-    since_snapshot: u64,
-    snapshot_every: u64,
+    sizes: LogSizes,
 }
 
 /// Bytes counted for each entry besides its commands: many small entries must make a snapshot due as well.
@@ -70,7 +73,7 @@ impl Machine {
         state: Box<dyn Replicated>,
         file: SnapshotFile,
         signals: Arc<Signals>,
-        snapshot_every: u64,
+        sizes: LogSizes,
     ) -> Self {
         Self {
             group,
@@ -79,8 +82,7 @@ impl Machine {
             membership: StoredMembership::default(),
             file,
             signals,
-            since_snapshot: 0,
-            snapshot_every,
+            sizes,
         }
     }
 
@@ -88,15 +90,15 @@ impl Machine {
         let state = self.state.get_mut();
         let outcomes: Result<Vec<Bytes>, UnknownCommand> =
             guard(|| batch.0.iter().map(|command| state.apply(index, command)).collect());
-        self.since_snapshot += batch.0.iter().map(|c| c.len() as u64).sum::<u64>();
         match outcomes {
             Ok(outcomes) => Ok(Outcomes(outcomes)),
             Err(error) => Err(self.signals.stop(self.group, format!("log entry {index}: {error}"))),
         }
     }
 
-    fn apply_entry(&mut self, log_id: LogId, payload: EntryPayload<Batch, u64, ()>) -> io::Result<Outcomes> {
-        let outcomes = match payload {
+    fn apply_entry(&mut self, entry: Entry) -> io::Result<Outcomes> {
+        let (log_id, bytes) = (entry.log_id, command_bytes(&entry) as u64);
+        let outcomes = match entry.payload {
             EntryPayload::Blank => Outcomes::default(),
             EntryPayload::Normal(batch) => self.apply_batch(LogIndex(log_id.index()), &batch)?,
             EntryPayload::Membership(membership) => {
@@ -104,7 +106,7 @@ impl Machine {
                 Outcomes::default()
             }
         };
-        self.since_snapshot += ENTRY_COST;
+        self.sizes.add(log_id.index(), bytes + ENTRY_COST);
         self.applied = Some(log_id);
         Ok(outcomes)
     }
@@ -119,8 +121,7 @@ impl Machine {
         })
         .map_err(|error| self.signals.stop(self.group, error.to_string()))?;
         run.drain(..).for_each(|(responder, outcomes)| responder.send(outcomes));
-        if self.since_snapshot >= self.snapshot_every {
-            self.since_snapshot = 0;
+        if self.sizes.is_due() {
             self.signals.snapshot_due.notify_one();
         }
         Ok(())
@@ -137,7 +138,7 @@ impl Machine {
         .map_err(|error| self.signals.stop(self.group, format!("snapshot up to {index}: {error}")))?;
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.since_snapshot = 0;
+        self.sizes.restored(meta.last_log_id.map(|id| id.index()));
         Ok(())
     }
 }
@@ -167,7 +168,7 @@ impl RaftStateMachine<Types> for Machine {
         let mut count = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
-            match self.apply_entry(entry.log_id, entry.payload) {
+            match self.apply_entry(entry) {
                 Ok(outcomes) => run.extend(responder.map(|responder| (responder, outcomes))),
                 Err(error) => {
                     self.finish_run(&mut run)?;
@@ -187,7 +188,13 @@ impl RaftStateMachine<Types> for Machine {
         let bytes =
             guard(|| Ok(run_blocking(|| state.snapshot()))).map_err(|e| self.signals.stop(self.group, e.to_string()));
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
-        Builder { meta, state: Some(bytes), file: self.file.clone(), signals: self.signals.clone() }
+        Builder {
+            meta,
+            state: Some(bytes),
+            purge: self.sizes.snapshot(),
+            file: self.file.clone(),
+            signals: self.signals.clone(),
+        }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
@@ -221,6 +228,7 @@ impl RaftStateMachine<Types> for Machine {
 pub(crate) struct Builder {
     meta: SnapshotMeta,
     state: Option<io::Result<Bytes>>,
+    purge: Purge,
     file: SnapshotFile,
     signals: Arc<Signals>,
 }
@@ -240,6 +248,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
             return Ok(Snapshot { meta: SnapshotMeta::default(), snapshot: Bytes::new() });
         }
         tracing::info!(file = %self.file.path().display(), bytes = state.len(), "snapshot saved");
+        *self.signals.purge.lock() = self.purge;
+        self.signals.snapshot_saved.notify_one();
         Ok(Snapshot { meta: self.meta.clone(), snapshot: state })
     }
 }

@@ -194,7 +194,7 @@ fn heartbeat(inner: &Inner, group: GroupId) {
 
 fn elect(inner: &Inner, group: GroupId) {
     if let Some(replica) = inner.replica(group) {
-        inner.runtime().spawn(async move { replica.stand().await });
+        inner.peers().threads(group).spawn(async move { replica.stand().await });
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::net::{Purpose, SharedPeers};
 use tokio::runtime::Handle;
 
@@ -13,14 +13,20 @@ use crate::net::link::Link;
 /// Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Peers {
-    runtime: Handle,
+    control: Handle,
+    shards: Handle,
     channels: SharedPeers,
     links: Arc<Mutex<BTreeMap<(NodeId, Purpose), Link>>>,
 }
 
 impl Peers {
-    pub(crate) fn new(runtime: Handle, channels: SharedPeers) -> Self {
-        Self { runtime, channels, links: Arc::default() }
+    pub(crate) fn new(control: Handle, shards: Handle, channels: SharedPeers) -> Self {
+        Self { control, shards, channels, links: Arc::default() }
+    }
+
+    /// The threads on which a group runs.
+    pub(crate) fn threads(&self, group: GroupId) -> &Handle {
+        if group == GroupId::METADATA { &self.control } else { &self.shards }
     }
 
     pub(crate) fn channels(&self) -> &SharedPeers {
@@ -29,7 +35,8 @@ impl Peers {
 
     /// The link to `peer`, started when first asked for.
     pub(crate) fn link(&self, peer: NodeId, purpose: Purpose) -> Link {
-        let start = || Link::start(&self.runtime, self.channels.clone(), peer, purpose);
+        let threads = if purpose == Purpose::Shards { &self.shards } else { &self.control };
+        let start = || Link::start(threads, self.channels.clone(), peer, purpose);
         self.links.lock().entry((peer, purpose)).or_insert_with(start).clone()
     }
 

@@ -4,7 +4,7 @@ mod members;
 mod votes;
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,10 +19,10 @@ use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::consensus::{GroupStatus, ProposeError};
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
-use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use crate::config::{GroupConfig, InitError, StartError};
+use crate::log_sizes::LogSizes;
 use crate::machine::{Machine, Signals};
 use crate::net::client::Network;
 use crate::net::wire::Answer;
@@ -69,29 +69,53 @@ impl Written {
 }
 
 impl Replica {
-    /// Restores the state and starts Raft.
+    /// Restores the state and starts Raft. Then the caller must spawn [`Replica::watch`].
     pub(crate) async fn start(
         me: NodeId,
         config: GroupConfig,
-        (disk, dir): (&SharedDisk, &Path),
+        (disk, dir): (SharedDisk, PathBuf),
         peers: Peers,
         node_heartbeats: Arc<NodeHeartbeats>,
-        runtime: &Handle,
     ) -> Result<Self, StartError> {
         let group = config.group;
         let openraft = config.openraft()?;
-        let file = open_snapshot(disk.clone(), dir, group).await?;
+        let file = open_snapshot(disk, dir, group).await?;
         check_gap(&config, &file)?;
         let signals = Arc::new(Signals::default());
-        let machine = Machine::new(group, config.machine, file, signals.clone(), config.snapshot_bytes);
-        let network = Network { me, group, peers };
-        let raft = Raft::new(me.0, openraft, network, Store::new(config.log), machine).await;
+        let sizes = LogSizes::new(config.snapshot_bytes, config.kept_bytes);
+        let (machine, store) =
+            (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log));
+        let network = Network { me, group, peers, appended: store.appended(), signals: signals.clone() };
+        let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        runtime.spawn(watch(raft.clone(), signals.clone(), node_heartbeats.clone()));
         Ok(Self { me, group, raft, signals, node_heartbeats })
+    }
+
+    /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of
+    /// the replica or the members change. Ends with the Raft core.
+    pub(crate) async fn watch(self) {
+        let mut role = self.raft.server_metrics();
+        loop {
+            let goes_on = tokio::select! {
+                () = self.signals.snapshot_due.notified() => self.raft.trigger().snapshot().await.is_ok(),
+                () = self.signals.snapshot_saved.notified() => self.purge().await,
+                changed = role.changed() => changed.inspect(|()| self.node_heartbeats.hurry()).is_ok(),
+            };
+            if !goes_on {
+                return;
+            }
+        }
+    }
+
+    /// Purges what the last snapshot allows. False if the replica has stopped.
+    async fn purge(&self) -> bool {
+        let Some(upto) = self.signals.purge.lock().upto else { return true };
+        // openraft purges no further than the snapshot that it has heard of.
+        let knows = |metrics: &RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index() >= upto);
+        self.raft.metrics().wait_until(knows).await.is_ok() && self.raft.trigger().purge_log(upto).await.is_ok()
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -224,8 +248,8 @@ fn leader_in(to: &openraft::errors::ForwardToLeader<Types>) -> Option<u64> {
     to.leader_id
 }
 
-async fn open_snapshot(disk: SharedDisk, dir: &Path, group: GroupId) -> Result<SnapshotFile, StartError> {
-    let (dir, path) = (dir.to_owned(), dir.join(format!("{group}.snap")));
+async fn open_snapshot(disk: SharedDisk, dir: PathBuf, group: GroupId) -> Result<SnapshotFile, StartError> {
+    let path = dir.join(format!("{group}.snap"));
     let opened = spawn_blocking(move || SnapshotFile::open(disk, &dir, group)).await;
     let opened = opened.unwrap_or_else(|e| Err(std::io::Error::other(e)));
     opened.map_err(|source| StartError::Snapshot { path, source })
@@ -239,24 +263,4 @@ fn check_gap(config: &GroupConfig, file: &SnapshotFile) -> Result<(), StartError
         return Ok(());
     }
     Err(StartError::Gap { group: config.group, path: file.path().to_owned(), purged, snapshot })
-}
-
-/// Asks for a snapshot each time that the state machine says that one is due, and tells `node_heartbeats` when the role
-/// of the replica or the members change.
-async fn watch(raft: Raft, signals: Arc<Signals>, node_heartbeats: Arc<NodeHeartbeats>) {
-    let mut role = raft.server_metrics();
-    loop {
-        tokio::select! {
-            () = signals.snapshot_due.notified() => {
-                if raft.trigger().snapshot().await.is_err() {
-                    return;
-                }
-            }
-            changed = role.changed() => match changed {
-                Ok(()) => node_heartbeats.hurry(),
-                // The metrics end with the Raft core.
-                Err(_) => return,
-            },
-        }
-    }
 }

@@ -10,25 +10,34 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use rookery_cluster::ids::LogIndex;
 use rookery_cluster::log::{Durable, GroupLog};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::codec;
 use crate::types::{Entry, LogId, Types, Vote};
 
-/// Most bytes of entries in one AppendEntries. The gRPC message has room for calls of other groups besides.
+/// Bytes of entries at which an AppendEntries is full. The gRPC message has room for one more entry, and for calls of
+/// other groups.
 const READ_BYTES: usize = 2 << 20;
-/// Entries looked up at a time while [`READ_BYTES`] is not reached.
-const READ_ENTRIES: u64 = 16;
+/// Most entries that are looked up at a time while [`READ_BYTES`] is not reached.
+const READ_ENTRIES: usize = 16;
 
 /// The log of one group.
 #[derive(Clone)]
 pub(crate) struct Store {
     log: Arc<dyn GroupLog>,
+    /// The index of the last entry that was appended.
+    appended: watch::Sender<u64>,
 }
 
 impl Store {
     pub(crate) fn new(log: Arc<dyn GroupLog>) -> Self {
-        Self { log }
+        let appended = watch::Sender::new(log.state().last.map_or(0, |last| last.0));
+        Self { log, appended }
+    }
+
+    /// The index of the last entry that was appended.
+    pub(crate) fn appended(&self) -> watch::Receiver<u64> {
+        self.appended.subscribe()
     }
 
     fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
@@ -105,19 +114,22 @@ impl RaftLogReader<Types> for Store {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let mut all = Vec::new();
-        let (mut next, mut size) = (start, 0);
-        while next < end && size < READ_BYTES {
-            let to = end.min(next + READ_ENTRIES);
+        let (mut next, mut size, mut count) = (start, 0, 2);
+        while next < end {
+            let to = end.min(next + count);
             let entries = self.log.read(LogIndex(next), LogIndex(to))?;
-            let got = entries.len();
             for (index, bytes) in &entries {
-                size += bytes.len();
                 all.push(decode(*index, bytes)?);
+                size += bytes.len();
+                if size >= READ_BYTES {
+                    return Ok(all);
+                }
             }
-            if (got as u64) < to - next {
+            if (entries.len() as u64) < to - next {
                 break;
             }
-            next = to;
+            // As many as fit if they are like the earlier ones: what is read beyond that is read in vain.
+            (next, count) = (to, ((READ_BYTES - size) * all.len() / size).clamp(1, READ_ENTRIES) as u64);
         }
         Ok(all)
     }
@@ -167,8 +179,13 @@ impl RaftLogStorage<Types> for Store {
         I: IntoIterator<Item = <Types as RaftTypeConfig>::Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|e| (LogIndex(e.log_id.index()), codec::entry_to_bytes(&e))).collect();
+        let encoded = |entry: Entry| (LogIndex(entry.log_id.index()), codec::entry_to_bytes(&entry));
+        let entries: Vec<_> = entries.into_iter().map(encoded).collect();
+        let last = entries.last().map(|(index, _)| index.0);
         self.log.append(entries, Box::new(move |result| callback.io_completed(result)));
+        if let Some(last) = last {
+            self.appended.send_replace(last);
+        }
         Ok(())
     }
 
@@ -187,9 +204,23 @@ impl RaftLogStorage<Types> for Store {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use openraft::EntryPayload;
+    use openraft::vote::RaftLeaderId;
     use rookery_cluster::log::MemLog;
 
     use super::*;
+    use crate::types::{Batch, LeaderId};
+
+    #[tokio::test]
+    async fn large_entries_are_read_in_portions_that_fit_a_message() {
+        let (log, payload) = (MemLog::new(), EntryPayload::Normal(Batch(vec![vec![0; READ_BYTES * 3 / 4].into()])));
+        let entry = |index| Entry { log_id: LogId::new(LeaderId::new(1, 1), index), payload: payload.clone() };
+        let entries = (0..5).map(|index| (LogIndex(index), codec::entry_to_bytes(&entry(index))));
+        log.append(entries.collect(), Box::new(|result| result.unwrap()));
+        let mut store = Store::new(Arc::new(log));
+        assert_eq!(store.limited_get_log_entries(0, 5).await.unwrap().len(), 2);
+        assert_eq!(store.limited_get_log_entries(4, 9).await.unwrap().len(), 1);
+    }
 
     #[tokio::test]
     async fn a_truncation_returns_when_it_is_on_disk() {

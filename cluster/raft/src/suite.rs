@@ -12,6 +12,7 @@ use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::{GroupId, LogIndex};
 use rookery_cluster::log::{GroupLog, MemLog, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
 
+use crate::log_sizes::LogSizes;
 use crate::machine::{Machine, Signals};
 use crate::snapshot::SnapshotFile;
 use crate::store::Store;
@@ -63,7 +64,8 @@ where
     async fn build(&self) -> Result<(Guard, Store, Machine), StorageError<Types>> {
         let dir = Dir::new();
         let file = SnapshotFile::open(Arc::new(SystemDisk), &dir.0, GroupId(1)).unwrap();
-        let machine = Machine::new(GroupId(1), Box::new(Silent), file, Arc::new(Signals::default()), u64::MAX);
+        let machine =
+            Machine::new(GroupId(1), Box::new(Silent), file, Arc::new(Signals::default()), LogSizes::new(u64::MAX, 0));
         let (log, segments) = (self.0)(&dir.0);
         Ok(((segments, dir), Store::new(log), machine))
     }

@@ -48,3 +48,11 @@ pub(crate) type VoteRequest = openraft::raft::VoteRequest<Types>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<Types>;
 pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<Types>;
 pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<Types>;
+
+/// Bytes of an entry's commands.
+pub(crate) fn command_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        openraft::EntryPayload::Normal(batch) => batch.0.iter().map(Bytes::len).sum(),
+        _ => 0,
+    }
+}

@@ -93,7 +93,7 @@ struct Inner {
 }
 
 impl Claims {
-    /// Starts the driver on the current tokio runtime, which must be that of the control plane (R18). `shards` must
+    /// Starts the driver on the current tokio runtime, which must be that of the shards (R18). `shards` must
     /// have created the replicas of this node's shards.
     pub fn start(
         node: NodeId,

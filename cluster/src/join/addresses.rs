@@ -125,7 +125,6 @@ impl Addresses for Answers {
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "tasks of a test end with its runtime")]
 mod tests {
-    use tokio::runtime::Handle;
     use tonic::service::Routes;
 
     use super::*;
@@ -149,17 +148,18 @@ mod tests {
     }
 
     async fn node(ca: &ClusterCa, id: u64) -> Arc<AddressExchange> {
-        let (net, tls, data, gate) = (Arc::new(TokioNet), tls(ca, CLUSTER, id), Handle::current(), Arc::new(Members));
+        let threads = crate::net::PeerThreads::of_caller();
+        let (net, tls, gate) = (Arc::new(TokioNet), tls(ca, CLUSTER, id), Arc::new(Members));
         let listener = net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let exchange = Arc::new(AddressExchange {
             own_address: listener.local_addr().unwrap().to_string(),
             net: net.clone(),
             tls: tls.clone(),
-            peers: TlsPeerChannels::new(net, tls.clone(), clock(), data.clone()),
+            peers: TlsPeerChannels::new(net, tls.clone(), clock(), threads.clone()),
             gate: gate.clone(),
         });
         let peers = Routes::new(address_service(exchange.clone()));
-        let server = PeerServer { data, listener, tls, gate, peers, joins: None, relay: None };
+        let server = PeerServer { threads, listener, tls, gate, peers, joins: None, relay: None };
         tokio::spawn(serve_peers(server, Box::pin(std::future::pending())));
         exchange
     }

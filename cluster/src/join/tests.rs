@@ -107,12 +107,12 @@ async fn cluster() -> Cluster {
     let (stop, stopped) = oneshot::channel::<()>();
     let listener = TokioNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at: SocketAddr = listener.local_addr().unwrap();
-    let (tls, gate, data) = (tls(&ca, CLUSTER, 1), Arc::new(Open), tokio::runtime::Handle::current());
+    let (tls, gate, threads) = (tls(&ca, CLUSTER, 1), Arc::new(Open), crate::net::PeerThreads::of_caller());
     let exchange = AddressExchange {
         own_address: at.to_string(),
         net: Arc::new(TokioNet),
         tls: tls.clone(),
-        peers: TlsPeerChannels::new(Arc::new(TokioNet), tls.clone(), clock(), data.clone()),
+        peers: TlsPeerChannels::new(Arc::new(TokioNet), tls.clone(), clock(), threads.clone()),
         gate: gate.clone(),
     };
     let authority = Arc::new(Authority {
@@ -122,7 +122,7 @@ async fn cluster() -> Cluster {
         asked: Mutex::default(),
     });
     let server = PeerServer {
-        data,
+        threads,
         listener,
         tls,
         gate,
@@ -191,7 +191,7 @@ async fn a_node_joins_keeps_its_files_and_is_then_a_peer() {
         Arc::new(TokioNet),
         files.tls(clock()).unwrap(),
         clock(),
-        tokio::runtime::Handle::current(),
+        crate::net::PeerThreads::of_caller(),
     );
     channels.set_address(NodeId(1), cluster.at.clone());
     let channel = channels.channel(NodeId(1), Purpose::Control).unwrap();

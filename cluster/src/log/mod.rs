@@ -38,12 +38,11 @@ pub struct LogState {
     pub last: Option<LogIndex>,
 }
 
-/// The log of one Raft group. Entries are opaque bytes, at most `limits::MAX_ENTRY_BYTES` and a header of the Raft
+/// The log of one Raft group. Entries are opaque bytes, within the bounds of `limits` and a header of the Raft
 /// layer. The log checksums each entry, and never has a gap.
 ///
 /// Readers see a write as soon as the call returns. Its [`Durable`] is called later, in the order of all appends and
 /// votes, on which pipelined syncs rely. After one I/O error, all later writes fail.
-/// votes together (that is what makes pipelined fsync sound). After one I/O error every later write fails.
 pub trait GroupLog: Send + Sync + 'static {
     /// The current state of the log.
     fn state(&self) -> LogState;

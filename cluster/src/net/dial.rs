@@ -22,9 +22,9 @@ use crate::clock::{Moment, SharedClock};
 use crate::conditions::ENDED;
 use crate::ids::NodeId;
 use crate::names::named;
-use crate::pki::{ALPN_DATA, ALPN_PEER, NodeTls};
+use crate::pki::NodeTls;
 
-/// Encrypted bytes that may wait for the socket of a connection that carries publishes: a batch in few writes.
+/// Encrypted bytes that may wait for the socket of a connection for bulk data: a batch in few writes.
 const DATA_BUFFER: usize = 512 << 10;
 /// What a peer needs at most to take a connection, but for [`TRIPS`] times the round trip: then the link is in doubt.
 const PATIENCE: Duration = Duration::from_millis(500);
@@ -170,17 +170,19 @@ impl Dialer {
     }
 
     async fn handshake(&self, peer: NodeId, purpose: Purpose) -> io::Result<TlsStream<BoxStream>> {
-        let (config, protocol) = match purpose {
-            Purpose::Data => (self.tls.data_client_config(), ALPN_DATA),
-            Purpose::Raft | Purpose::Control => (self.tls.client_config(), ALPN_PEER),
+        let config = match purpose {
+            Purpose::Raft | Purpose::Control => self.tls.client_config(),
+            Purpose::Data => self.tls.data_client_config(),
+            Purpose::Shards => self.tls.shards_client_config(),
         };
         let name = self.tls.server_name(peer).map_err(io::Error::other)?;
         let bytes = self.open(peer, purpose).await?;
         let mut stream = TlsConnector::from(config).connect(name, bytes).await?;
-        if purpose == Purpose::Data {
+        if purpose.is_bulk() {
             stream.get_mut().1.set_buffer_limit(Some(DATA_BUFFER));
         }
-        if stream.get_ref().1.alpn_protocol() != Some(protocol) {
+        // TLS itself refuses a protocol that was not offered.
+        if stream.get_ref().1.alpn_protocol().is_none() {
             return Err(io::Error::other("the peer speaks another version of the protocol"));
         }
         Ok(stream)

@@ -13,7 +13,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::cut::{Cut, Cuttable};
 use super::dial::{Dialer, LinkStats};
-use super::{BoxStream, PeerChannels, Purpose, SharedDistances, SharedNet, links, tune_endpoint};
+use super::{BoxStream, PeerChannels, PeerThreads, Purpose, SharedDistances, SharedNet, links, tune_endpoint};
 use crate::clock::{Moment, SharedClock};
 use crate::distance::Distance;
 use crate::ids::NodeId;
@@ -25,12 +25,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// a reset. For this long, such requests are ignored: they would end the new connections.
 const ENDED_LATELY: Duration = Duration::from_secs(1);
 
-/// Channels to peers over a [`super::Net`], with an address book. Connections run on the control plane's runtime, where
-/// this was created, and those for publishes on a second one (R18).
+/// Channels to peers over a [`super::Net`], with an address book.
 pub struct TlsPeerChannels {
     dialer: Arc<Dialer>,
     runtime: Handle,
-    data: Handle,
+    threads: PeerThreads,
     peers: Mutex<Peers>,
 }
 
@@ -51,12 +50,11 @@ struct Open {
 type Connection = Arc<Mutex<Option<Cut>>>;
 
 impl TlsPeerChannels {
-    /// No peer is known at first. Must be called inside a tokio runtime, on which all connections live but those of
-    /// `Purpose::Data`: these live on `data` (R18).
-    pub fn new(net: SharedNet, tls: Arc<NodeTls>, clock: SharedClock, data: Handle) -> Arc<Self> {
+    /// No peer is known at first. Must be called on the control plane's runtime.
+    pub fn new(net: SharedNet, tls: Arc<NodeTls>, clock: SharedClock, threads: PeerThreads) -> Arc<Self> {
         let dialer = Dialer::new(net, tls, clock);
         let runtime = Handle::current();
-        let channels = Arc::new(Self { dialer: dialer.clone(), runtime, data, peers: Mutex::default() });
+        let channels = Arc::new(Self { dialer: dialer.clone(), runtime, threads, peers: Mutex::default() });
         // Ends with the channels.
         channels.runtime.spawn(links::watch(Arc::downgrade(&channels), dialer));
         channels
@@ -171,7 +169,11 @@ impl PeerChannels for TlsPeerChannels {
             return Some(open.channel.clone());
         }
         self.dialer.address(peer)?;
-        let _runtime = if purpose == Purpose::Data { self.data.enter() } else { self.runtime.enter() };
+        let _runtime = match purpose {
+            Purpose::Raft | Purpose::Control => self.runtime.enter(),
+            Purpose::Data => self.threads.data.enter(),
+            Purpose::Shards => self.threads.shards.enter(),
+        };
         let connection = Connection::default();
         let channel = lazy_channel(self.dialer.clone(), peer, purpose, Arc::downgrade(&connection))?;
         peers.channels.insert((peer, purpose), Open { channel: channel.clone(), connection });

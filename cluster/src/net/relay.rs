@@ -32,7 +32,7 @@ const IDLE: Duration = Duration::from_secs(15);
 pub(super) struct Asked {
     /// The node to connect to.
     pub(super) node: NodeId,
-    /// Whether publishes will travel on the connection: these have threads of their own here as well (R18).
+    /// Whether bulk data will travel on the connection: that has threads of their own here as well (R18).
     pub(super) data: bool,
 }
 
@@ -50,7 +50,7 @@ impl Asked {
     const BYTES: usize = 9;
 
     pub(super) fn new(node: NodeId, purpose: Purpose) -> Self {
-        Self { node, data: purpose == Purpose::Data }
+        Self { node, data: purpose.is_bulk() }
     }
 
     fn to_bytes(self) -> [u8; Self::BYTES] {

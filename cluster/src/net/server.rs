@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
@@ -18,10 +17,10 @@ use tonic::{Request, Status};
 use super::accepted::Accepted;
 use super::cut::Cut;
 use super::relay::{Asked, Relay};
-use super::{BoxStream, Listener, PeerIdentity, tune_server};
+use super::{BoxStream, Listener, PeerIdentity, PeerThreads, tune_server};
 use crate::consensus::BoxFuture;
 use crate::ids::NodeId;
-use crate::pki::{ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, NodeTls, node_of};
+use crate::pki::{ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, node_of};
 
 /// TLS handshakes at one time (R18); further connections wait in the kernel's backlog.
 const HANDSHAKES: usize = 64;
@@ -31,7 +30,7 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 const ACCEPTED: usize = 16;
 /// A joining node needs one call; whoever holds the connection longer is not one.
 const JOIN_CONNECTION_AGE: Duration = Duration::from_secs(20);
-/// HTTP/2 frames on connections that carry batches of publishes: a batch is hundreds of kilobytes.
+/// HTTP/2 frames on connections for bulk data: a batch is hundreds of kilobytes.
 const DATA_FRAME: u32 = 1 << 20;
 /// After an accept error that is the node's (no file descriptors), give the others time to close some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -63,8 +62,8 @@ pub struct PeerServer {
     pub gate: PeerGate,
     /// The services for peers.
     pub peers: Routes,
-    /// Where connections that carry publishes are served: not behind Raft and leases, nor they behind publishes (R18).
-    pub data: Handle,
+    /// Where connections for bulk data are served.
+    pub threads: PeerThreads,
     /// The services for joining nodes; without them such connections are refused.
     pub joins: Option<Routes>,
     /// Connects peers to each other whose direct link is broken; without it they are refused.
@@ -84,6 +83,7 @@ async fn serve(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> io::Resu
     let cut = Arc::new(Cut::new());
     let (peers, peer_connections) = mpsc::channel(ACCEPTED);
     let (data, data_connections) = mpsc::channel(ACCEPTED);
+    let (shards, shard_connections) = mpsc::channel(ACCEPTED);
     let (joins, join_connections) = mpsc::channel(ACCEPTED);
     let (relays, relay_callers) = mpsc::channel(ACCEPTED);
     let (data_relays, data_relay_callers) = mpsc::channel(ACCEPTED);
@@ -92,8 +92,12 @@ async fn serve(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> io::Resu
     let mut serving = JoinSet::new();
     let peer_grpc = grpc().layer(check.clone()).add_routes(server.peers.clone());
     serving.spawn(peer_grpc.serve_with_incoming(ReceiverStream::new(peer_connections)));
-    let data_grpc = grpc().max_frame_size(DATA_FRAME).layer(check).add_routes(server.peers);
-    serving.spawn_on(data_grpc.serve_with_incoming(ReceiverStream::new(data_connections)), &server.data);
+    for (connections, threads) in
+        [(data_connections, &server.threads.data), (shard_connections, &server.threads.shards)]
+    {
+        let bulk = grpc().max_frame_size(DATA_FRAME).layer(check.clone()).add_routes(server.peers.clone());
+        serving.spawn_on(bulk.serve_with_incoming(ReceiverStream::new(connections)), threads);
+    }
     match server.joins {
         Some(routes) => {
             let incoming = ReceiverStream::new(join_connections);
@@ -106,12 +110,12 @@ async fn serve(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> io::Resu
     match server.relay {
         Some(relay) => {
             relaying.spawn(relay.clone().run(relay_callers));
-            relaying.spawn_on(relay.run(data_relay_callers), &server.data);
+            relaying.spawn_on(relay.run(data_relay_callers), &server.threads.data);
         }
         None => drop((relay_callers, data_relay_callers)),
     }
     let (tls, gate, cut_all) = (server.tls, server.gate, cut.clone());
-    let dispatcher = Arc::new(Dispatcher { tls, gate, cut: cut_all, peers, data, joins, relays, data_relays });
+    let dispatcher = Arc::new(Dispatcher { tls, gate, cut: cut_all, peers, data, shards, joins, relays, data_relays });
     tokio::select! {
         () = shutdown => {}
         () = accept(server.listener.as_ref(), dispatcher) => {}
@@ -136,13 +140,16 @@ fn check_gate(gate: &PeerGate, request: Request<()>) -> Result<Request<()>, Stat
     }
 }
 
+type MemberConnections = mpsc::Sender<io::Result<Accepted<TlsStream<BoxStream>, PeerIdentity>>>;
+
 /// Accepts connections, and gives each to the server of its protocol.
 struct Dispatcher {
     tls: Arc<NodeTls>,
     gate: PeerGate,
     cut: Arc<Cut>,
-    peers: mpsc::Sender<io::Result<Accepted<TlsStream<BoxStream>, PeerIdentity>>>,
-    data: mpsc::Sender<io::Result<Accepted<TlsStream<BoxStream>, PeerIdentity>>>,
+    peers: MemberConnections,
+    data: MemberConnections,
+    shards: MemberConnections,
     joins: mpsc::Sender<io::Result<Accepted<TlsStream<BoxStream>, JoinSource>>>,
     relays: mpsc::Sender<(Accepted<TlsStream<BoxStream>, PeerIdentity>, Asked)>,
     data_relays: mpsc::Sender<(Accepted<TlsStream<BoxStream>, PeerIdentity>, Asked)>,
@@ -185,14 +192,9 @@ impl Dispatcher {
 
     async fn sort(&self, stream: TlsStream<BoxStream>, from: SocketAddr) -> Result<(), String> {
         match stream.get_ref().1.alpn_protocol() {
-            Some(ALPN_PEER) => {
-                let identity = self.identify(&stream)?;
-                hand_over(&self.peers, self.member(stream, identity)).await
-            }
-            Some(ALPN_DATA) => {
-                let identity = self.identify(&stream)?;
-                hand_over(&self.data, self.member(stream, identity)).await
-            }
+            Some(ALPN_PEER) => self.serve_member(&self.peers, stream).await,
+            Some(ALPN_DATA) => self.serve_member(&self.data, stream).await,
+            Some(ALPN_SHARDS) => self.serve_member(&self.shards, stream).await,
             Some(ALPN_RELAY) => {
                 let identity = self.identify(&stream)?;
                 let mut stream = self.member(stream, identity);
@@ -204,6 +206,11 @@ impl Dispatcher {
             Some(ALPN_JOIN) => hand_over(&self.joins, Accepted::new(stream, self.cut.signal(), JoinSource(from))).await,
             _ => Err("the caller asked for none of our protocols".to_owned()),
         }
+    }
+
+    async fn serve_member(&self, server: &MemberConnections, stream: TlsStream<BoxStream>) -> Result<(), String> {
+        let identity = self.identify(&stream)?;
+        hand_over(server, self.member(stream, identity)).await
     }
 
     fn identify(&self, stream: &TlsStream<BoxStream>) -> Result<PeerIdentity, String> {

@@ -87,7 +87,7 @@ async fn serve_behind(ca: &ClusterCa, gate: PeerGate) -> Running {
     let at = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
     let server = PeerServer {
-        data: tokio::runtime::Handle::current(),
+        threads: PeerThreads::of_caller(),
         listener,
         tls: tls(ca, CLUSTER, 1),
         gate,
@@ -100,7 +100,7 @@ async fn serve_behind(ca: &ClusterCa, gate: PeerGate) -> Running {
 }
 
 fn channels(tls: Arc<NodeTls>, at: SocketAddr) -> Arc<TlsPeerChannels> {
-    let channels = TlsPeerChannels::new(Arc::new(TokioNet), tls, clock(), tokio::runtime::Handle::current());
+    let channels = TlsPeerChannels::new(Arc::new(TokioNet), tls, clock(), PeerThreads::of_caller());
     channels.set_address(NodeId(1), at.to_string());
     channels
 }
@@ -218,7 +218,7 @@ async fn connections_end_at_shutdown_and_at_reset() {
     // The port is free again, and the same channel finds the node's next incarnation there.
     let listener = TokioNet.listen(node.at).await.unwrap();
     let server = PeerServer {
-        data: tokio::runtime::Handle::current(),
+        threads: PeerThreads::of_caller(),
         listener,
         tls: tls(&ca, CLUSTER, 1),
         gate: below(u64::MAX),

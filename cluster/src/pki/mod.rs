@@ -23,7 +23,9 @@ pub use clients::{
 pub use names::{NodeName, Validity, node_of, public_key_hash, validity_of};
 pub use resolver::{DynamicResolver, NameVerdict};
 pub use secrets::ClusterSecrets;
-pub use tls::{ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, NodeTls, join_client_config, server_config_for_clients};
+pub use tls::{
+    ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, join_client_config, server_config_for_clients,
+};
 
 /// Makes ring the TLS provider of this process. Call it first in every `main` and test that uses TLS. Further calls
 /// change nothing.

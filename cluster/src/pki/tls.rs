@@ -32,6 +32,8 @@ use crate::ids::{ClusterId, NodeId};
 pub const ALPN_PEER: &[u8] = b"rookery/1";
 /// Like [`ALPN_PEER`], for connections that carry only publishes. The receiver serves them on separate threads (R18).
 pub const ALPN_DATA: &[u8] = b"rookery-data/1";
+/// The same for the entries of shards. Earlier versions take these connections as [`ALPN_PEER`].
+pub const ALPN_SHARDS: &[u8] = b"rookery-shards/1";
 /// A member asks for a connection to another member that it cannot reach; see `net::relay`. Earlier versions refuse it
 /// in the handshake.
 pub const ALPN_RELAY: &[u8] = b"rookery-relay/1";
@@ -46,6 +48,7 @@ pub struct NodeTls {
     current: Arc<Current>,
     client: Arc<ClientConfig>,
     data_client: Arc<ClientConfig>,
+    shards_client: Arc<ClientConfig>,
     relay_client: Arc<ClientConfig>,
     any_client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
@@ -74,12 +77,14 @@ impl NodeTls {
         let (client, any_client) = (config(default_provider(), false)?, config(default_provider(), true)?);
         let mut data_client = config(data_provider(), false)?;
         data_client.alpn_protocols = vec![ALPN_DATA.to_vec()];
+        let mut shards_client = data_client.clone();
+        shards_client.alpn_protocols = vec![ALPN_SHARDS.to_vec(), ALPN_PEER.to_vec()];
         let mut relay_client = client.clone();
         relay_client.alpn_protocols = vec![ALPN_RELAY.to_vec()];
         let server = Arc::new(server_config(roots.clone(), current.clone(), time.clone())?);
-        let [client, data_client, relay_client, any_client] =
-            [client, data_client, relay_client, any_client].map(Arc::new);
-        Ok(Self { name, ca, current, client, data_client, relay_client, any_client, server })
+        let [client, data_client, shards_client, relay_client, any_client] =
+            [client, data_client, shards_client, relay_client, any_client].map(Arc::new);
+        Ok(Self { name, ca, current, client, data_client, shards_client, relay_client, any_client, server })
     }
 
     /// Replaces the certificate. Open connections keep the old one.
@@ -112,6 +117,11 @@ impl NodeTls {
     /// For connecting to peers to send publishes.
     pub fn data_client_config(&self) -> Arc<ClientConfig> {
         self.data_client.clone()
+    }
+
+    /// For connecting to peers to send the entries of shards.
+    pub fn shards_client_config(&self) -> Arc<ClientConfig> {
+        self.shards_client.clone()
     }
 
     /// For asking a peer to relay a connection.
@@ -229,7 +239,8 @@ fn server_config(roots: Arc<RootCertStore>, own: Arc<Current>, time: Arc<Time>) 
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Arc::new(Calling(clients)))
         .with_cert_resolver(own);
-    config.alpn_protocols = vec![ALPN_PEER.to_vec(), ALPN_DATA.to_vec(), ALPN_RELAY.to_vec(), ALPN_JOIN.to_vec()];
+    // Of those that a caller offers, the first one here is chosen.
+    config.alpn_protocols = [ALPN_SHARDS, ALPN_PEER, ALPN_DATA, ALPN_RELAY, ALPN_JOIN].map(<[u8]>::to_vec).into();
     config.send_tls13_tickets = 0;
     Ok(config)
 }

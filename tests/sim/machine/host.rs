@@ -30,7 +30,7 @@ use crate::replicas::Replicas;
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     pub snapshot_bytes: u64,
-    pub kept_entries: u64,
+    pub kept_bytes: u64,
     pub segment_bytes: u64,
 }
 
@@ -146,8 +146,8 @@ impl Host for SimulatedHost {
     }
 
     fn replica(&self, config: GroupConfig) -> GroupConfig {
-        let Sizes { snapshot_bytes, kept_entries, .. } = self.sizes;
-        self.replicas.watch(self.node, GroupConfig { snapshot_bytes, kept_entries, ..config })
+        let Sizes { snapshot_bytes, kept_bytes, .. } = self.sizes;
+        self.replicas.watch(self.node, GroupConfig { snapshot_bytes, kept_bytes, ..config })
     }
 
     fn control(&self, control: SharedControl) -> SharedControl {

@@ -1,69 +1,64 @@
 //! openraft's network over a [`Link`].
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{BoxStream, Stream};
-use openraft::EntryPayload;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
-use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
+use openraft::errors::{ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{SnapshotResponse, StreamAppendResult};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
+use tokio::sync::watch;
 
 use crate::codec::BadBytes;
-use crate::net::link::CallError;
+use crate::machine::Signals;
+use crate::net::appends::{self, Follower, Pace, Sent};
+use crate::net::link::{CallError, Link};
 use crate::net::{commits, snapshot, wire};
 use crate::peers::Peers;
 use crate::types::{
-    AppendRequest, AppendResponse, Entry, LogId, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest,
-    VoteResponse,
+    AppendRequest, AppendResponse, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest, VoteResponse,
 };
 
-/// An append with entries waits this long for the follower's disk. (openraft's own limit for it is one
-/// heartbeat interval, which a slow fsync exceeds; then the same entries would be sent again and again.)
+/// A heartbeat, or an append of the metadata group, waits this long for the follower and its disk.
 const APPEND: Duration = Duration::from_secs(3);
+/// An append of a shard waits this long, because megabytes of other shards may be ahead of it. A broken connection
+/// ends the wait sooner.
+const SHARD_APPEND: Duration = Duration::from_secs(60);
 
-/// To a peer with a longer round trip than this, entries go in small messages: over such a distance a connection that loses
-/// packets carries some tens of KB a second, and the heartbeats of all groups wait behind the entries.
+/// Up to this round trip, a request waits for the answer to the previous one. Entries gather meanwhile, which saves
+/// messages and costs little time.
+const NEAR: Duration = Duration::from_millis(2);
+/// Bytes of entries in one pipelined request.
+const PIPELINED_BYTES: usize = 256 << 10;
+/// Beyond this round trip, a connection that loses packets carries some tens of KB a second. Requests that are not
+/// pipelined are then small, because the heartbeats of all groups may wait behind them.
 const FAR: Duration = Duration::from_millis(20);
-/// Bytes of entries in one such message; a single entry may have more.
 const FAR_BYTES: usize = 32 << 10;
 
-/// Leaves the first entries, of so many bytes together or a single one. If others are left out: the last one's id.
-fn shorten(entries: &mut Vec<Entry>, bytes: usize) -> Option<LogId> {
-    let mut size = 0;
-    let fits = entries.iter().take_while(|entry| {
-        size += match &entry.payload {
-            EntryPayload::Normal(batch) => batch.0.iter().map(Bytes::len).sum::<usize>(),
-            _ => 0,
-        };
-        size <= bytes
-    });
-    let keep = fits.count().max(1);
-    let cut = keep < entries.len();
-    entries.truncate(keep);
-    entries.last().filter(|_| cut).map(|entry| entry.log_id)
-}
-
-type Sent<T> = Result<T, RPCError<Types>>;
 type Answers<'s> = BoxStream<'s, Sent<StreamAppendResult<Types>>>;
 
 /// Makes the clients of one group.
+#[derive(Clone)]
 pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) group: GroupId,
     pub(crate) peers: Peers,
+    /// The index of the last entry in the log.
+    pub(crate) appended: watch::Receiver<u64>,
+    pub(crate) signals: Arc<Signals>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Client {
-        Client { me: self.me, group: self.group, peers: self.peers.clone(), target: NodeId(target), lingers: false }
+        Client { of: self.clone(), target: NodeId(target), lingers: false }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
@@ -74,60 +69,84 @@ impl RaftNetworkFactory<Types> for Network {
 
 /// One group's way to one peer.
 pub(crate) struct Client {
-    me: NodeId,
-    group: GroupId,
-    peers: Peers,
+    of: Network,
     target: NodeId,
+    /// Whether it sends the heartbeats of a shard.
     lingers: bool,
 }
 
 impl Client {
-    async fn call<T>(
+    /// Whether it sends the entries of a shard.
+    fn is_bulk(&self) -> bool {
+        self.of.group != GroupId::METADATA && !self.lingers
+    }
+
+    fn link(&self, kind: CallKind) -> Link {
+        let purpose = if kind == CallKind::Append && self.is_bulk() { Purpose::Shards } else { Purpose::Raft };
+        self.of.peers.link(self.target, purpose)
+    }
+
+    /// Sends a call behind the earlier ones, and returns its answer to come.
+    fn call<T>(
         &self,
         kind: CallKind,
         body: Bytes,
         limit: Duration,
-        decode: impl FnOnce(&Bytes) -> Result<T, BadBytes>,
-    ) -> Sent<T> {
-        let link = self.peers.link(self.target, Purpose::Raft);
-        match link.call(self.group, kind, body, self.lingers).within(limit).await {
-            Ok(reply) => decode(&reply).map_err(|e| Unreachable::new(&e).into()),
-            Err(error @ (CallError::NotSent(_) | CallError::Refused(..))) => Err(Unreachable::new(&error).into()),
-            Err(CallError::Lost(_)) => {
-                let (id, target) = (self.me.0, self.target.0);
-                let action = match kind {
-                    CallKind::Vote | CallKind::PreVote => RPCTypes::Vote,
-                    _ => RPCTypes::AppendEntries,
-                };
-                Err(Timeout { action, id, target, timeout: limit }.into())
+        decode: fn(&Bytes) -> Result<T, BadBytes>,
+    ) -> impl Future<Output = Sent<T>> + use<T> {
+        let answering = self.link(kind).call(self.of.group, kind, body, self.lingers);
+        let (id, target) = (self.of.me.0, self.target.0);
+        async move {
+            match answering.within(limit).await {
+                Ok(reply) => decode(&reply).map_err(|e| Unreachable::new(&e).into()),
+                Err(error @ (CallError::NotSent(_) | CallError::Refused(..))) => Err(Unreachable::new(&error).into()),
+                Err(CallError::Lost(_)) => {
+                    let action = match kind {
+                        CallKind::Vote | CallKind::PreVote => RPCTypes::Vote,
+                        _ => RPCTypes::AppendEntries,
+                    };
+                    Err(Timeout { action, id, target, timeout: limit }.into())
+                }
             }
         }
+    }
+}
+
+impl Follower for &Client {
+    fn pace(&self) -> Pace {
+        let round_trip = self.of.peers.channels().distance(self.target).map(|distance| distance.round_trip);
+        let is_near = round_trip.is_some_and(|it| it <= NEAR);
+        if self.is_bulk() && !is_near && self.link(CallKind::Append).keeps_order() {
+            return Pace { pipelined: true, request_bytes: PIPELINED_BYTES };
+        }
+        Pace { pipelined: false, request_bytes: if round_trip > Some(FAR) { FAR_BYTES } else { usize::MAX } }
+    }
+
+    fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>> {
+        // openraft purges nothing that it is still sending. After an error it does, and sends the snapshot instead.
+        let first = request.entries.first().map(|entry| entry.log_id.index());
+        if first.is_some() && first <= self.of.signals.purge.lock().regardless {
+            return Box::pin(ready(Err(Unreachable::from_string("the follower is too far behind").into())));
+        }
+        let limit = if self.is_bulk() { SHARD_APPEND } else { APPEND };
+        Box::pin(self.call(CallKind::Append, wire::append_to_bytes(request), limit, wire::append_reply_from_bytes))
     }
 }
 
 impl RaftNetworkV2<Types> for Client {
     type SnapshotData = Bytes;
 
-    async fn append_entries(&mut self, mut rpc: AppendRequest, option: RPCOption) -> Sent<AppendResponse> {
-        let limit = if rpc.entries.is_empty() { option.soft_ttl() } else { APPEND.max(option.soft_ttl()) };
-        let far = self.peers.channels().distance(self.target).is_some_and(|distance| distance.round_trip > FAR);
-        let last = if far { shorten(&mut rpc.entries, FAR_BYTES) } else { None };
-        let reply =
-            self.call(CallKind::Append, wire::append_to_bytes(&rpc), limit, wire::append_reply_from_bytes).await?;
-        Ok(match (reply, last) {
-            // openraft sends the others next.
-            (AppendResponse::Success, Some(last)) => AppendResponse::PartialSuccess(Some(last)),
-            (reply, _) => reply,
-        })
+    async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Sent<AppendResponse> {
+        (&*self).send(&rpc).await
     }
 
-    fn stream_append<'s, S>(&'s mut self, requests: S, option: RPCOption) -> BoxFuture<'s, Sent<Answers<'s>>>
+    fn stream_append<'s, S>(&'s mut self, requests: S, _: RPCOption) -> BoxFuture<'s, Sent<Answers<'s>>>
     where
         S: Stream<Item = AppendRequest> + Send + Unpin + 'static,
     {
         // Nodes act on the metadata as soon as they know it. Heartbeats have no entries to wait for.
-        let linger = if self.group == GroupId::METADATA || self.lingers { Duration::ZERO } else { commits::LINGER };
-        stream_append_sequential(self, commits::merged(requests, |request| request.entries.is_empty(), linger), option)
+        let linger = if self.is_bulk() { commits::LINGER } else { Duration::ZERO };
+        Box::pin(ready(Ok(appends::send(&*self, requests, self.of.appended.clone(), linger))))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {
@@ -149,7 +168,7 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = snapshot::send(&self.peers, self.target, self.group, &vote, snapshot, option.soft_ttl()) => match sent {
+            sent = snapshot::send(&self.of.peers, self.target, self.of.group, &vote, snapshot, option.soft_ttl()) => match sent {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),
                 Err(why) => Err(Unreachable::from_string(why).into()),
             },
@@ -165,32 +184,5 @@ impl RaftNetworkV2<Types> for Client {
     fn backoff(&self) -> Option<Backoff> {
         let first = [20, 50, 100].map(Duration::from_millis);
         Some(Backoff::new(first.into_iter().chain(std::iter::repeat(Duration::from_millis(200)))))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::entry::RaftEntry;
-    use openraft::vote::RaftLeaderId;
-
-    use super::*;
-    use crate::types::{Batch, LeaderId};
-
-    #[test]
-    fn entries_for_a_distant_peer_go_in_small_messages() {
-        let entry = |index: u64, bytes: usize| {
-            let id = LogId::new(LeaderId::new(1, 1), index);
-            Entry::new(id, EntryPayload::Normal(Batch(vec![vec![0; bytes].into()])))
-        };
-        let left = |sizes: &[usize]| {
-            let mut entries: Vec<Entry> = (1..).zip(sizes).map(|(index, bytes)| entry(index, *bytes)).collect();
-            let last = shorten(&mut entries, 100);
-            (entries.len(), last.map(|id| id.index()))
-        };
-        assert_eq!(left(&[50, 50]), (2, None));
-        assert_eq!(left(&[50, 50, 1]), (2, Some(2)));
-        assert_eq!(left(&[500, 1]), (1, Some(1)), "one at least");
-        assert_eq!(left(&[500]), (1, None));
-        assert_eq!(left(&[]), (0, None));
     }
 }

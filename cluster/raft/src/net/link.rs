@@ -2,6 +2,8 @@
 //! little so that those of all groups travel together. A peer that cannot be reached fails its calls at once.
 
 use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,8 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 use tonic::Streaming;
 
-/// Calls waiting to be sent to one peer; more fail at once. 17 groups have a handful each.
-const QUEUE: usize = 1024;
+/// Calls waiting to be sent to one peer; more fail at once. A shard has up to a hundred.
+const QUEUE: usize = 4096;
 /// Calls sent and unanswered; beyond that the peer counts as stuck.
 const PENDING: usize = 4096;
 /// Messages handed to the transport and not yet taken by it.
@@ -41,6 +43,9 @@ const LATE_CHECKS: u32 = 2;
 const CHECK: Duration = Duration::from_millis(500);
 
 const _: () = assert!(MESSAGE_BYTES + (4 << 20) < MAX_GRPC_MESSAGE_BYTES);
+
+/// A peer that gives appends to Raft in the order of their arrival answers a new stream with this header.
+pub(crate) const KEEPS_ORDER: &str = "rookery-appends-in-order";
 
 /// Why a call has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,14 +71,20 @@ struct Waiting {
 #[derive(Clone)]
 pub(crate) struct Link {
     queue: mpsc::Sender<Waiting>,
+    keeps_order: Arc<AtomicBool>,
 }
 
 impl Link {
     /// Starts the task that dials when there is something to send.
     pub(crate) fn start(runtime: &Handle, peers: SharedPeers, peer: NodeId, purpose: Purpose) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE);
-        runtime.spawn(Worker { peers, peer, purpose, waiting, next_id: 0 }.run());
-        Self { queue }
+        let ((queue, waiting), keeps_order) = (mpsc::channel(QUEUE), Arc::<AtomicBool>::default());
+        runtime.spawn(Worker { peers, peer, purpose, waiting, next_id: 0, keeps_order: keeps_order.clone() }.run());
+        Self { queue, keeps_order }
+    }
+
+    /// Whether appends may be pipelined, see [`KEEPS_ORDER`]. Release 0.1.0 would refuse those that it reorders.
+    pub(crate) fn keeps_order(&self) -> bool {
+        self.keeps_order.load(Ordering::Relaxed)
     }
 
     /// Queues a call and returns its answer to come. Calls are taken up by the peer in the order of these
@@ -112,6 +123,7 @@ struct Worker {
     purpose: Purpose,
     waiting: mpsc::Receiver<Waiting>,
     next_id: u64,
+    keeps_order: Arc<AtomicBool>,
 }
 
 type Pending = HashMap<u64, oneshot::Sender<Result<Bytes, CallError>>>;
@@ -156,7 +168,10 @@ impl Worker {
         let trips = self.peers.distance(self.peer).map_or(Duration::ZERO, |distance| distance.at_most() * DIAL_TRIPS);
         let limit = DIAL + trips;
         match timeout(limit, client.exchange(calls)).await {
-            Ok(Ok(response)) => Ok((out, response.into_inner())),
+            Ok(Ok(response)) => {
+                self.keeps_order.store(response.metadata().contains_key(KEEPS_ORDER), Ordering::Relaxed);
+                Ok((out, response.into_inner()))
+            }
             Ok(Err(status)) => Err(status.to_string()),
             Err(_) => Err(format!("no connection within {limit:?}")),
         }
@@ -216,6 +231,8 @@ impl Worker {
                         self.peers.suspect(self.peer);
                     }
                     if silent > SILENCE_CHECKS {
+                        // Silence on that connection proves nothing: it may be slow, or wait for a disk.
+                        self.peers.reset(self.peer, Purpose::Shards);
                         break "the peer is silent".to_owned();
                     }
                 }

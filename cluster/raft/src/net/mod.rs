@@ -1,6 +1,7 @@
 //! Between nodes: one stream per peer and purpose carries the calls of all groups ([`link`]), the other side
-//! answers them ([`service`]); [`client`] is what openraft sees.
+//! answers them ([`service`]); [`client`] is what openraft sees, and `appends` keeps several of its requests in flight.
 
+mod appends;
 pub(crate) mod client;
 mod commits;
 pub(crate) mod link;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, stream};
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::{GroupId, NodeId};
@@ -12,10 +13,14 @@ use rookery_cluster::net::PeerIdentity;
 use rookery_proto::raft::raft_server::{Raft as RaftRpc, RaftServer};
 use rookery_proto::raft::{Call, CallKind, Calls, Replies, Reply, ReplyStatus, SnapshotPiece, SnapshotReply};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::coop::unconstrained;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::batcher::largest_command;
 use crate::codec::{self, BadBytes, COMMAND_OVERHEAD};
 use crate::groups::Inner;
+use crate::net::link::KEEPS_ORDER;
 use crate::net::snapshot;
 use crate::net::wire::{self, Answer};
 use crate::replica::{Replica, Standing, Written};
@@ -59,7 +64,9 @@ impl RaftRpc for RaftService {
             ready.recv_many(&mut replies, TOGETHER).await;
             if replies.is_empty() { None } else { Some((Ok(Replies { replies }), ready)) }
         });
-        Ok(Response::new(Box::pin(replies)))
+        let mut response = Response::<Self::ExchangeStream>::new(Box::pin(replies));
+        response.metadata_mut().insert(KEEPS_ORDER, MetadataValue::from_static("1"));
+        Ok(response)
     }
 
     async fn snapshot(&self, request: Request<Streaming<SnapshotPiece>>) -> Result<Response<SnapshotReply>, Status> {
@@ -93,20 +100,19 @@ async fn take_calls(inner: Arc<Inner>, peer: NodeId, mut calls: Streaming<Calls>
                 }
                 continue;
             };
-            let started = match start(&inner, peer, call).await {
-                // A node heartbeat is answered at once.
+            let answering = match start(&inner, peer, call).await {
                 Started::Done(body) => {
                     if answers.send(reply(id, body)).await.is_err() {
                         return;
                     }
                     continue;
                 }
-                started => started,
+                Started::Answering(answering) => answering,
             };
             let answers = answers.clone();
             #[expect(clippy::disallowed_methods, reason = "ends with the call's answer")]
             tokio::spawn(async move {
-                let _ = answers.send(reply(id, started.finish().await)).await;
+                let _ = answers.send(reply(id, answering.await)).await;
                 drop(permit);
             });
         }
@@ -136,59 +142,48 @@ fn stopped(error: impl ToString) -> Refusal {
 
 /// A call taken up.
 enum Started {
-    Written(Written),
-    Raft(Replica, CallKind, Bytes),
-    Refused(Refusal),
+    Answering(BoxFuture<'static, Result<Bytes, Refusal>>),
     Done(Result<Bytes, Refusal>),
 }
 
-/// Gives proposals to the Raft core before it returns, which keeps them in order. The other calls have no order.
+/// Gives proposals and appends to the Raft core before it returns, which keeps them in order.
 async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
     let group = GroupId(call.group);
     if call.kind == i32::from(CallKind::NodeHeartbeat) {
         return Started::Done(inner.node_heartbeats().on_node_heartbeat(&call.body).map_err(bad));
     }
     let Some(replica) = inner.replica(group) else {
-        return Started::Refused((ReplyStatus::NoGroup, format!("no replica of group {group} here")));
+        return Started::Done(Err((ReplyStatus::NoGroup, format!("no replica of group {group} here"))));
     };
     let Ok(kind) = CallKind::try_from(call.kind) else {
         tracing::warn!(%peer, kind = call.kind, "a peer sent a call of a later version");
-        return Started::Refused((ReplyStatus::Refused, format!("unknown kind of call {}", call.kind)));
+        return Started::Done(Err((ReplyStatus::Refused, format!("unknown kind of call {}", call.kind))));
     };
     if matches!(kind, CallKind::Vote | CallKind::PreVote | CallKind::TransferLeader) && !inner.votes(group) {
-        return Started::Refused((ReplyStatus::Refused, "this node does not vote yet".to_owned()));
+        return Started::Done(Err((ReplyStatus::Refused, "this node does not vote yet".to_owned())));
     }
     if kind != CallKind::Propose {
-        return Started::Raft(replica, kind, call.body);
+        let mut answering = async move { call_raft(&replica, kind, &call.body).await }.boxed();
+        // The first poll queues the call at the core. If that queue is full, an append may be overtaken and refused.
+        return unconstrained(&mut answering).now_or_never().map_or(Started::Answering(answering), Started::Done);
     }
     // openraft would append it for some seconds more, and the caller could not know whether it will be committed.
     if !inner.node_heartbeats().holds(group) {
         return Started::Done(Ok(wire::answer_to_bytes(&Answer::NotLeader(None))));
     }
-    match propose(&replica, &call.body).await {
-        Ok(written) => Started::Written(written),
-        Err(refusal) => Started::Refused(refusal),
+    match propose(&replica, group, &call.body).await {
+        Ok(written) => Started::Answering(async move { Ok(wire::answer_to_bytes(&written.answer().await)) }.boxed()),
+        Err(refusal) => Started::Done(Err(refusal)),
     }
 }
 
-async fn propose(replica: &Replica, body: &Bytes) -> Result<Written, Refusal> {
+async fn propose(replica: &Replica, group: GroupId, body: &Bytes) -> Result<Written, Refusal> {
     let commands = wire::propose_from_bytes(body).map_err(bad)?.0;
     let size: usize = commands.iter().map(|c| c.len() + COMMAND_OVERHEAD).sum();
-    if size > MAX_ENTRY_BYTES || commands.len() > MAX_ENTRY_COMMANDS {
+    if size > MAX_ENTRY_BYTES.max(largest_command(group) + COMMAND_OVERHEAD) || commands.len() > MAX_ENTRY_COMMANDS {
         return Err((ReplyStatus::Refused, format!("{} commands of {size} bytes are no entry", commands.len())));
     }
     replica.write(commands).await.map_err(stopped)
-}
-
-impl Started {
-    async fn finish(self) -> Result<Bytes, Refusal> {
-        match self {
-            Started::Written(written) => Ok(wire::answer_to_bytes(&written.answer().await)),
-            Started::Raft(replica, kind, body) => call_raft(&replica, kind, &body).await,
-            Started::Refused(refusal) => Err(refusal),
-            Started::Done(answer) => answer,
-        }
-    }
 }
 
 async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<Bytes, Refusal> {

@@ -14,7 +14,7 @@ use rookery_cluster::clock::SystemClock;
 use rookery_cluster::consensus::{Consensus, GroupStatus};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::log::{GroupLog, MemLog};
-use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose};
+use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_server};
 use rookery_cluster::rng::SystemRng;
 use rookery_raft::{GroupConfig, Groups, Settings, StartError};
 use tokio::net::TcpListener;
@@ -96,6 +96,7 @@ impl Node {
             let groups = Groups::start(Settings {
                 node: self.id,
                 peers,
+                shard_threads: tokio::runtime::Handle::current(),
                 disk: Arc::new(rookery_cluster::disk::SystemDisk),
                 snapshots: self.dir.clone(),
                 clock: Arc::new(SystemClock),
@@ -110,7 +111,8 @@ impl Node {
             };
             let mut routes = Routes::builder();
             groups.add_service_to(&mut routes);
-            let server = Server::builder().layer(InterceptorLayer::new(identified)).add_routes(routes.routes());
+            let server =
+                tune_server(Server::builder()).layer(InterceptorLayer::new(identified)).add_routes(routes.routes());
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
             tokio::spawn(server.serve_with_incoming(incoming));
             (groups, address)
@@ -185,6 +187,7 @@ fn config(group: GroupId, kept: &Kept) -> GroupConfig {
         election_min: Duration::from_millis(600),
         election_max: Duration::from_millis(1200),
         snapshot_bytes: kept.snapshot_bytes,
+        kept_bytes: kept.snapshot_bytes / 4,
         ..GroupConfig::shard(group, kept.log.clone(), machine)
     }
 }

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
+use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSE_TOGETHER_BYTES};
 use rookery_cluster::net::PeerIdentity;
 use rookery_proto::raft::Calls;
 use rookery_proto::raft::raft_client::RaftClient;
@@ -117,11 +117,28 @@ fn only_a_leader_with_a_quorum_confirms_its_leadership() {
 }
 
 #[test]
+fn the_largest_commands_reach_a_follower_that_was_away() {
+    let mut cluster = Cluster::of(3);
+    let leader = cluster.leader();
+    let (proposer, away) = (NodeId(leader.0 % 3 + 1), NodeId((leader.0 + 1) % 3 + 1));
+    cluster.node(away).kill();
+    cluster.node(proposer).on(async |groups| {
+        for seq in 0..8 {
+            groups.propose(GROUP, command(1, 1, seq, MAX_SHARD_COMMAND_BYTES - 17)).await.unwrap();
+        }
+    });
+    cluster.node(away).restart();
+    assert_eq!(cluster.settled().order.len(), 8);
+}
+
+#[test]
 fn what_cannot_be_written_is_refused() {
     let cluster = Cluster::of(1);
     cluster.nodes[0].on(async |groups| {
-        let large = Bytes::from(vec![1; MAX_COMMAND_BYTES + 1]);
+        let large = Bytes::from(vec![1; MAX_SHARD_COMMAND_BYTES + 1]);
         assert_eq!(groups.propose(GROUP, large).await, Err(ProposeError::TooLarge));
+        let large = Bytes::from(vec![1; MAX_COMMAND_BYTES + 1]);
+        assert_eq!(groups.propose(GroupId::METADATA, large).await, Err(ProposeError::TooLarge));
         assert_eq!(groups.propose(GroupId(9), Bytes::new()).await, Err(ProposeError::Unavailable));
         groups.propose(GROUP, command(1, 1, 1, MAX_COMMAND_BYTES - 17)).await.unwrap();
 

@@ -96,13 +96,13 @@ async fn nodes(ca: &ClusterCa, count: u64) -> Vec<Node> {
     let mut nodes = Vec::new();
     for id in 1..=count {
         let (net, tls) = (Broken::new(), tls(ca, CLUSTER, id));
-        let data = tokio::runtime::Handle::current();
-        let channels = TlsPeerChannels::new(Arc::new(net.clone()), tls.clone(), clock(), data.clone());
+        let threads = PeerThreads::of_caller();
+        let channels = TlsPeerChannels::new(Arc::new(net.clone()), tls.clone(), clock(), threads.clone());
         let listener = TokioNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let at = listener.local_addr().unwrap();
         let gate = below(100);
         let relay = Some(Relay::new(channels.clone(), gate.clone()));
-        let server = PeerServer { data, listener, tls, gate, peers: Routes::new(WhoAmI), joins: None, relay };
+        let server = PeerServer { threads, listener, tls, gate, peers: Routes::new(WhoAmI), joins: None, relay };
         let serving = tokio::spawn(serve_peers(server, Box::pin(std::future::pending())));
         nodes.push(Node { at, channels, net, serving });
     }
@@ -166,8 +166,8 @@ async fn a_relay_lets_nobody_in_who_is_no_member() {
     let stranger = |id| {
         let net = Broken::new();
         net.set([nodes[0].at]);
-        let data = tokio::runtime::Handle::current();
-        let channels = TlsPeerChannels::new(Arc::new(net), tls(&ca, CLUSTER, id), clock(), data);
+        let threads = PeerThreads::of_caller();
+        let channels = TlsPeerChannels::new(Arc::new(net), tls(&ca, CLUSTER, id), clock(), threads);
         channels.set_address(NodeId(1), nodes[0].at.to_string());
         channels.set_address(NodeId(3), nodes[2].at.to_string());
         channels

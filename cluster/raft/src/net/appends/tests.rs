@@ -1,0 +1,140 @@
+use std::ops::RangeInclusive;
+
+use futures_util::FutureExt;
+use openraft::EntryPayload;
+use openraft::vote::{RaftLeaderId, RaftVote};
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::*;
+use crate::types::{Batch, Entry, LeaderId, Vote};
+
+const PIPELINED: Pace = Pace { pipelined: true, request_bytes: usize::MAX };
+
+fn id(index: u64) -> LogId {
+    LogId::new(LeaderId::new(1, 1), index)
+}
+
+/// The unanswered requests: the index before their entries, the number of entries, and where the answer goes.
+type Unanswered = Arc<Mutex<VecDeque<(u64, usize, oneshot::Sender<AppendResponse>)>>>;
+
+impl Follower for (Pace, Unanswered) {
+    fn pace(&self) -> Pace {
+        self.0
+    }
+
+    fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>> {
+        let (answer, answered) = oneshot::channel();
+        self.1.lock().push_back((request.prev_log_id.map_or(0, |id| id.index()), request.entries.len(), answer));
+        Box::pin(async move { Ok(answered.await.expect("the test answers")) })
+    }
+}
+
+struct Leader {
+    requests: mpsc::Sender<AppendRequest>,
+    appended: watch::Sender<u64>,
+    unanswered: Unanswered,
+    answers: BoxStream<'static, Sent<StreamAppendResult<Types>>>,
+}
+
+impl Leader {
+    fn new(pace: Pace) -> Self {
+        let ((requests, made), appended, unanswered) =
+            (mpsc::channel(100), watch::Sender::new(0), Unanswered::default());
+        let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), appended.subscribe(), Duration::ZERO);
+        Self { requests, appended, unanswered, answers }
+    }
+
+    /// Has a request ready with these entries, of so many bytes each.
+    fn request(&self, indexes: RangeInclusive<u64>, bytes: usize) {
+        let (vote, prev_log_id) = (Vote::from_leader_id(LeaderId::new(1, 1), true), Some(id(indexes.start() - 1)));
+        self.appended.send_replace(*indexes.end());
+        let entry =
+            |index| Entry { log_id: id(index), payload: EntryPayload::Normal(Batch(vec![vec![0; bytes].into()])) };
+        let request = AppendRequest { vote, prev_log_id, entries: indexes.map(entry).collect(), leader_commit: None };
+        self.requests.try_send(request).expect("the test makes few requests");
+    }
+
+    /// Has a request without entries ready.
+    fn commit(&self) {
+        let last = *self.appended.borrow();
+        self.request(last + 1..=last, 0);
+    }
+
+    /// Sends what may be sent. Returns the index that is confirmed next, if one is.
+    fn confirmed(&mut self) -> Option<u64> {
+        let answer = tokio::task::coop::unconstrained(self.answers.next()).now_or_never()??;
+        Some(answer.expect("no call fails").expect("no request is refused")?.index())
+    }
+
+    fn in_flight(&mut self) -> Vec<(u64, usize)> {
+        assert_eq!(self.confirmed(), None);
+        self.unanswered.lock().iter().map(|(prev, entries, _)| (*prev, *entries)).collect()
+    }
+
+    /// Answers the request at this place among the unanswered ones.
+    fn answer(&self, place: usize, answer: AppendResponse) {
+        let (.., to) = self.unanswered.lock().remove(place).expect("it was sent");
+        to.send(answer).expect("the leader waits");
+    }
+}
+
+#[tokio::test]
+async fn requests_leave_without_waiting_until_the_window_is_full() {
+    let mut leader = Leader::new(PIPELINED);
+    (1..=6).for_each(|index| leader.request(index..=index, WINDOW_BYTES / 4));
+    assert_eq!(leader.in_flight(), [(0, 1), (1, 1), (2, 1), (3, 1)]);
+    leader.answer(1, AppendResponse::Success);
+    assert_eq!(leader.confirmed(), None, "answers keep the order of the requests");
+    leader.answer(0, AppendResponse::Success);
+    assert_eq!([leader.confirmed(), leader.confirmed()], [Some(1), Some(2)]);
+    assert_eq!(leader.in_flight(), [(2, 1), (3, 1), (4, 1), (5, 1)]);
+}
+
+#[tokio::test]
+async fn without_pipelining_small_parts_leave_one_at_a_time() {
+    let mut leader = Leader::new(Pace { pipelined: false, request_bytes: 100 });
+    leader.request(1..=3, 50);
+    leader.request(4..=5, 500);
+    for (sent, confirmed) in [((0, 2), 2), ((2, 1), 3), ((3, 1), 4), ((4, 1), 5)] {
+        assert_eq!(leader.in_flight(), [sent]);
+        leader.answer(0, AppendResponse::Success);
+        assert_eq!(leader.confirmed(), Some(confirmed));
+    }
+}
+
+#[tokio::test]
+async fn the_news_of_a_commit_waits_for_the_answers() {
+    let mut leader = Leader::new(PIPELINED);
+    leader.request(1..=1, 10);
+    leader.commit();
+    assert_eq!(leader.in_flight(), [(0, 1)]);
+    leader.answer(0, AppendResponse::Success);
+    assert_eq!(leader.confirmed(), Some(1));
+    assert_eq!(leader.in_flight(), [(1, 0)]);
+}
+
+/// See [`Appends::empty`].
+#[tokio::test]
+async fn an_answer_never_stands_for_a_later_request_without_entries() {
+    let mut leader = Leader::new(PIPELINED);
+    leader.request(1..=1, 10);
+    leader.commit();
+    leader.request(2..=2, 10);
+    assert_eq!(leader.in_flight(), [(0, 1), (1, 0), (1, 1)]);
+    leader.answer(0, AppendResponse::Success);
+    assert_eq!(leader.confirmed(), None);
+    leader.answer(0, AppendResponse::Success);
+    assert_eq!(leader.confirmed(), Some(1));
+}
+
+#[tokio::test]
+async fn a_conflict_names_the_entry_before_its_request() {
+    let mut leader = Leader::new(PIPELINED);
+    leader.request(8..=9, 10);
+    assert_eq!(leader.in_flight(), [(7, 2)]);
+    leader.answer(0, AppendResponse::Conflict);
+    let refused = leader.answers.next().await.unwrap().unwrap();
+    assert!(matches!(refused, Err(openraft::raft::StreamAppendError::Conflict(at)) if at == id(7)), "{refused:?}");
+}
