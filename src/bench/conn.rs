@@ -19,6 +19,8 @@ pub(super) struct Conn {
     server: String,
     client_id: String,
     rest: Vec<u8>,
+    /// Whether `rest` is known to have no whole packet.
+    is_scanned: bool,
     pub(super) out: Vec<u8>,
     written: usize,
     /// The socket accepted no more bytes. It will report when it does again.
@@ -29,11 +31,22 @@ impl Conn {
     /// Takes over a connection that is set up.
     pub(super) fn new(link: Link, registry: &Registry, token: Token) -> Result<Self, BenchError> {
         link.stream.set_nonblocking(true)?;
-        let rest = link.rest();
-        let mut stream = TcpStream::from_std(link.stream);
-        registry.register(&mut stream, token, Interest::READABLE | Interest::WRITABLE)?;
-        let (server, client_id) = (link.server, link.client_id);
-        Ok(Self { stream, server, client_id, rest, out: Vec::new(), written: 0, blocked: false })
+        let mut conn = Self::of(link);
+        registry.register(&mut conn.stream, token, Interest::READABLE | Interest::WRITABLE)?;
+        Ok(conn)
+    }
+
+    /// Ends a connection. It keeps its place in the loop, where nothing happens to it.
+    pub(super) fn left(mut link: Link) -> Self {
+        link.leave();
+        link.await_close();
+        Self::of(link)
+    }
+
+    fn of(link: Link) -> Self {
+        let (rest, stream) = (link.rest(), TcpStream::from_std(link.stream));
+        let (server, client_id, is_scanned) = (link.server, link.client_id, rest.is_empty());
+        Self { stream, server, client_id, rest, is_scanned, out: Vec::new(), written: 0, blocked: false }
     }
 
     /// Reads until the socket is empty, and passes on every packet. Calls `before` once for each read, before its
@@ -51,10 +64,12 @@ impl Conn {
             let end = match self.stream.read(&mut scratch[kept..]) {
                 Ok(0) => return Err(self.closed(None)),
                 Ok(read) => kept + read,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::WouldBlock && self.is_scanned => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => kept,
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(_) => return Err(self.closed(None)),
             };
+            self.is_scanned = true;
             before();
             let mut at = 0;
             while let Some((seen, len)) =

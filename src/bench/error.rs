@@ -54,6 +54,9 @@ pub enum BenchError {
         /// What it sent.
         what: String,
     },
+    /// The server stopped acknowledging messages.
+    #[error("the server has acknowledged no message for {0:?}")]
+    Silent(std::time::Duration),
     /// No write succeeded.
     #[error("the administration API refused every write: {0}")]
     Api(String),

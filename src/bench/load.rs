@@ -1,5 +1,8 @@
 //! The hot loop of the scenarios fanout, fanin, pairs, wild, shared and latency.
 
+mod away;
+
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
@@ -12,8 +15,9 @@ use super::flow::Flow;
 use super::options::{BenchOptions, Scenario};
 use super::plan::Plan;
 use super::report::{Latency, Report, Timing};
+use super::setup::Link;
 use super::wire::{Seen, Stamp, Template};
-use super::{BenchError, Credentials, setup};
+use super::{BenchError, Credential, Credentials, setup};
 
 /// Most bytes that a publisher buffers before it writes.
 const BURST_BYTES: usize = 256 << 10;
@@ -31,10 +35,16 @@ const RATE: f64 = 1000.0;
 /// Runs the scenario.
 pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
     let mut load = Load::set_up(options)?;
-    load.warm_up()?;
-    let timing = load.measure()?;
-    load.drain()?;
-    Ok(load.report(options, timing))
+    let report = if options.away {
+        load.run_away(options)?
+    } else {
+        load.warm_up()?;
+        let timing = load.measure()?;
+        load.drain(|_| Ok(()))?;
+        load.report(options, timing)
+    };
+    setup::end_sessions(&load.kept, load.version)?;
+    Ok(report)
 }
 
 struct Load {
@@ -42,6 +52,8 @@ struct Load {
     plan: Plan,
     version: Version,
     conns: Vec<Conn>,
+    /// The subscribers and their servers, if their sessions outlive their connections.
+    kept: Vec<(String, Credential)>,
     publishers: Vec<Publisher>,
     flows: Vec<Flow>,
     /// Publishers that may be able to send again.
@@ -67,7 +79,11 @@ struct Publisher {
     template: Template,
     qos: QoS,
     sent: u64,
+    /// It sends no more messages than this.
+    most: u64,
     unacked: u64,
+    /// When the unacknowledged messages were sent, if the latency is that of acknowledgements.
+    sent_at: Option<VecDeque<u64>>,
     /// How many messages may be unacknowledged: what the server allows or what the user asked for, whichever is less.
     inflight: u64,
     awake: bool,
@@ -89,21 +105,27 @@ impl Load {
         let places: Vec<_> = readers.chain(plan.publishers.iter().map(|writer| writer.server)).collect();
         let credentials = Credentials::load(options.credentials.as_deref())?.take(places.len())?;
         let who: Vec<_> = places.iter().map(|&server| servers[server].clone()).zip(credentials).collect();
-        let mut links = setup::connect_all(&who, version)?;
+        let (kept, clean) = who.split_at(if options.kept || options.away { plan.subscribers.len() } else { 0 });
+        setup::end_sessions(kept, version)?;
+        let mut links = setup::connect_with(Link::resume, kept, version)?;
+        links.extend(setup::connect_all(clean, version)?);
         let filters: Vec<_> = plan.subscribers.iter().map(|reader| reader.filters.as_slice()).collect();
         setup::subscribe_all(&mut links, &filters, qos)?;
         let poll = Poll::new()?;
         let mut conns = Vec::new();
         let mut publishers = Vec::new();
         for (at, (link, connack)) in links.into_iter().enumerate() {
-            conns.push(Conn::new(link, poll.registry(), Token(at))?);
+            let leaves = options.away && at < kept.len();
+            conns.push(if leaves { Conn::left(link) } else { Conn::new(link, poll.registry(), Token(at))? });
             if let Some(writer) = at.checked_sub(plan.subscribers.len()) {
                 let allowed = connack.properties.receive_maximum.map_or(u64::from(u16::MAX), |max| max.get().into());
                 publishers.push(Publisher {
                     template: Template::new(version, &plan.publishers[writer].topic, qos, options.payload),
                     qos,
                     sent: 0,
+                    most: u64::MAX,
                     unacked: 0,
+                    sent_at: None,
                     inflight: options.inflight.min(allowed),
                     awake: true,
                     received: 0,
@@ -118,6 +140,7 @@ impl Load {
             poll,
             version,
             conns,
+            kept: kept.to_vec(),
             awake: (0..publishers.len()).collect(),
             publishers,
             flows,
@@ -162,16 +185,17 @@ impl Load {
         Ok(timing)
     }
 
-    /// Stops publishing and waits until everything has arrived, or nothing more does.
-    fn drain(&mut self) -> Result<(), BenchError> {
+    /// Stops publishing, calls `begin`, and waits until everything has arrived, or nothing more does.
+    fn drain(&mut self, begin: fn(&mut Self) -> Result<(), BenchError>) -> Result<(), BenchError> {
         self.sending = false;
         // Writes what publishers would have sent together with their next messages.
         for conn in &mut self.conns {
             conn.flush()?;
         }
-        self.last_delivery = SystemClock.now();
         // Messages that arrive from now on count as delivered, but not for the latency.
         let measured = std::mem::replace(&mut self.latency, Latency::histogram());
+        begin(self)?;
+        self.last_delivery = SystemClock.now();
         let mut events = Events::with_capacity(1024);
         while self.lost() > 0 && SystemClock.now().since(self.last_delivery) < SILENCE {
             self.turn(&mut events)?;
@@ -249,6 +273,9 @@ impl Load {
                     Seen::Done(good) => {
                         let from = at.checked_sub(subscribers).ok_or("a PUBACK or PUBCOMP for a subscriber")?;
                         publishers[from].unacked = publishers[from].unacked.saturating_sub(1);
+                        if let Some(sent) = publishers[from].sent_at.as_mut().and_then(VecDeque::pop_front) {
+                            latency.saturating_record(now.get().saturating_sub(sent) / 1000);
+                        }
                         failed += u64::from(!good);
                         wake(&mut publishers[from], awake, from);
                     }
@@ -346,6 +373,9 @@ impl Load {
         while self.paced < (elapsed.as_secs_f64() * rate) as u64 {
             let index = self.paced as usize % self.publishers.len();
             self.paced += 1;
+            if self.publishers[index].sent == self.publishers[index].most {
+                continue;
+            }
             let sent = SystemClock.now().since(self.start).as_nanos() as u64;
             let conn = &mut self.conns[self.plan.subscribers.len() + index];
             self.publishers[index].write(&mut conn.out, &self.plan, index, sent);
@@ -367,7 +397,7 @@ impl Load {
 impl Publisher {
     /// How many more messages the window and the server allow. `settled` messages are no longer awaited.
     fn room(&self, window: u64, settled: u64) -> u64 {
-        let room = window.saturating_sub(self.sent.saturating_sub(settled));
+        let room = window.saturating_sub(self.sent.saturating_sub(settled)).min(self.most - self.sent);
         if self.qos == QoS::AtMostOnce { room } else { room.min(self.inflight.saturating_sub(self.unacked)) }
     }
 
@@ -376,6 +406,7 @@ impl Publisher {
         let packet_id = (self.sent % 65_535) as u16 + 1;
         let stamp = Stamp { publisher: index as u32, number: self.sent, sent };
         self.template.write(out, packet_id, plan.levels(stamp.publisher, stamp.number), stamp);
+        self.sent_at.iter_mut().for_each(|sent_at| sent_at.push_back(sent));
         self.sent += 1;
         self.unacked += u64::from(self.qos > QoS::AtMostOnce);
     }

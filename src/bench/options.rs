@@ -37,7 +37,7 @@ pub struct BenchOptions {
     /// Clients (connect: 50, takeover: 1, idle: 5000, admin: 64, filters: 100), or clients at one time (sessions, storm: 30).
     #[arg(long)]
     pub clients: Option<usize>,
-    /// How many filters (filters: 100000), or sessions (sessions, storm: 10000).
+    /// How many filters (filters: 100000), sessions (sessions, storm: 10000), or messages (--away: 10000).
     #[arg(long)]
     pub count: Option<usize>,
     /// Clients that connect and subscribe at the same time (idle).
@@ -46,6 +46,12 @@ pub struct BenchOptions {
     /// Each filter ends with a wildcard level (filters).
     #[arg(long)]
     pub wildcard: bool,
+    /// The subscribers have sessions that outlive their connections.
+    #[arg(long)]
+    pub kept: bool,
+    /// The subscribers are away while --count messages are published, and then return to their sessions.
+    #[arg(long)]
+    pub away: bool,
     /// Quality of service for publishing and subscribing.
     #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     pub qos: u8,
@@ -130,6 +136,16 @@ pub enum Scenario {
     Fleet,
 }
 
+impl Scenario {
+    /// Whether it measures messages from publishers to subscribers.
+    fn has_subscribers(self) -> bool {
+        matches!(
+            self,
+            Self::Fanout | Self::Fanin | Self::Pairs | Self::Wild | Self::Shared | Self::Latency | Self::Fleet
+        )
+    }
+}
+
 impl BenchOptions {
     /// Refuses options that cannot be measured.
     pub(super) fn check(&self) -> Result<(), BenchError> {
@@ -157,6 +173,12 @@ impl BenchOptions {
             return bad(
                 "wild: --subs must be a multiple of 500, because each group of 500 gets five copies of every message",
             );
+        }
+        if (self.kept || self.away) && !self.scenario.has_subscribers() {
+            return bad("--kept and --away are for fanout, fanin, pairs, wild, shared, latency and fleet");
+        }
+        if self.away && self.qos == 0 {
+            return bad("--away needs --qos 1 or 2, because messages of QoS 0 do not wait for a subscriber");
         }
         if matches!(self.scenario, Scenario::Idle | Scenario::Filters) && self.pid.is_empty() {
             return bad("--pid is required, because this scenario measures the server's memory");

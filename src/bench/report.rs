@@ -35,6 +35,8 @@ pub struct Report {
     pub told: Option<Told>,
     /// For idle connections, filters and sessions: the server's memory.
     pub held: Option<Held>,
+    /// For subscribers that were away: from their CONNECT to their last message.
+    pub drained: Option<Timing>,
 }
 
 /// Resident memory of the server's processes with and without some connections, filters or sessions, bytes.
@@ -113,6 +115,10 @@ impl Timing {
         Ok(())
     }
 
+    fn rate(&self) -> f64 {
+        self.count as f64 / self.seconds
+    }
+
     fn cpu_per_million(&self) -> Option<f64> {
         (!self.pids.is_empty() && self.count > 0).then(|| self.server_cpu / self.count as f64 * 1e6)
     }
@@ -163,12 +169,13 @@ impl Report {
             failed: 0,
             told: None,
             held: None,
+            drained: None,
         }
     }
 
     /// The count per second.
     pub fn rate(&self) -> f64 {
-        self.timing.count as f64 / self.timing.seconds
+        self.timing.rate()
     }
 
     /// The result as a JSON object.
@@ -208,6 +215,10 @@ impl Report {
                        format!("per_{}", self.unit()): held.bytes_each(), "by_process": held.bytes_by_process()}),
             );
         }
+        if let Some(drained) = &self.drained {
+            value["drained"] = json!({"count": drained.count, "per_second": drained.rate(),
+                                      "cpu_seconds_per_million": drained.cpu_per_million()});
+        }
         value
     }
 
@@ -241,6 +252,10 @@ impl Report {
             cells.push(("0x8E after", told.after.to_string()));
             cells.push(("silent", told.silently.to_string()));
             cells.push(("open", told.open.to_string()));
+        }
+        if let Some(drained) = &self.drained {
+            cells.push(("drained per second", format!("{:.0}", drained.rate())));
+            cells.push(("drained cpu-s/M", drained.cpu_per_million().map_or_else(dash, |cpu| format!("{cpu:.3}"))));
         }
         let memory = format!("rss/{}", self.unit());
         if let Some(held) = &self.held {

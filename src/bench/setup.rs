@@ -172,9 +172,26 @@ impl Link {
     }
 }
 
-/// Connects all clients; returns them in the same order.
+/// Connects all clients without a session; returns them in the same order.
 pub(super) fn connect_all(who: &[(String, Credential)], version: Version) -> Result<Vec<(Link, Connack)>, BenchError> {
-    let opened: Result<Vec<Link>, _> = who.iter().map(|(server, who)| Link::open(server, who, version)).collect();
+    connect_with(Link::open, who, version)
+}
+
+/// Ends the sessions that these clients may have.
+pub(super) fn end_sessions(who: &[(String, Credential)], version: Version) -> Result<(), BenchError> {
+    let mut links = connect_all(who, version)?;
+    links.iter_mut().for_each(|(link, _)| link.leave());
+    links.iter_mut().for_each(|(link, _)| link.await_close());
+    Ok(())
+}
+
+/// Connects all clients with `open`; returns them in the same order.
+pub(super) fn connect_with(
+    open: fn(&str, &Credential, Version) -> Result<Link, BenchError>,
+    who: &[(String, Credential)],
+    version: Version,
+) -> Result<Vec<(Link, Connack)>, BenchError> {
+    let opened: Result<Vec<Link>, _> = who.iter().map(|(server, who)| open(server, who, version)).collect();
     opened?
         .into_iter()
         .map(|mut link| {

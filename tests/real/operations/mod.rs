@@ -2,6 +2,7 @@
 
 mod backup;
 pub mod bad_start;
+mod bench;
 mod dev_folder;
 mod listeners;
 mod log;

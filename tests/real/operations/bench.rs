@@ -1,0 +1,27 @@
+//! `rookery bench` with subscribers that have sessions.
+
+use serde_json::{Map, Value, json};
+use tokio::process::Command;
+
+use crate::harness::{credentials, folder, output, start};
+
+#[tokio::test]
+async fn messages_for_subscribers_that_are_away_are_counted_and_so_is_their_loss() {
+    let (cluster, file) = (start(1).await, folder().with_extension("credentials.json"));
+    let tokens: Map<_, _> = credentials(&cluster).into_iter().map(|(client, token)| (client, token.into())).collect();
+    std::fs::write(&file, Value::from(tokens).to_string()).expect("the folder can be written");
+    let info = cluster.info();
+    let bench = async || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
+        command.args("bench pairs --pubs 1 --away --count 300 --qos 1 --json --hosts".split(' '));
+        command.arg(info.node(1).mqtt.to_string()).arg("--credentials").arg(&file);
+        let report: Value = serde_json::from_str(&output(&mut command).await).expect("it prints JSON");
+        json!([report["count"], report["drained"]["count"], report["lost"], report["duplicates"], report["failed"]])
+    };
+    assert_eq!(bench().await, json!([300, 300, 0, 0, 0]));
+
+    let limit = ["broker", "update", &info.broker, "--namespace", &info.namespace, "--set", "queue_messages=10"];
+    cluster.cli(1, &limit).await.expect("is changed");
+    assert_eq!(bench().await, json!([300, 10, 290, 0, 0]));
+    std::fs::remove_file(file).expect("it is there");
+}
