@@ -1,5 +1,7 @@
 //! Long computations and waits for files on the control plane, whose runtime may have a single thread.
 
+use std::io;
+
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 
@@ -20,4 +22,12 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
         RuntimeFlavor::CurrentThread => runtime.spawn(async move { work() }),
         _ => runtime.spawn_blocking(work),
     }
+}
+
+/// Waits for `work`, which runs as with [`spawn_blocking`].
+///
+/// # Errors
+/// Those of `work`, or the runtime has ended.
+pub async fn blocking_io<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    spawn_blocking(work).await.map_err(io::Error::other)?
 }

@@ -4,6 +4,7 @@
 //! Commands and outcomes are opaque bytes, so that the consensus code is compiled once for all groups.
 
 use std::future::Future;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -30,6 +31,29 @@ pub trait Replicated: Send + 'static {
 
     /// Replaces the state by one that [`Replicated::snapshot`] made.
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), UnknownCommand>;
+}
+
+/// Files that belong to a group's snapshots, for what is too large to be in the state. Raft sees to it that a saved
+/// snapshot has its files. A `snapshot` here is what [`Replicated::snapshot`] made.
+pub trait SnapshotFiles: Send + Sync + 'static {
+    /// Makes durable what `snapshot` needs and only memory has. Without a snapshot: all that is in memory. Blocks.
+    fn flush(&self, snapshot: Option<&[u8]>) -> io::Result<()>;
+
+    /// `snapshot` is the one that is saved now. What only earlier ones needed may go.
+    fn saved(&self, snapshot: &[u8]) -> io::Result<()>;
+
+    /// Copies what `snapshot` needs from the node that has sent it. The copy goes on if the caller gives up, and a
+    /// later call copies only the rest.
+    fn fetch(self: Arc<Self>, snapshot: Bytes, from: NodeId) -> BoxFuture<'static, io::Result<()>>;
+
+    /// Whether so much is in memory that no entry may be applied before a flush.
+    fn is_full(&self) -> bool;
+
+    /// Whether the files have all that the saved snapshot needs. Blocks.
+    fn is_whole(&self) -> bool;
+
+    /// Resolves when a snapshot would free memory or disk space.
+    fn snapshot_due(&self) -> BoxFuture<'_, ()>;
 }
 
 /// A command or snapshot that is malformed, or of a version that this binary does not know.

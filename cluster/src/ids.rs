@@ -80,6 +80,10 @@ int_id! {
     SessionId(u64)
 }
 int_id! {
+    /// A queue of a shard. Later queues have higher numbers, and no number is used again.
+    QueueId(u64)
+}
+int_id! {
     /// Place in what one incarnation of a node proposes to one shard, from 1 (R13).
     Sequence(u64)
 }

@@ -30,6 +30,7 @@ pub mod net;
 pub mod panics;
 pub mod pki;
 pub mod placement;
+pub mod queues;
 pub mod quota;
 pub mod rate;
 pub mod retained;

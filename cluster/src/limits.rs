@@ -172,6 +172,13 @@ pub const SESSION_FILTER_BYTES: u64 = 1 << 30;
 /// Revoked credentials of one broker.
 pub const MAX_REVOCATIONS: usize = 10_000;
 
+// ---- queued messages ----------------------------------------------------------------------------------
+
+/// The rate at which a node sends queued messages to replicas that lack them, to all of them together.
+pub const MESSAGE_COPY_BYTES_PER_SECOND: u64 = 64 << 20;
+/// The rate at which a node reads its files of queued messages to rewrite or check them, at most.
+pub const MESSAGE_UPKEEP_BYTES_PER_SECOND: u64 = 128 << 20;
+
 // ---- retained messages (R15) --------------------------------------------------------------------------
 
 /// Most retained messages of one broker, even if the broker's own limit is higher. Further messages are refused (0x97).

@@ -87,6 +87,8 @@ pub enum Purpose {
     Data,
     /// The entries of shards, and proposals to them.
     Shards,
+    /// Queued messages for a replica that lacks them.
+    Copies,
 }
 
 impl Purpose {
@@ -99,7 +101,7 @@ impl Purpose {
 /// Where the connections run that can keep a thread busy. All others run on the control plane (R18).
 #[derive(Clone)]
 pub struct PeerThreads {
-    /// For [`Purpose::Data`].
+    /// For [`Purpose::Data`] and [`Purpose::Copies`].
     pub data: Handle,
     /// For [`Purpose::Shards`].
     pub shards: Handle,

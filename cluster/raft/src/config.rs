@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
 use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::Replicated;
+use rookery_cluster::consensus::{Replicated, SnapshotFiles};
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits;
@@ -65,6 +65,8 @@ pub struct GroupConfig {
     pub log: Arc<dyn GroupLog>,
     /// Its state machine, empty: it is filled from snapshot and log.
     pub machine: Box<dyn Replicated>,
+    /// The files that belong to its snapshots, if it has any.
+    pub files: Option<Arc<dyn SnapshotFiles>>,
     /// The leader's heartbeat interval where a member is of a version that takes no node heartbeats.
     pub heartbeat: Duration,
     /// Low end of the election timeout; over three heartbeats.
@@ -84,6 +86,7 @@ impl GroupConfig {
             group: GroupId::METADATA,
             log,
             machine,
+            files: None,
             heartbeat: limits::META_HEARTBEAT,
             election_min: limits::META_ELECTION_MIN,
             election_max: limits::META_ELECTION_MAX,
@@ -98,6 +101,7 @@ impl GroupConfig {
             group,
             log,
             machine,
+            files: None,
             heartbeat: limits::SHARD_HEARTBEAT,
             election_min: limits::SHARD_ELECTION_MIN,
             election_max: limits::SHARD_ELECTION_MAX,

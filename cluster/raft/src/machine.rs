@@ -10,8 +10,8 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use rookery_cluster::blocking::{run_blocking, spawn_blocking};
-use rookery_cluster::consensus::{Replicated, UnknownCommand};
+use rookery_cluster::blocking::{blocking_io, run_blocking};
+use rookery_cluster::consensus::{Replicated, SnapshotFiles, UnknownCommand};
 use rookery_cluster::ids::{GroupId, LogIndex};
 use tokio::sync::Notify;
 
@@ -143,6 +143,16 @@ impl Machine {
     }
 }
 
+/// Moves what is in memory to disk. A snapshot does that more cheaply, but has not kept up.
+async fn make_room(group: GroupId, files: Arc<dyn SnapshotFiles>) {
+    loop {
+        let files = files.clone();
+        let Err(error) = blocking_io(move || files.flush(None)).await else { return };
+        tracing::error!(%group, %error, "cannot write queued messages to disk; this replica waits, and tries again");
+        tokio::time::sleep(INSTALL_PAUSE).await;
+    }
+}
+
 /// A panic in one group's state machine stops that replica, as an unknown command does.
 fn guard<T>(f: impl FnOnce() -> Result<T, UnknownCommand>) -> Result<T, UnknownCommand> {
     rookery_cluster::panics::catch(f).unwrap_or_else(|panic| {
@@ -168,6 +178,10 @@ impl RaftStateMachine<Types> for Machine {
         let mut count = 0;
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
+            if let Some(files) = self.file.files().filter(|files| files.is_full()).cloned() {
+                self.finish_run(&mut run)?;
+                make_room(self.group, files).await;
+            }
             match self.apply_entry(entry) {
                 Ok(outcomes) => run.extend(responder.map(|responder| (responder, outcomes))),
                 Err(error) => {
@@ -216,7 +230,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let file = self.file.clone();
-        blocking(move || {
+        blocking_io(move || {
             let path = file.path().display().to_string();
             file.read().map_err(|e| io::Error::new(e.kind(), format!("snapshot {path}: {e}")))
         })
@@ -255,9 +269,5 @@ impl RaftSnapshotBuilder<Types> for Builder {
 }
 
 async fn save(file: SnapshotFile, meta: SnapshotMeta, state: Bytes) -> io::Result<()> {
-    blocking(move || file.save(&meta, &state)).await
-}
-
-async fn blocking<T: Send + 'static>(f: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    spawn_blocking(f).await.unwrap_or_else(|e| Err(io::Error::other(e)))
+    blocking_io(move || file.save(&meta, &state)).await
 }

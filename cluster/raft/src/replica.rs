@@ -4,19 +4,21 @@ mod members;
 mod votes;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
-use rookery_cluster::blocking::spawn_blocking;
-use rookery_cluster::consensus::{GroupStatus, ProposeError};
+use rookery_cluster::blocking::blocking_io;
+use rookery_cluster::consensus::{GroupStatus, ProposeError, SnapshotFiles};
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use tokio::sync::oneshot;
@@ -41,6 +43,8 @@ pub(crate) struct Replica {
     me: NodeId,
     group: GroupId,
     pub(crate) raft: Raft,
+    files: Option<Arc<dyn SnapshotFiles>>,
+    peers: Peers,
     signals: Arc<Signals>,
     node_heartbeats: Arc<NodeHeartbeats>,
 }
@@ -79,19 +83,19 @@ impl Replica {
     ) -> Result<Self, StartError> {
         let group = config.group;
         let openraft = config.openraft()?;
-        let file = open_snapshot(disk, dir, group).await?;
+        let file = open_snapshot(disk, dir, group, config.files.clone()).await?;
         check_gap(&config, &file)?;
         let signals = Arc::new(Signals::default());
         let sizes = LogSizes::new(config.snapshot_bytes, config.kept_bytes);
         let (machine, store) =
             (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log));
-        let network = Network { me, group, peers, appended: store.appended(), signals: signals.clone() };
+        let network = Network { me, group, peers: peers.clone(), appended: store.appended(), signals: signals.clone() };
         let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
             StartError::Replica { group, why }
         })?;
-        Ok(Self { me, group, raft, signals, node_heartbeats })
+        Ok(Self { me, group, raft, files: config.files, peers, signals, node_heartbeats })
     }
 
     /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of
@@ -99,7 +103,9 @@ impl Replica {
     pub(crate) async fn watch(self) {
         let mut role = self.raft.server_metrics();
         loop {
+            let for_files = OptionFuture::from(self.files.as_ref().map(|files| files.snapshot_due()));
             let goes_on = tokio::select! {
+                Some(()) = for_files => self.raft.trigger().snapshot().await.is_ok(),
                 () = self.signals.snapshot_due.notified() => self.raft.trigger().snapshot().await.is_ok(),
                 () = self.signals.snapshot_saved.notified() => self.purge().await,
                 changed = role.changed() => changed.inspect(|()| self.node_heartbeats.hurry()).is_ok(),
@@ -116,6 +122,19 @@ impl Replica {
         // openraft purges no further than the snapshot that it has heard of.
         let knows = |metrics: &RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index() >= upto);
         self.raft.metrics().wait_until(knows).await.is_ok() && self.raft.trigger().purge_log(upto).await.is_ok()
+    }
+
+    /// Copies the files of a snapshot that `leader` has sent. It may be installed only afterwards: otherwise this
+    /// replica would confirm entries whose messages it does not have.
+    pub(crate) async fn fetch_files(&self, snapshot: Bytes, leader: NodeId) -> io::Result<()> {
+        let Some(files) = self.files.clone() else { return Ok(()) };
+        files.fetch(snapshot, leader).await
+    }
+
+    /// Whether the files of its snapshot are all there.
+    pub(crate) async fn is_whole(&self) -> bool {
+        let Some(files) = self.files.clone() else { return true };
+        blocking_io(move || Ok(files.is_whole())).await.unwrap_or(false)
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -248,10 +267,14 @@ fn leader_in(to: &openraft::errors::ForwardToLeader<Types>) -> Option<u64> {
     to.leader_id
 }
 
-async fn open_snapshot(disk: SharedDisk, dir: PathBuf, group: GroupId) -> Result<SnapshotFile, StartError> {
+async fn open_snapshot(
+    disk: SharedDisk,
+    dir: PathBuf,
+    group: GroupId,
+    files: Option<Arc<dyn SnapshotFiles>>,
+) -> Result<SnapshotFile, StartError> {
     let path = dir.join(format!("{group}.snap"));
-    let opened = spawn_blocking(move || SnapshotFile::open(disk, &dir, group)).await;
-    let opened = opened.unwrap_or_else(|e| Err(std::io::Error::other(e)));
+    let opened = blocking_io(move || SnapshotFile::open_with(disk, &dir, group, files)).await;
     opened.map_err(|source| StartError::Snapshot { path, source })
 }
 

@@ -3,6 +3,7 @@
 //! Format, integers little-endian: magic `RKSN`, version, group (u32), length of the head (u32), head (as
 //! [`codec::meta_to_bytes`] makes it), length of the state (u64), state, CRC-32C of all before it (u32). A new snapshot
 //! is written to a second file, synced, and renamed over the old one. So there is a complete snapshot at any time.
+//! Its [`SnapshotFiles`] are durable before that, and lose what the old snapshot needed only afterwards.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
+use rookery_cluster::consensus::SnapshotFiles;
 use rookery_cluster::disk::{SharedDisk, read_all, replace};
 use rookery_cluster::ids::GroupId;
 
@@ -26,23 +28,44 @@ pub(crate) struct SnapshotFile {
     disk: SharedDisk,
     group: GroupId,
     path: Arc<PathBuf>,
+    files: Option<Arc<dyn SnapshotFiles>>,
     /// Log id of what the file holds; held locked while the file is written.
     saved: Arc<Mutex<Option<LogId>>>,
 }
 
 impl SnapshotFile {
-    /// Opens and checks the file, if there is one, and removes what a crash left half written. Blocks.
+    /// As [`SnapshotFile::open_with`], for a group without files.
     pub(crate) fn open(disk: SharedDisk, dir: &Path, group: GroupId) -> io::Result<Self> {
+        Self::open_with(disk, dir, group, None)
+    }
+
+    /// Opens and checks the file, if there is one, and removes what a crash left half written. Blocks.
+    pub(crate) fn open_with(
+        disk: SharedDisk,
+        dir: &Path,
+        group: GroupId,
+        files: Option<Arc<dyn SnapshotFiles>>,
+    ) -> io::Result<Self> {
         disk.create_dir_all(dir)?;
         let path = dir.join(format!("{group}.snap"));
         match disk.remove(&beside(&path)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let file = Self { disk, group, path: Arc::new(path), saved: Arc::default() };
-        let found = file.read()?;
-        *file.saved.lock() = found.and_then(|snapshot| snapshot.meta.last_log_id);
+        let file = Self { disk, group, path: Arc::new(path), files, saved: Arc::default() };
+        if let Some(found) = file.read()? {
+            // A process that was killed may have renamed the file without a sync. A power failure must not bring back
+            // the older snapshot, whose log and files may go from now on.
+            file.disk.sync_dir(dir)?;
+            *file.saved.lock() = found.meta.last_log_id;
+            file.files().map_or(Ok(()), |files| files.saved(&found.snapshot))?;
+        }
         Ok(file)
+    }
+
+    /// The files that belong to the snapshots.
+    pub(crate) fn files(&self) -> Option<&Arc<dyn SnapshotFiles>> {
+        self.files.as_ref()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -73,12 +96,13 @@ impl SnapshotFile {
         if saved.is_some() && *saved >= meta.last_log_id {
             return Ok(());
         }
+        self.files().map_or(Ok(()), |files| files.flush(Some(state)))?;
         let head = encode_head(self.group, meta, state.len());
         let tail = crc32c::crc32c_append(crc32c::crc32c(&head), state);
         let new = beside(&self.path);
         replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path, &[&head, state, &tail.to_le_bytes()])?;
         *saved = meta.last_log_id;
-        Ok(())
+        self.files().map_or(Ok(()), |files| files.saved(state))
     }
 }
 

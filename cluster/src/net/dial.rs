@@ -172,7 +172,7 @@ impl Dialer {
     async fn handshake(&self, peer: NodeId, purpose: Purpose) -> io::Result<TlsStream<BoxStream>> {
         let config = match purpose {
             Purpose::Raft | Purpose::Control => self.tls.client_config(),
-            Purpose::Data => self.tls.data_client_config(),
+            Purpose::Data | Purpose::Copies => self.tls.data_client_config(),
             Purpose::Shards => self.tls.shards_client_config(),
         };
         let name = self.tls.server_name(peer).map_err(io::Error::other)?;

@@ -171,7 +171,7 @@ impl PeerChannels for TlsPeerChannels {
         self.dialer.address(peer)?;
         let _runtime = match purpose {
             Purpose::Raft | Purpose::Control => self.runtime.enter(),
-            Purpose::Data => self.threads.data.enter(),
+            Purpose::Data | Purpose::Copies => self.threads.data.enter(),
             Purpose::Shards => self.threads.shards.enter(),
         };
         let connection = Connection::default();

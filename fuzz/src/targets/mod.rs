@@ -16,6 +16,7 @@ mod logins;
 mod messages;
 mod metadata;
 mod peer;
+mod queued;
 mod raft;
 mod replicas;
 mod rest;
@@ -99,6 +100,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "ingest_segment", run: Parser(ingest::segment), seeds: ingest::segment_seeds },
     Target { name: "backup_item", run: Parser(backup::item), seeds: backup::item_seeds },
     Target { name: "rest_request", run: Parser(rest::request), seeds: rest::request_seeds },
+    Target { name: "queued", run: Parser(queued::run), seeds: queued::seeds },
     Target { name: "rest_line", run: Parser(rest::line), seeds: rest::line_seeds },
 ];
 

@@ -8,5 +8,7 @@ pub mod forward { include!("rookery.forward.v1.rs"); }
 pub mod ingest { include!("rookery.ingest.v1.rs"); }
 /// Package `rookery.join.v1`.
 pub mod join { include!("rookery.join.v1.rs"); }
+/// Package `rookery.queues.v1`.
+pub mod queues { include!("rookery.queues.v1.rs"); }
 /// Package `rookery.raft.v1`.
 pub mod raft { include!("rookery.raft.v1.rs"); }

@@ -74,6 +74,8 @@ impl RaftRpc for RaftService {
         let (group, vote, snapshot) = snapshot::receive(request.into_inner()).await?;
         let replica = self.0.replica(group).ok_or_else(|| Status::not_found(format!("no replica of group {group}")))?;
         tracing::info!(%peer, %group, bytes = snapshot.snapshot.len(), "installing a snapshot");
+        let fetched = replica.fetch_files(snapshot.snapshot.clone(), peer).await;
+        fetched.map_err(|error| Status::aborted(format!("the snapshot's files were not copied: {error}")))?;
         match replica.install(vote, snapshot).await {
             Ok(response) => Ok(Response::new(SnapshotReply { vote: codec::vote_to_bytes(&response.vote) })),
             Err(fatal) => Err(Status::failed_precondition(fatal.to_string())),
@@ -215,6 +217,7 @@ async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<By
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;
             answer.map(|answer| wire::answer_to_bytes(&answer)).map_err(stopped)
         }
+        CallKind::IsWhole => Ok(if replica.is_whole().await { wire::WHOLE } else { Bytes::new() }),
         CallKind::Propose | CallKind::NodeHeartbeat | CallKind::Unspecified => {
             Err((ReplyStatus::Refused, "unknown kind of call".to_owned()))
         }

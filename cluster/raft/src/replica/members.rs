@@ -3,14 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
 use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::ids::NodeId;
+use rookery_cluster::limits::PROPOSE_TIMEOUT;
+use rookery_cluster::net::Purpose;
+use rookery_proto::raft::CallKind;
 use tokio::time::timeout;
 
 use super::Replica;
+use crate::net::link::CallError;
+use crate::net::wire;
 use crate::types::Types;
 
 /// A leadership transfer that is not done by then has failed, as far as its caller is concerned.
@@ -47,8 +53,27 @@ impl Replica {
                 return Err(ProposeError::Unavailable);
             }
         }
+        for voter in new {
+            if !self.is_whole_at(*voter).await {
+                return Err(ProposeError::Unavailable);
+            }
+        }
         self.write_members(ChangeMembers::ReplaceAllVoters(voters.iter().map(|id| id.0).collect())).await?;
         self.write_members(ChangeMembers::ReplaceAllNodes(nodes)).await.map(drop)
+    }
+
+    /// Whether the replica at `node` has all files of its snapshot. One that returns to the group has deleted them, and
+    /// may catch up with the log long before it has copied them again.
+    async fn is_whole_at(&self, node: NodeId) -> bool {
+        if self.files.is_none() {
+            return true;
+        }
+        let link = self.peers.link(node, Purpose::Control);
+        match link.call(self.group, CallKind::IsWhole, Bytes::new(), false).within(PROPOSE_TIMEOUT).await {
+            Ok(answer) => answer == wire::WHOLE,
+            // A release that does not know the call has no files.
+            Err(error) => matches!(error, CallError::Refused(_, why) if why.starts_with("unknown kind of call")),
+        }
     }
 
     /// Commits a change, and returns the index of its last entry.

@@ -15,6 +15,7 @@ use rookery_cluster::consensus::{Consensus, GroupStatus};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::log::{GroupLog, MemLog};
 use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_server};
+use rookery_cluster::queues::{MessageStore, MessageStores};
 use rookery_cluster::rng::SystemRng;
 use rookery_raft::{GroupConfig, Groups, Settings, StartError};
 use tokio::net::TcpListener;
@@ -24,6 +25,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use crate::ledger::{Ledger, SharedView, View};
+use crate::mailboxes::{self, Mailboxes};
 use crate::wires::Wires;
 
 /// The group of most tests.
@@ -63,11 +65,14 @@ pub struct Kept {
     pub snapshot_bytes: u64,
     /// The version of commands that its machine knows.
     pub version: u8,
+    /// Whether its machine is [`Mailboxes`], and not a [`Ledger`].
+    pub has_mailboxes: bool,
 }
 
 impl Default for Kept {
     fn default() -> Self {
-        Kept { log: Arc::new(MemLog::new()), view: SharedView::default(), snapshot_bytes: 1 << 30, version: 1 }
+        let (log, view) = (Arc::new(MemLog::new()), SharedView::default());
+        Kept { log, view, snapshot_bytes: 1 << 30, version: 1, has_mailboxes: false }
     }
 }
 
@@ -78,12 +83,21 @@ pub struct Node {
     addresses: Addresses,
     wires: Arc<Wires>,
     running: Option<(Runtime, Groups)>,
+    stores: Option<MessageStores>,
 }
 
 impl Node {
     fn new(id: NodeId, dir: &Path, addresses: &Addresses, wires: &Arc<Wires>) -> Node {
         let dir = dir.join(id.to_string());
-        Node { id, dir, kept: BTreeMap::new(), addresses: addresses.clone(), wires: wires.clone(), running: None }
+        Node {
+            id,
+            dir,
+            kept: BTreeMap::new(),
+            addresses: addresses.clone(),
+            wires: wires.clone(),
+            running: None,
+            stores: None,
+        }
     }
 
     /// Starts the node, without its groups.
@@ -91,6 +105,7 @@ impl Node {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let channels = Mutex::default();
         let peers = Arc::new(Peers { me: self.id, wires: self.wires.clone(), channels });
+        let stores = mailboxes::stores(self.id, &self.dir, peers.clone());
         let known = self.addresses.lock().get(&self.id).copied();
         let (groups, address) = runtime.block_on(async {
             let groups = Groups::start(Settings {
@@ -105,12 +120,15 @@ impl Node {
             let wanted = known.unwrap_or_else(|| "127.0.0.1:0".parse().unwrap());
             let listener = bind(wanted).await;
             let address = listener.local_addr().unwrap();
-            let identified = |mut request: tonic::Request<()>| {
-                request.extensions_mut().insert(PeerIdentity(NodeId(0)));
+            let wires = self.wires.clone();
+            let identified = move |mut request: tonic::Request<()>| {
+                let caller = wires.caller(request.remote_addr().unwrap());
+                request.extensions_mut().insert(PeerIdentity(caller));
                 Ok(request)
             };
             let mut routes = Routes::builder();
             groups.add_service_to(&mut routes);
+            stores.add_service_to(&mut routes);
             let server =
                 tune_server(Server::builder()).layer(InterceptorLayer::new(identified)).add_routes(routes.routes());
             let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
@@ -118,14 +136,30 @@ impl Node {
             (groups, address)
         });
         self.addresses.lock().insert(self.id, address);
-        self.running = Some((runtime, groups));
+        (self.running, self.stores) = (Some((runtime, groups)), Some(stores));
     }
 
     /// Starts a group that the node keeps, or a new one.
     pub fn add(&mut self, group: GroupId) -> Result<(), StartError> {
         let kept = self.kept.entry(group).or_default().clone();
         let (runtime, groups) = self.running.as_ref().unwrap();
-        runtime.block_on(groups.add_group(config(group, &kept)))
+        let mut config = config(group, &kept);
+        if kept.has_mailboxes {
+            let files = runtime.block_on(self.stores.as_ref().unwrap().of(group)).unwrap();
+            config.machine = Box::new(Mailboxes::new(files.store().clone(), kept.view));
+            config.files = Some(files);
+        }
+        runtime.block_on(groups.add_group(config))
+    }
+
+    /// The messages of [`GROUP`].
+    pub fn store(&self) -> Arc<MessageStore> {
+        self.on(async |_| self.stores.as_ref().unwrap().of(GROUP).await).unwrap().store().clone()
+    }
+
+    /// Bytes of its recent messages.
+    pub fn memory(&self) -> usize {
+        self.stores.as_ref().unwrap().memory()
     }
 
     /// Starts the node and all groups that it keeps.
@@ -139,7 +173,7 @@ impl Node {
     /// Ends everything at once: no task of the node runs any further.
     pub fn kill(&mut self) {
         if let Some((runtime, groups)) = self.running.take() {
-            drop(groups);
+            drop((groups, self.stores.take()));
             runtime.shutdown_timeout(Duration::from_secs(10));
         }
     }

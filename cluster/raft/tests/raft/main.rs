@@ -3,9 +3,11 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod distance;
+mod files;
 mod harness;
 mod kills;
 mod ledger;
+mod mailboxes;
 mod members;
 mod partitions;
 mod proposals;

@@ -28,7 +28,11 @@ pub struct Wires {
     cuts: watch::Sender<Vec<Cut>>,
     /// How long bytes are on their way.
     distance: Arc<Mutex<Duration>>,
+    callers: Callers,
 }
+
+/// The node behind each address from which a relay has connected.
+type Callers = Arc<Mutex<BTreeMap<SocketAddr, NodeId>>>;
 
 type Cut = (NodeId, Option<NodeId>);
 
@@ -41,6 +45,7 @@ impl Wires {
             relays: Mutex::default(),
             cuts: watch::Sender::new(Vec::new()),
             distance: Arc::default(),
+            callers: Arc::default(),
         })
     }
 
@@ -59,6 +64,11 @@ impl Wires {
         *self.distance.lock() = distance;
     }
 
+    /// The node that a connection comes from.
+    pub fn caller(&self, address: SocketAddr) -> NodeId {
+        self.callers.lock()[&address]
+    }
+
     /// Where `from` dials to reach `to`.
     pub fn way(&self, from: NodeId, to: NodeId) -> Option<SocketAddr> {
         self.nodes.lock().get(&to)?;
@@ -67,7 +77,7 @@ impl Wires {
             listener.set_nonblocking(true).unwrap();
             let address = listener.local_addr().unwrap();
             let way = Way { from, to, cuts: self.cuts.subscribe(), distance: self.distance.clone() };
-            self.runtime.spawn(relay(way, listener, self.nodes.clone()));
+            self.runtime.spawn(relay(way, listener, self.nodes.clone(), self.callers.clone()));
             address
         };
         Some(*self.relays.lock().entry((from, to)).or_insert_with(start))
@@ -95,16 +105,17 @@ impl Way {
     }
 }
 
-async fn relay(way: Way, listener: std::net::TcpListener, nodes: Addresses) {
+async fn relay(way: Way, listener: std::net::TcpListener, nodes: Addresses, callers: Callers) {
     let listener = TcpListener::from_std(listener).unwrap();
     while let Ok((near, _)) = listener.accept().await {
-        let (nodes, mut way) = (nodes.clone(), way.clone());
+        let (nodes, callers, mut way) = (nodes.clone(), callers.clone(), way.clone());
         tokio::spawn(async move {
             if !way.open().await {
                 return;
             }
             let Some(address) = nodes.lock().get(&way.to).copied() else { return };
             let Ok(far) = TcpStream::connect(address).await else { return };
+            callers.lock().insert(far.local_addr().unwrap(), way.from);
             near.set_nodelay(true).unwrap();
             far.set_nodelay(true).unwrap();
             let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());

@@ -1,0 +1,188 @@
+//! Snapshots with files of messages.
+
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rookery_cluster::consensus::{Consensus, ProposeError};
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::queues::Amount;
+
+use crate::harness::{Cluster, GROUP, Kept, Node, eventually};
+use crate::mailboxes::{Command, MEMORY, body, key};
+
+const LEN: usize = 1000;
+/// Messages that one command adds.
+const STEP: u64 = 50;
+
+/// A snapshot is due after about ten commands.
+fn kept() -> Kept {
+    Kept { has_mailboxes: true, snapshot_bytes: 700, ..Kept::default() }
+}
+
+fn propose(node: &Node, command: Command) {
+    eventually("the command is applied", || {
+        node.on(async |groups| groups.propose(GROUP, command.encode()).await).is_ok()
+    });
+}
+
+fn fill(node: &Node, queue: u64, positions: Range<u64>) {
+    positions
+        .step_by(STEP as usize)
+        .for_each(|first| propose(node, Command::Fill { queue, until: first + STEP, len: LEN }));
+}
+
+/// Whether the node reads the right messages at these positions.
+fn has(node: &Node, queue: u64, positions: Range<u64>) -> bool {
+    let most = Amount { messages: positions.clone().count(), bytes: usize::MAX };
+    let read = node.store().read(key(queue, positions.start), most).unwrap_or_default();
+    read.iter().map(|message| message.body.to_vec()).eq(positions.map(|position| body(key(queue, position), LEN)))
+}
+
+fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
+    let all = fs::read_dir(node.dir.join("queues")).unwrap().map(|entry| entry.unwrap().path());
+    all.filter(|path| path.extension().unwrap() == extension).collect()
+}
+
+/// Flips a bit in the middle of each file.
+fn damage(node: &Node) {
+    for file in files(node, "messages") {
+        let mut content = fs::read(&file).unwrap();
+        let middle = content.len() / 2;
+        content[middle] ^= 4;
+        fs::write(file, content).unwrap();
+    }
+}
+
+fn follower(cluster: &Cluster) -> NodeId {
+    NodeId(cluster.leader().0 % 3 + 1)
+}
+
+#[test]
+fn messages_outlive_the_log_and_the_death_of_all_nodes() {
+    let mut cluster = Cluster::with(3, |_| kept());
+    fill(&cluster.nodes[0], 1, 0..3000);
+    eventually("all logs are purged", || {
+        cluster.nodes.iter().all(|node| node.kept[&GROUP].log.state().purged.is_some())
+    });
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.nodes[1..].iter_mut().for_each(Node::restart);
+    eventually("both have all messages", || cluster.alive().all(|node| has(node, 1, 0..3000)));
+}
+
+#[test]
+fn memory_stays_within_its_budget_although_the_log_is_short() {
+    let mut cluster = Cluster::with(1, |_| Kept { snapshot_bytes: 1 << 30, ..kept() });
+    // Each command adds one budget, and all may be in one run of entries.
+    let (messages, node) = (MEMORY as u64 / LEN as u64, &cluster.nodes[0]);
+    let proposals = (1..=12).map(|step| Command::Fill { queue: 1, until: step * messages, len: LEN }.encode());
+    node.on(async |groups| {
+        for proposal in proposals {
+            groups.propose(GROUP, proposal).await.unwrap();
+            assert!(node.memory() < 7 * MEMORY / 2, "{} bytes", node.memory());
+        }
+    });
+    cluster.nodes[0].kill();
+    cluster.nodes[0].restart();
+    eventually("all messages are back", || has(&cluster.nodes[0], 1, 0..12 * messages));
+}
+
+#[test]
+fn finished_messages_free_their_space_while_another_queue_sleeps() {
+    let cluster = Cluster::with(3, |_| kept());
+    for round in 0..5 {
+        fill(&cluster.nodes[0], 1, round * STEP..(round + 1) * STEP);
+        fill(&cluster.nodes[0], 2, round * 1000..(round + 1) * 1000);
+    }
+    propose(&cluster.nodes[0], Command::Finish { queue: 2, until: 5000 });
+    let on_disk =
+        |node: &Node| files(node, "messages").iter().filter_map(|it| Some(it.metadata().ok()?.len())).sum::<u64>();
+    let most = 2 * 5 * STEP * (LEN as u64 + 20);
+    eventually("the space is free", || cluster.nodes.iter().all(|node| on_disk(node) < most && node.memory() == 0));
+    assert!(cluster.nodes.iter().all(|node| has(node, 1, 0..5 * STEP)));
+}
+
+/// The copy takes longer than the leader keeps its log, and the leader rewrites its files meanwhile.
+#[test]
+fn a_replica_catches_up_under_load() {
+    let mut cluster = Cluster::with(3, |_| kept());
+    let (leader, away) = (cluster.leader(), follower(&cluster));
+    cluster.node(away).kill();
+    fill(cluster.node(leader), 1, 0..5000);
+    cluster.wires.set_distance(Duration::from_millis(2));
+    cluster.node(away).restart();
+    let (leader, away) = (&cluster.nodes[leader.0 as usize - 1], &cluster.nodes[away.0 as usize - 1]);
+    let (before, has_caught_up) = (leader.status().applied, AtomicBool::new(false));
+    let filled = std::thread::scope(|threads| {
+        let load = threads.spawn(|| {
+            let mut filled = 0;
+            while !has_caught_up.load(Ordering::Relaxed) {
+                fill(leader, 2, filled..filled + 2 * STEP);
+                filled += 2 * STEP;
+                propose(leader, Command::Finish { queue: 2, until: filled - STEP });
+            }
+            filled
+        });
+        let _end_load = SetOnDrop(&has_caught_up);
+        eventually("the replica has installed a snapshot", || away.view().applied >= before);
+        assert!(has(away, 1, 0..4000), "its files came before it");
+        drop(_end_load);
+        load.join().unwrap()
+    });
+    cluster.settled();
+    assert!(has(away, 1, 0..5000) && (filled == 0 || has(away, 2, filled - STEP..filled)));
+}
+
+/// Sets its flag also when the test panics.
+struct SetOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn damage_is_repaired_from_the_others_at_a_leader_and_at_a_follower_that_reads_nothing() {
+    let mut cluster = Cluster::with(3, |_| kept());
+    fill(&cluster.nodes[0], 1, 0..3000);
+    cluster.settled();
+    for node in [follower(&cluster), cluster.leader()] {
+        let node = cluster.node(node);
+        node.kill();
+        damage(node);
+        let damaged = files(node, "messages");
+        assert!(!damaged.is_empty());
+        node.restart();
+        eventually("the damaged files are gone", || {
+            !damaged.iter().any(|it| it.exists()) && files(node, "damaged").is_empty()
+        });
+        eventually("all messages are there", || has(node, 1, 0..3000));
+    }
+}
+
+#[test]
+fn a_replica_that_returns_without_its_files_gets_no_vote_before_it_has_them() {
+    let mut cluster = Cluster::with(2, |_| kept());
+    let leader = cluster.leader();
+    let other = NodeId(3 - leader.0);
+    let set_members = |cluster: &mut Cluster, voters: Vec<NodeId>, learners: Vec<NodeId>| {
+        cluster.node(leader).on(async |groups| groups.change_membership(GROUP, voters, learners).await)
+    };
+    fill(cluster.node(leader), 1, 0..3000);
+    eventually("it is a learner", || set_members(&mut cluster, vec![leader], vec![other]).is_ok());
+    cluster.settled();
+    // A file in place of the folder keeps it from storing what it copies.
+    let (folder, store) = (cluster.node(other).dir.join("queues"), cluster.node(other).store());
+    let moved = folder.with_extension("moved");
+    fs::rename(&folder, &moved).unwrap();
+    fs::write(&folder, "").unwrap();
+    let _ = store.clear();
+    assert_eq!(set_members(&mut cluster, vec![leader, other], vec![]), Err(ProposeError::Unavailable));
+    fs::remove_file(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
+    eventually("it votes again", || set_members(&mut cluster, vec![leader, other], vec![]).is_ok());
+    assert!(store.missing().is_empty() && has(cluster.node(other), 1, 0..2000));
+}

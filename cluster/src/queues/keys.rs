@@ -1,0 +1,150 @@
+//! PURE. Which messages of a shard are meant: by queue and position.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::QueueId;
+
+/// The place of a message. It never has another message, on any replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Key {
+    /// The queue.
+    pub queue: QueueId,
+    /// The message's position in it.
+    pub position: u64,
+}
+
+impl Key {
+    /// After the key of every message.
+    pub const END: Self = Self { queue: QueueId(u64::MAX), position: u64::MAX };
+
+    /// The key so many positions further on in the same queue.
+    #[must_use]
+    pub fn plus(self, positions: u64) -> Self {
+        Self { position: self.position.saturating_add(positions), ..self }
+    }
+}
+
+/// A set of keys, as sorted ranges that do not touch. A range may span queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<Range<Key>>")]
+pub struct Keys(Vec<Range<Key>>);
+
+impl Keys {
+    /// Every key.
+    pub fn all() -> Self {
+        Self::from_iter([Key::default()..Key::END])
+    }
+
+    /// Whether it has no key.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Its ranges, in order.
+    pub fn ranges(&self) -> &[Range<Key>] {
+        &self.0
+    }
+
+    /// The parts of `range` that are in the set, in order.
+    pub fn within(&self, range: Range<Key>) -> impl Iterator<Item = Range<Key>> + use<'_> {
+        let Range { start, end } = range;
+        let later = self.0[self.0.partition_point(|it| it.end <= start)..].iter();
+        later.take_while(move |it| it.start < end).map(move |it| it.start.max(start)..it.end.min(end))
+    }
+
+    /// The keys that are not in `other`.
+    #[must_use]
+    pub fn without(&self, other: &Self) -> Self {
+        let mut left = Vec::new();
+        for range in &self.0 {
+            let mut start = range.start;
+            for hole in other.within(range.clone()) {
+                left.push(start..hole.start);
+                start = hole.end;
+            }
+            left.push(start..range.end);
+        }
+        left.into()
+    }
+}
+
+impl From<Vec<Range<Key>>> for Keys {
+    fn from(mut ranges: Vec<Range<Key>>) -> Self {
+        ranges.retain(|range| !range.is_empty());
+        ranges.sort_by_key(|range| range.start);
+        ranges.dedup_by(|later, earlier| {
+            let touches = later.start <= earlier.end;
+            if touches {
+                earlier.end = earlier.end.max(later.end);
+            }
+            touches
+        });
+        ranges.shrink_to_fit();
+        Self(ranges)
+    }
+}
+
+impl FromIterator<Range<Key>> for Keys {
+    fn from_iter<I: IntoIterator<Item = Range<Key>>>(ranges: I) -> Self {
+        Vec::from_iter(ranges).into()
+    }
+}
+
+/// What a snapshot of a shard says about its messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// The messages in its queues. A replica with this snapshot must have them in files.
+    pub needed: Keys,
+    /// These, and the keys that later entries may use. All other messages are finished.
+    pub kept: Keys,
+}
+
+impl Retention {
+    /// `needed` are in the queues, and later entries may use `to_come`.
+    pub fn new(needed: Keys, to_come: impl IntoIterator<Item = Range<Key>>) -> Self {
+        Self { kept: needed.0.iter().cloned().chain(to_come).collect(), needed }
+    }
+}
+
+impl Default for Retention {
+    /// That of a shard that has not had a message yet.
+    fn default() -> Self {
+        Self { needed: Keys::default(), kept: Keys::all() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Sixteen queues of four positions.
+    fn key(number: u64) -> Key {
+        Key { queue: QueueId(number / 4), position: number % 4 }
+    }
+
+    fn members(keys: impl Iterator<Item = Range<Key>> + Clone) -> BTreeSet<u64> {
+        (0..64).filter(|number| keys.clone().any(|range| range.contains(&key(*number)))).collect()
+    }
+
+    fn ranges() -> impl Strategy<Value = Vec<Range<Key>>> {
+        proptest::collection::vec((0..56_u64, 0..8_u64).prop_map(|(start, len)| key(start)..key(start + len)), 0..8)
+    }
+
+    proptest! {
+        #[test]
+        fn ranges_behave_like_sets(one in ranges(), other in ranges(), start in 0..30_u64, len in 1..30_u64) {
+            let (ones, others) = (members(one.iter().cloned()), members(other.iter().cloned()));
+            let (one, other) = (Keys::from(one), Keys::from(other));
+            prop_assert!(one.ranges().windows(2).all(|pair| pair[0].end < pair[1].start));
+            prop_assert_eq!(members(one.without(&other).0.into_iter()), &ones - &others);
+            let within: Vec<_> = one.within(key(start)..key(start + len)).collect();
+            prop_assert_eq!(members(within.into_iter()), ones.range(start..start + len).copied().collect());
+        }
+    }
+}

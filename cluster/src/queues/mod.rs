@@ -1,0 +1,22 @@
+//! The messages in the queues of shards ([why](../../../docs/internals/message-store.md)).
+//!
+//! Raft's state says which messages a queue has. Each replica keeps the messages themselves in a [`MessageStore`]: the
+//! recent ones in memory, the others in files. [`MessageStores`] ties these stores to Raft's snapshots, frees the space
+//! of finished messages, and copies what a replica lacks from the others.
+
+mod budget;
+mod copies;
+mod file;
+mod keys;
+mod recent;
+mod rewrite;
+mod shard_files;
+mod store;
+mod stores;
+
+pub use self::budget::Budget;
+pub use self::keys::{Key, Keys, Retention};
+pub use self::recent::{BodyId, Message};
+pub use self::shard_files::{ShardFiles, Upkeep};
+pub use self::store::{Amount, Appender, CopyCursor, MessageStore, ReadError};
+pub use self::stores::{MessageStores, StoresConfig};

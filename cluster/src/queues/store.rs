@@ -1,0 +1,207 @@
+//! The messages of one replica of a shard, in memory and in files. Methods that use the disk say that they block.
+
+mod folder;
+mod read;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+use self::folder::{File, Folder};
+pub use self::read::{Amount, CopyCursor, ReadError};
+use super::budget::{Budget, Share};
+use super::keys::{Key, Keys, Retention};
+use super::recent::{BodyId, Recent};
+use crate::disk::SharedDisk;
+use crate::ids::GroupId;
+
+/// Maps keys to messages.
+///
+/// It has no list of its files. A key's message never changes, so files may overlap, and any file that is whole may be
+/// used. The saved snapshot says which messages must be there, and which may go.
+pub struct MessageStore {
+    group: GroupId,
+    folder: Folder,
+    state: Mutex<State>,
+    /// Held while recent messages are written.
+    flushing: Mutex<()>,
+    /// Held while files are rewritten or removed.
+    rewriting: Mutex<()>,
+    /// A snapshot would free memory or disk space.
+    pub(super) snapshot_due: Notify,
+    /// The store has got its first message, or needs repair.
+    pub(super) upkeep_due: Notify,
+}
+
+type Files = BTreeMap<u64, Arc<File>>;
+
+struct State {
+    recent: Recent,
+    /// Earlier recent messages, while they are being written.
+    sealed: Vec<Arc<Recent>>,
+    share: Share,
+    /// By their numbers.
+    files: Arc<Files>,
+    /// Files of which a read has failed.
+    suspects: BTreeSet<u64>,
+    /// That of the saved snapshot.
+    retention: Arc<Retention>,
+    /// Counts the changes of `retention`, and the losses of messages.
+    revision: u64,
+    /// Whether messages were finished since the last snapshot began.
+    has_finished: bool,
+    /// Whether `snapshot_due` was notified since then.
+    has_asked: bool,
+}
+
+impl State {
+    fn count_memory(&mut self) {
+        self.share.set(self.recent.bytes() + self.sealed.iter().map(|sealed| sealed.bytes()).sum::<usize>());
+    }
+
+    fn is_empty(&self) -> bool {
+        self.recent.bytes() == 0 && self.sealed.is_empty() && self.files.is_empty()
+    }
+}
+
+/// Adds the messages of one command. Readers wait until it is dropped.
+pub struct Appender<'a> {
+    store: &'a MessageStore,
+    state: MutexGuard<'a, State>,
+    was_empty: bool,
+}
+
+impl Appender<'_> {
+    /// Keeps a body, for any number of this appender's messages.
+    pub fn body(&mut self, body: &[u8]) -> BodyId {
+        self.state.recent.add_body(body)
+    }
+
+    /// Adds a message. The store keeps `tag` for this receiver, without reading it.
+    pub fn add(&mut self, key: Key, tag: u64, body: BodyId) {
+        self.state.recent.add(key, tag, body);
+    }
+}
+
+impl Drop for Appender<'_> {
+    fn drop(&mut self) {
+        self.state.count_memory();
+        if self.state.share.is_large() && !std::mem::replace(&mut self.state.has_asked, true) {
+            self.store.snapshot_due.notify_one();
+        }
+        if self.was_empty {
+            self.store.upkeep_due.notify_one();
+        }
+    }
+}
+
+impl MessageStore {
+    /// Reads the directories of the group's files in `dir`, which all shards share. A damaged file is set aside, so
+    /// that its messages are [missing](Self::missing). Blocks.
+    ///
+    /// # Errors
+    /// The disk fails, or a later release wrote a file.
+    pub fn open(disk: SharedDisk, dir: &Path, group: GroupId, budget: Arc<Budget>) -> io::Result<Self> {
+        let (folder, files) = Folder::open(disk, dir, group)?;
+        let state = State {
+            recent: Recent::default(),
+            sealed: Vec::new(),
+            share: Share::new(budget),
+            files: Arc::new(files.into_iter().map(|file| (file.number, Arc::new(file))).collect()),
+            suspects: BTreeSet::new(),
+            retention: Arc::default(),
+            revision: 0,
+            has_finished: false,
+            has_asked: false,
+        };
+        let (flushing, rewriting, snapshot_due, upkeep_due) = Default::default();
+        Ok(Self { group, folder, state: Mutex::new(state), flushing, rewriting, snapshot_due, upkeep_due })
+    }
+
+    /// Begins to add messages.
+    pub fn appender(&self) -> Appender<'_> {
+        let state = self.state.lock();
+        Appender { store: self, was_empty: state.is_empty(), state }
+    }
+
+    /// Notes that messages were finished. A snapshot then follows in time, which frees their space.
+    pub fn note_finished(&self) {
+        self.state.lock().has_finished = true;
+    }
+
+    /// Whether it must be [flushed](Self::flush) before it takes more.
+    pub fn is_full(&self) -> bool {
+        self.state.lock().share.is_full()
+    }
+
+    /// Moves the recent messages into a durable file, but for those that are finished. `snapshot` says which are, if
+    /// one is about to be saved. Otherwise the saved one does. Blocks.
+    ///
+    /// # Errors
+    /// Those of the disk. The messages stay in memory.
+    pub fn flush(&self, snapshot: Option<&Retention>) -> io::Result<()> {
+        let _flushing = self.flushing.lock();
+        let (sealed, saved) = {
+            let state = &mut *self.state.lock();
+            if state.recent.bytes() > 0 {
+                state.sealed.push(Arc::new(std::mem::take(&mut state.recent)));
+            }
+            (state.sealed.clone(), state.retention.clone())
+        };
+        for recent in sealed {
+            let content = recent.to_file(self.group, &snapshot.unwrap_or(&saved).kept);
+            content.map_or(Ok(()), |content| self.add_file(&content))?;
+            let mut state = self.state.lock();
+            state.sealed.remove(0);
+            state.count_memory();
+        }
+        Ok(())
+    }
+
+    /// A snapshot with this retention is durable. Only now may files lose what it calls finished: an older snapshot
+    /// would need that again after a crash.
+    pub fn saved(&self, retention: Retention) {
+        let mut state = self.state.lock();
+        (state.retention, state.revision, state.has_asked) = (Arc::new(retention), state.revision + 1, false);
+        if state.is_empty() && !state.retention.needed.is_empty() {
+            self.upkeep_due.notify_one();
+        }
+    }
+
+    /// Those of `needed` that no file has. Takes time by the size of the directories.
+    pub fn lacks(&self, needed: &Keys) -> Keys {
+        let files = self.state.lock().files.clone();
+        let lacks = |left: Keys, file: &Arc<File>| left.without(&file.directory.runs().map(|run| run.keys).collect());
+        files.values().fold(needed.clone(), lacks)
+    }
+
+    /// The messages that the saved snapshot needs and no file has.
+    pub fn missing(&self) -> Keys {
+        let retention = self.state.lock().retention.clone();
+        self.lacks(&retention.needed)
+    }
+
+    /// The number of its files, and the bytes of the messages in them.
+    pub fn on_disk(&self) -> (usize, u64) {
+        let files = self.state.lock().files.clone();
+        (files.len(), files.values().map(|file| file.directory.bytes()).sum())
+    }
+
+    /// Waits for the files that are being changed. Later changes fail, so another store may open the folder. Blocks.
+    pub fn close(&self) {
+        self.folder.close();
+    }
+
+    fn add_file(&self, content: &Bytes) -> io::Result<()> {
+        self.folder
+            .write(content, |file| _ = Arc::make_mut(&mut self.state.lock().files).insert(file.number, file.into()))
+    }
+}

@@ -1,0 +1,95 @@
+//! The message stores of all shards of a node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tonic::service::RoutesBuilder;
+
+use super::copies::CopyService;
+use super::shard_files::{Node, ShardFiles, Upkeep};
+use super::{Budget, MessageStore, Retention};
+use crate::blocking::blocking_io;
+use crate::clock::SharedClock;
+use crate::disk::SharedDisk;
+use crate::ids::{GroupId, NodeId};
+use crate::net::SharedPeers;
+
+/// What the stores of a node need.
+pub struct StoresConfig {
+    /// Their disk.
+    pub disk: SharedDisk,
+    /// The folder of their files. Created if missing.
+    pub dir: PathBuf,
+    /// Bytes for the recent messages of all shards, see [`Budget`].
+    pub memory: usize,
+    /// Connections to the other replicas.
+    pub peers: SharedPeers,
+    /// Times the upkeep and the copies.
+    pub clock: SharedClock,
+    /// How often the files are looked after.
+    pub upkeep: Upkeep,
+    /// Reads the retention from a shard's snapshot.
+    pub retention_of: fn(&[u8]) -> io::Result<Retention>,
+    /// The other replicas of a shard. `None` if this node is not meant to have one, so that it copies nothing.
+    pub other_replicas: Box<dyn Fn(GroupId) -> Option<Vec<NodeId>> + Send + Sync>,
+}
+
+/// The message stores of a node. Dropping it ends their upkeep.
+pub struct MessageStores {
+    node: Arc<Node>,
+    budget: Arc<Budget>,
+    copies: CopyService,
+    /// Held while a store is opened.
+    open: tokio::sync::Mutex<BTreeMap<GroupId, Arc<ShardFiles>>>,
+    upkeep: Mutex<JoinSet<()>>,
+}
+
+impl MessageStores {
+    /// No store is open yet.
+    pub fn new(config: StoresConfig) -> Self {
+        let (budget, copies) = (Budget::new(config.memory), CopyService::new(config.clock.clone()));
+        let node = Arc::new(Node { config, disk_work: tokio::sync::Mutex::default() });
+        Self { node, budget, copies, open: tokio::sync::Mutex::default(), upkeep: Mutex::default() }
+    }
+
+    /// Adds the service through which other replicas copy messages.
+    pub fn add_service_to(&self, routes: &mut RoutesBuilder) {
+        routes.add_service(self.copies.clone().server());
+    }
+
+    /// The store of a shard. The first call opens it, and starts its upkeep on the current runtime.
+    ///
+    /// # Errors
+    /// See [`MessageStore::open`].
+    pub async fn of(&self, group: GroupId) -> io::Result<Arc<ShardFiles>> {
+        let mut open = self.open.lock().await;
+        if let Some(files) = open.get(&group) {
+            return Ok(files.clone());
+        }
+        let (disk, dir, budget) = (self.node.config.disk.clone(), self.node.config.dir.clone(), self.budget.clone());
+        let store = Arc::new(blocking_io(move || MessageStore::open(disk, &dir, group, budget)).await?);
+        self.copies.offer(group, store.clone());
+        let files = Arc::new(ShardFiles::new(group, store, self.node.clone()));
+        self.upkeep.lock().spawn(files.clone().keep_up());
+        open.insert(group, files.clone());
+        Ok(files)
+    }
+
+    /// Bytes of the recent messages of all shards.
+    pub fn memory(&self) -> usize {
+        self.budget.used()
+    }
+
+    /// Ends the upkeep, and waits until no file changes any more.
+    pub async fn close(&self) {
+        self.upkeep.lock().abort_all();
+        for files in std::mem::take(&mut *self.open.lock().await).into_values() {
+            // Closing cannot fail.
+            let _ = crate::blocking::spawn_blocking(move || files.store().close()).await;
+        }
+    }
+}
