@@ -42,15 +42,12 @@ pub trait SnapshotFiles: Send + Sync + 'static {
     /// `snapshot` is the one that is saved now. What only earlier ones needed may go.
     fn saved(&self, snapshot: &[u8]) -> io::Result<()>;
 
-    /// Copies what `snapshot` needs from the node that has sent it. The copy goes on if the caller gives up, and a
-    /// later call copies only the rest.
-    fn fetch(self: Arc<Self>, snapshot: Bytes, from: NodeId) -> BoxFuture<'static, io::Result<()>>;
+    /// Copies what `snapshot`, or else the saved one, needs from the leader. Succeeds once nothing is missing but what
+    /// the leader has lost too. The copy goes on if the caller gives up, and a later call copies only the rest.
+    fn fetch(self: Arc<Self>, snapshot: Option<Bytes>, leader: NodeId) -> BoxFuture<'static, io::Result<()>>;
 
     /// Whether so much is in memory that no entry may be applied before a flush.
     fn is_full(&self) -> bool;
-
-    /// Whether the files have all that the saved snapshot needs. Blocks.
-    fn is_whole(&self) -> bool;
 
     /// Resolves when a snapshot would free memory or disk space.
     fn snapshot_due(&self) -> BoxFuture<'_, ()>;

@@ -83,6 +83,12 @@ int_id! {
     /// A queue of a shard. Later queues have higher numbers, and no number is used again.
     QueueId(u64)
 }
+impl From<SessionId> for QueueId {
+    /// The session's queue.
+    fn from(session: SessionId) -> Self {
+        Self(session.0)
+    }
+}
 int_id! {
     /// Place in what one incarnation of a node proposes to one shard, from 1 (R13).
     Sequence(u64)

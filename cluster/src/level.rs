@@ -49,7 +49,9 @@ impl Level {
     pub const TAGGED_RECORDS: Level = Level(10);
     /// A backup contains the certificate authority.
     pub const AUTHORITY_IN_BACKUPS: Level = Level(10);
-    /// The highest level that this binary knows.
+    /// The queues of sessions are in their shards. Only shards know it, and workers do not: no cluster reaches it.
+    pub const REPLICATED_QUEUES: Level = Level(11);
+    /// The highest level that this binary supports.
     pub const LATEST: Level = Level(10);
 }
 

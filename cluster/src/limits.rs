@@ -28,11 +28,10 @@ pub const INTEREST_MESSAGE_BYTES: usize = 1 << 30;
 pub const INTEREST_MESSAGE_PARTS: usize = 4096;
 /// Largest gRPC message between nodes, bytes.
 pub const MAX_GRPC_MESSAGE_BYTES: usize = 8 << 20;
-/// Largest command that shares its Raft entry with others, bytes. The metadata group refuses larger ones, and so do
-/// the shards of release 0.1.0.
+/// Largest command of the metadata group, and of shards below level 11, bytes.
 pub const MAX_COMMAND_BYTES: usize = 48 << 10;
-/// Largest command for a shard, bytes: a batch of publishes and its header. One above [`MAX_COMMAND_BYTES`] has a Raft
-/// entry to itself.
+/// Largest command for a shard, bytes: a batch of publishes and its header. Release 0.1.0 cannot replicate it, so only
+/// commands of level 11 may exceed [`MAX_COMMAND_BYTES`].
 pub const MAX_SHARD_COMMAND_BYTES: usize = FORWARD_BATCH_BYTES + (256 << 10);
 /// Largest will, bytes of its PUBLISH. The command that claims a client ID contains the will, and must not be larger
 /// than [`MAX_COMMAND_BYTES`].
@@ -174,6 +173,8 @@ pub const MAX_REVOCATIONS: usize = 10_000;
 
 // ---- queued messages ----------------------------------------------------------------------------------
 
+/// Bytes of queued messages that the replicas of a node keep in memory. Beyond this they write files.
+pub const RECENT_MESSAGE_BYTES: usize = 64 << 20;
 /// The rate at which a node sends queued messages to replicas that lack them, to all of them together.
 pub const MESSAGE_COPY_BYTES_PER_SECOND: u64 = 64 << 20;
 /// The rate at which a node reads its files of queued messages to rewrite or check them, at most.

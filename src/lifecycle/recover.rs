@@ -33,7 +33,7 @@ pub(super) const BACKUP: &str = "recovery.backup";
 const ASIDE: &str = "before-recovery-";
 /// All files and folders of a node. They are moved in this order. The first one makes the folder a node's, so a
 /// half-moved folder cannot be started.
-const DATA: [&str; 13] = [
+const DATA: [&str; 14] = [
     "node.json",
     "founding.json",
     "restored",
@@ -43,6 +43,7 @@ const DATA: [&str; 13] = [
     "shards",
     "shards.mark",
     "snapshots",
+    "queues",
     "retained",
     "saved-sessions",
     "pki",
@@ -155,6 +156,10 @@ struct Unwatched;
 
 impl Observer for Unwatched {
     fn applied(&mut self, _: LogIndex, _: ShardView, _: Vec<Effect>) {}
+
+    fn queued(&mut self, _: &sessions::Queued) {}
+
+    fn finished(&mut self) {}
 }
 
 impl Old<'_> {
@@ -224,7 +229,7 @@ impl Old<'_> {
             next = after;
         }
         for group in here {
-            let mut machine = Machine::new(Unwatched);
+            let mut machine = Machine::new(Unwatched, 0);
             replay(&self.stores.snapshots, *group, &*self.stores.shards.group(*group), &mut machine)?;
             let mut next = Some(sessions::Cursor::START);
             while let Some(cursor) = next {

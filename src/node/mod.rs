@@ -37,6 +37,7 @@ use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::pki::CaHash;
 use rookery_cluster::placement::driver::Placement;
+use rookery_cluster::queues::MessageStores;
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::threads::Threads;
 use rookery_raft::Groups;
@@ -108,6 +109,7 @@ struct Node {
     clock: SharedClock,
     rng: SharedRng,
     stores: Arc<Stores>,
+    messages: Arc<MessageStores>,
     groups: Groups,
     metadata: Metadata,
     peers: Arc<TlsPeerChannels>,

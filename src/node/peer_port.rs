@@ -14,6 +14,7 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::{Gate, PeerGate, PeerServer, PeerThreads, Relay, SharedNet, TlsPeerChannels, serve_peers};
 use rookery_cluster::pki::NodeTls;
+use rookery_cluster::queues::MessageStores;
 use rookery_raft::Groups;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -40,6 +41,7 @@ pub struct PeerPort {
     pub services: Arc<NodeServices>,
     pub authority: Arc<dyn JoinAuthority>,
     pub forwarding: ForwardService,
+    pub messages: Arc<MessageStores>,
     pub threads: PeerThreads,
     pub channels: Arc<TlsPeerChannels>,
     /// The other nodes' last known addresses. After a crash, the metadata on this node's disk may have older ones.
@@ -80,6 +82,7 @@ impl PeerPort {
         self.groups.add_service_to(&mut peers);
         control.add_to(&mut peers);
         self.forwarding.add_to(&mut peers);
+        self.messages.add_service_to(&mut peers);
         peers.add_service(address_service(exchange));
         peers.add_service(reach.server());
         peers.add_service(ingest::peer_service(self.services.features.ingest.clone()));

@@ -113,7 +113,8 @@ impl Node {
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
         let of_host = host.clone();
         let adapt = Box::new(move |config| of_host.replica(config));
-        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, &stores, adapt);
+        let messages = Arc::new(stores.messages(files.node, &metadata, peers.clone(), &clock));
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, (&stores, &messages), adapt);
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
         let links = links(files.node, &clock, &metadata, &peers, shards);
@@ -184,6 +185,7 @@ impl Node {
             services: services.clone(),
             authority: authority.clone(),
             forwarding: forwarding.clone(),
+            messages: messages.clone(),
             threads,
             channels: peers.clone(),
             last_known: files.peers.values().cloned().collect(),
@@ -255,6 +257,7 @@ impl Node {
             clock,
             rng,
             stores,
+            messages,
             groups,
             metadata,
             peers,
@@ -279,7 +282,7 @@ impl Node {
 
 /// Threads for the shards and their claims: one for every two workers.
 fn shard_threads(config: &Config) -> usize {
-    usize::from(config.node.workers).div_ceil(2).clamp(1, MOST_SHARD_THREADS)
+    config.node.workers.div_ceil(2).clamp(1, MOST_SHARD_THREADS)
 }
 
 fn administration(service: &Service, health: &Arc<NodeHealth>) -> Administration {

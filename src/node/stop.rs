@@ -35,6 +35,7 @@ impl Node {
             port.close().await;
         }
         self.groups.shutdown().await;
+        self.messages.close().await;
         self.stores.close();
     }
 

@@ -12,7 +12,9 @@ use rookery_cluster::claims::LocalShards;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::metadata::{Metadata, State};
-use rookery_raft::{GroupConfig, Groups, Leader};
+use rookery_cluster::queues::MessageStores;
+use rookery_cluster::rng::{Rng, SystemRng};
+use rookery_raft::{GroupConfig, Groups, Leader, StartError};
 use tokio::time::sleep;
 
 use super::disk_watch::DiskWatch;
@@ -38,6 +40,7 @@ pub struct Shards {
     groups: Groups,
     local: LocalShards,
     stores: Arc<Stores>,
+    messages: Arc<MessageStores>,
     adapt: Adapt,
     started: Moment,
     /// When each shard's leader was last heard.
@@ -52,7 +55,7 @@ impl Shards {
         metadata: &Metadata,
         groups: &Groups,
         local: &LocalShards,
-        stores: &Arc<Stores>,
+        (stores, messages): (&Arc<Stores>, &Arc<MessageStores>),
         adapt: Adapt,
     ) -> Arc<Self> {
         Arc::new(Self {
@@ -62,6 +65,7 @@ impl Shards {
             groups: groups.clone(),
             local: local.clone(),
             stores: stores.clone(),
+            messages: messages.clone(),
             adapt,
             started: clock.now(),
             heard: Mutex::default(),
@@ -157,11 +161,17 @@ impl Shards {
     }
 
     async fn start(&self, group: GroupId) {
-        let config =
-            GroupConfig::shard(group, self.stores.shards.group(group), Box::new(self.local.new_replica(group)));
-        if let Err(error) = self.groups.add_group((self.adapt)(config)).await {
+        if let Err(error) = self.try_start(group).await {
             tracing::error!(%group, %error, "a replica of a session shard cannot start on this node; the shard goes on with its other replicas");
         }
+    }
+
+    async fn try_start(&self, group: GroupId) -> Result<(), StartError> {
+        let files =
+            self.messages.of(group).await.map_err(|error| StartError::Replica { group, why: error.to_string() })?;
+        let machine = self.local.new_replica(group, files.store().clone(), SystemRng.u64());
+        let config = GroupConfig::shard(group, self.stores.shards.group(group), Box::new(machine));
+        self.groups.add_group((self.adapt)(GroupConfig { files: Some(files), ..config })).await
     }
 
     /// Takes note of the leaders that this node's replicas hear, and returns the other shards.
@@ -178,6 +188,9 @@ impl Shards {
         if without_me && self.groups.has_replica(group) && !self.metadata.view().replicas(group).contains(&self.own) {
             self.groups.remove_replica(group).await;
             self.local.remove(group);
+            if let Err(error) = self.messages.clear(group).await {
+                tracing::error!(%group, %error, "cannot remove the queued messages of a shard that has moved away");
+            }
             tracing::info!(%group, "a session shard has moved to other nodes; its replica on this node has ended");
         }
     }

@@ -5,9 +5,15 @@ use std::sync::Arc;
 
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::{SharedDisk, SystemDisk};
+use rookery_cluster::ids::NodeId;
+use rookery_cluster::limits::RECENT_MESSAGE_BYTES;
 use rookery_cluster::log::{FatalHook, LogOpenError, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
+use rookery_cluster::metadata::Metadata;
+use rookery_cluster::net::SharedPeers;
+use rookery_cluster::queues::{MessageStores, StoresConfig, Upkeep};
 use rookery_cluster::retained::store::{Store, StoreConfig};
 use rookery_cluster::rng::SharedRng;
+use rookery_cluster::sessions::retention_of;
 
 use super::disk_space;
 
@@ -23,6 +29,8 @@ pub struct Stores {
     pub disk: SharedDisk,
     /// The folder of the snapshots.
     pub snapshots: PathBuf,
+    /// The folder of the queued messages.
+    pub queues: PathBuf,
 }
 
 impl Stores {
@@ -46,7 +54,34 @@ impl Stores {
         )?;
         let config = StoreConfig { memory: retained_bytes, ..StoreConfig::new(clock, rng) };
         let retained = Store::open(&data.join("retained"), disk.clone(), config)?;
-        Ok(Self { metadata: Arc::new(metadata), shards, retained, disk, snapshots: data.join("snapshots") })
+        Ok(Self {
+            metadata: Arc::new(metadata),
+            shards,
+            retained,
+            disk,
+            snapshots: data.join("snapshots"),
+            queues: data.join("queues"),
+        })
+    }
+
+    /// The stores of the queued messages of the node `own`. None is open yet.
+    pub fn messages(&self, own: NodeId, metadata: &Metadata, peers: SharedPeers, clock: &SharedClock) -> MessageStores {
+        let metadata = metadata.clone();
+        let other_replicas = move |group| {
+            let mut replicas = metadata.view().replicas(group).to_vec();
+            replicas.remove(replicas.iter().position(|node| *node == own)?);
+            Some(replicas)
+        };
+        MessageStores::new(StoresConfig {
+            disk: self.disk.clone(),
+            dir: self.queues.clone(),
+            memory: RECENT_MESSAGE_BYTES,
+            peers,
+            clock: clock.clone(),
+            upkeep: Upkeep::default(),
+            retention_of,
+            other_replicas: Box::new(other_replicas),
+        })
     }
 
     /// Writes everything that waits to disk, and closes the files.

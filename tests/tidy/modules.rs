@@ -99,6 +99,7 @@ const NET_WAYS: &str = "cluster/src/net/ways";
 const PANICS: &str = "cluster/src/panics";
 const PKI: &str = "cluster/src/pki";
 const PROTO: &str = "proto/src";
+const QUEUES: &str = "cluster/src/queues";
 const QUOTA: &str = "cluster/src/quota";
 const RATE: &str = "cluster/src/rate";
 const RARE: &str = "broker/src/rare";
@@ -168,7 +169,11 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/membership", &["foca", "postcard", "rand"], &[CLOCK, DISTANCE, IDS, LIMITS]),
     pure(METADATA, &["imbl", "postcard"], &[CLOCK, CONSENSUS, IDS, LEVEL, LIMITS, QUOTA, TOPICS]),
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
-    pure(SESSIONS, &["imbl", "postcard"], &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SMALL_MAP]),
+    pure(
+        SESSIONS,
+        &["imbl", "postcard"],
+        &[CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, QUEUES, RETAINED, SMALL_MAP, TOPICS],
+    ),
     pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS]),
     pure(RETAINED, &[], &[CLOCK, IDS, LIMITS, QUOTA]),
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
@@ -190,7 +195,7 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/queues/recent", &[], &[IDS, "cluster/src/queues/file", "cluster/src/queues/keys"]),
     pure("cluster/src/queues/rewrite", &[], &[IDS, "cluster/src/queues/file", "cluster/src/queues/keys"]),
     driver(
-        "cluster/src/queues",
+        QUEUES,
         &["futures_util", "parking_lot", "postcard", "tokio", "tonic"],
         &[
             BLOCKING,
@@ -247,7 +252,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "cluster/src/claims",
         &["futures_util", "parking_lot", "tokio"],
-        &[CLAIMS_PROTOCOL, CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEASES, LEVEL, LIMITS, RETAINED, SESSIONS],
+        &[CLAIMS_PROTOCOL, CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEASES, LEVEL, LIMITS, QUEUES, RETAINED, SESSIONS],
     ),
     driver(
         "cluster/src/placement",
@@ -273,6 +278,7 @@ pub const MODULES: &[Module] = &[
     // The only crate that uses openraft.
     pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS]),
     pure("cluster/raft/src/log_sizes", &[], &[]),
+    pure("cluster/raft/src/net/window", &[], &[]),
     driver(
         "cluster/raft/src",
         &[
@@ -298,6 +304,7 @@ pub const MODULES: &[Module] = &[
             PANICS,
             PROTO,
             "cluster/raft/src/log_sizes",
+            "cluster/raft/src/net/window",
             "cluster/raft/src/pulse",
             RNG,
         ],
@@ -778,10 +785,14 @@ pub const MODULES: &[Module] = &[
             CLOCK,
             DISK,
             IDS,
+            LIMITS,
             LOG,
             METADATA,
+            NET,
+            QUEUES,
             RETAINED_STORE,
             RNG,
+            SESSIONS,
             "cluster/raft/src",
             "cluster/src/claims",
             "src/telemetry",
@@ -903,6 +914,7 @@ pub const MODULES: &[Module] = &[
             "cluster/src/join",
             "cluster/src/membership",
             "cluster/src/placement",
+            QUEUES,
             "cluster/src/swim",
             "src/admission",
             "src/api",

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// A follower may keep the leader from purging the log of this many snapshots. Then it gets a snapshot instead.
 const PINNED_SNAPSHOTS: u64 = 8;
-/// Marks for the bytes between two snapshots.
+/// The number of marks between two snapshots.
 const MARKS: u64 = 64;
 
 /// What to do with the log once a snapshot is saved.
@@ -12,8 +12,16 @@ const MARKS: u64 = 64;
 pub(crate) struct Purge {
     /// The entries up to this one may go.
     pub(crate) upto: Option<u64>,
-    /// A follower that lacks this entry is not waited for. Never later than `upto`.
-    pub(crate) regardless: Option<u64>,
+    /// The log is too long while it has this entry. Never later than `upto`.
+    pub(crate) overdue: Option<u64>,
+}
+
+impl Purge {
+    /// Whether a follower that needs the entry `first` gets a snapshot instead. openraft purges all or nothing, so one
+    /// that stays just behind `upto` would let the log grow for ever. `purged` is how far the log really is purged.
+    pub(crate) fn cuts_off(self, first: u64, purged: impl FnOnce() -> Option<u64>) -> bool {
+        Some(first) <= self.upto && purged() < self.overdue
+    }
 }
 
 /// The sizes of the applied entries, roughly.
@@ -70,7 +78,7 @@ impl LogSizes {
     pub(crate) fn snapshot(&mut self) -> Purge {
         self.at_snapshot = self.total;
         let pinned = self.kept_bytes.saturating_add(self.snapshot_bytes.saturating_mul(PINNED_SNAPSHOTS));
-        Purge { upto: self.followed_by(self.kept_bytes).or(self.restored), regardless: self.followed_by(pinned) }
+        Purge { upto: self.followed_by(self.kept_bytes).or(self.restored), overdue: self.followed_by(pinned) }
     }
 
     /// The last known entry that at least `bytes` follow.
@@ -86,8 +94,8 @@ mod tests {
 
     fn after(entries: std::ops::RangeInclusive<u64>, bytes: u64, sizes: &mut LogSizes) -> (Option<u64>, Option<u64>) {
         entries.for_each(|index| sizes.add(index, bytes));
-        let Purge { upto, regardless } = sizes.snapshot();
-        (upto, regardless)
+        let Purge { upto, overdue } = sizes.snapshot();
+        (upto, overdue)
     }
 
     #[test]
@@ -99,6 +107,13 @@ mod tests {
         assert_eq!(after(67..=10_066, 10, sizes), (Some(9966), Some(4846)));
         assert!(sizes.marks.len() as u64 <= 2 * PINNED_SNAPSHOTS * MARKS);
         assert_eq!(after(1..=3, 1, &mut LogSizes::new(6400, 0)), (Some(3), None));
+    }
+
+    #[test]
+    fn a_follower_is_cut_off_by_the_length_of_the_log_and_not_by_its_lag() {
+        let purge = Purge { upto: Some(100), overdue: Some(20) };
+        assert!(!purge.cuts_off(21, || Some(20)) && !purge.cuts_off(101, || None));
+        assert!(purge.cuts_off(100, || Some(19)));
     }
 
     /// Otherwise a node that restarts often would never purge.

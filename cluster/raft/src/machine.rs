@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,6 +41,8 @@ pub(crate) struct Signals {
     pub(crate) stopped: Mutex<Option<String>>,
     /// Whether the replica was shut down because its node has left the group.
     pub(crate) left: AtomicBool,
+    /// Whether it was shut down for any reason. openraft does not stop the state machine.
+    pub(crate) is_shut_down: AtomicBool,
 }
 
 impl Signals {
@@ -143,14 +145,15 @@ impl Machine {
     }
 }
 
-/// Moves what is in memory to disk. A snapshot does that more cheaply, but has not kept up.
-async fn make_room(group: GroupId, files: Arc<dyn SnapshotFiles>) {
-    loop {
+/// Moves what is in memory to disk, when snapshots do not free it fast enough. Fails only if the replica is shut down.
+async fn make_room(group: GroupId, files: Arc<dyn SnapshotFiles>, signals: &Signals) -> io::Result<()> {
+    while !signals.is_shut_down.load(Ordering::Acquire) {
         let files = files.clone();
-        let Err(error) = blocking_io(move || files.flush(None)).await else { return };
+        let Err(error) = blocking_io(move || files.flush(None)).await else { return Ok(()) };
         tracing::error!(%group, %error, "cannot write queued messages to disk; this replica waits, and tries again");
         tokio::time::sleep(INSTALL_PAUSE).await;
     }
+    Err(io::Error::other("the replica was shut down"))
 }
 
 /// A panic in one group's state machine stops that replica, as an unknown command does.
@@ -180,7 +183,7 @@ impl RaftStateMachine<Types> for Machine {
             let (entry, responder) = next?;
             if let Some(files) = self.file.files().filter(|files| files.is_full()).cloned() {
                 self.finish_run(&mut run)?;
-                make_room(self.group, files).await;
+                make_room(self.group, files, &self.signals).await?;
             }
             match self.apply_entry(entry) {
                 Ok(outcomes) => run.extend(responder.map(|responder| (responder, outcomes))),

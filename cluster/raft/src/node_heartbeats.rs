@@ -51,6 +51,10 @@ impl NodeHeartbeats {
         Self { pulse: Mutex::new(Pulse::new(me)), clock, rng, sooner: Notify::new() }
     }
 
+    pub(crate) fn clock(&self) -> &SharedClock {
+        &self.clock
+    }
+
     pub(crate) fn add(&self, group: GroupId, times: Times) {
         self.pulse.lock().add(group, times, self.clock.now(), self.rng.u64());
     }

@@ -88,8 +88,9 @@ impl Replica {
         let signals = Arc::new(Signals::default());
         let sizes = LogSizes::new(config.snapshot_bytes, config.kept_bytes);
         let (machine, store) =
-            (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log));
-        let network = Network { me, group, peers: peers.clone(), appended: store.appended(), signals: signals.clone() };
+            (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log.clone()));
+        let (clock, log, appended) = (node_heartbeats.clock().clone(), config.log, store.appended());
+        let network = Network { me, group, peers: peers.clone(), clock, log, appended, signals: signals.clone() };
         let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());
@@ -124,17 +125,11 @@ impl Replica {
         self.raft.metrics().wait_until(knows).await.is_ok() && self.raft.trigger().purge_log(upto).await.is_ok()
     }
 
-    /// Copies the files of a snapshot that `leader` has sent. It may be installed only afterwards: otherwise this
-    /// replica would confirm entries whose messages it does not have.
-    pub(crate) async fn fetch_files(&self, snapshot: Bytes, leader: NodeId) -> io::Result<()> {
+    /// Copies from `leader` what a snapshot needs: the one that it has sent, or else the saved one. A snapshot may be
+    /// installed only afterwards. Otherwise this replica would confirm entries whose messages it does not have.
+    pub(crate) async fn fetch_files(&self, snapshot: Option<Bytes>, leader: NodeId) -> io::Result<()> {
         let Some(files) = self.files.clone() else { return Ok(()) };
         files.fetch(snapshot, leader).await
-    }
-
-    /// Whether the files of its snapshot are all there.
-    pub(crate) async fn is_whole(&self) -> bool {
-        let Some(files) = self.files.clone() else { return true };
-        blocking_io(move || Ok(files.is_whole())).await.unwrap_or(false)
     }
 
     pub(crate) fn status(&self) -> GroupStatus {
@@ -257,6 +252,7 @@ impl Replica {
     }
 
     pub(crate) async fn shutdown(&self) {
+        self.signals.is_shut_down.store(true, Ordering::Release);
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(group = %self.group, %error, "the raft core did not end cleanly");
         }

@@ -94,7 +94,7 @@ impl SnapshotFile {
     pub(crate) fn save(&self, meta: &SnapshotMeta, state: &Bytes) -> io::Result<()> {
         let mut saved = self.saved.lock();
         if saved.is_some() && *saved >= meta.last_log_id {
-            return Ok(());
+            return self.files().filter(|_| *saved == meta.last_log_id).map_or(Ok(()), |files| files.saved(state));
         }
         self.files().map_or(Ok(()), |files| files.flush(Some(state)))?;
         let head = encode_head(self.group, meta, state.len());

@@ -7,7 +7,8 @@ use tokio::sync::Notify;
 
 use super::protocol::views::{ShardUpdate, ShardViews};
 use crate::ids::{Epoch, GroupId, LogIndex};
-use crate::sessions::{Effect, Homeless, Machine, Observer, ShardView};
+use crate::queues::MessageStore;
+use crate::sessions::{Effect, Homeless, Machine, Observer, Queued, ShardView};
 
 /// The shards of which this node has a replica. Cheap to clone. Created before Raft starts, because the replicas report
 /// to it.
@@ -21,9 +22,9 @@ struct Shared {
 }
 
 impl LocalShards {
-    /// Creates an empty replica of `group`, to be run by Raft.
-    pub fn new_replica(&self, group: GroupId) -> Machine<ReplicaObserver> {
-        Machine::new(ReplicaObserver { shards: self.clone(), group })
+    /// Creates an empty replica of `group`, to be run by Raft. See [`Machine::new`] for `seed`.
+    pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Machine<ReplicaObserver> {
+        Machine::new(ReplicaObserver { shards: self.clone(), group, messages }, seed)
     }
 
     /// Forgets the state of a replica that Raft does not run any more.
@@ -71,6 +72,7 @@ impl LocalShards {
 pub struct ReplicaObserver {
     shards: LocalShards,
     group: GroupId,
+    messages: Arc<MessageStore>,
 }
 
 impl Observer for ReplicaObserver {
@@ -79,5 +81,17 @@ impl Observer for ReplicaObserver {
         if updated {
             self.shards.0.updated.notify_one();
         }
+    }
+
+    fn queued(&mut self, queued: &Queued) {
+        let mut appender = self.messages.appender();
+        for (body, messages) in queued.by_body() {
+            let body = appender.body(body);
+            messages.iter().for_each(|&(key, tag)| appender.add(key, tag, body));
+        }
+    }
+
+    fn finished(&mut self) {
+        self.messages.note_finished();
     }
 }

@@ -15,6 +15,7 @@ use super::{Claims, LocalShards};
 use crate::clock::{Clock, Moment, SharedClock, UnixMillis};
 use crate::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use crate::control::{AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, SharedMeta};
+use crate::disk::MemDisk;
 use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
 use crate::ids::{
     BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
@@ -22,6 +23,7 @@ use crate::ids::{
 use crate::leases::driver::Lease;
 use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
+use crate::queues::{Budget, MessageStore};
 use crate::sessions::ShardLimits;
 
 /// How long a call takes.
@@ -404,7 +406,8 @@ impl Node {
         let id = NodeId(id);
         let shards = LocalShards::default();
         for (group, it) in world.groups.lock().iter_mut().filter(|(group, _)| group.0 > 0) {
-            let mut machine = shards.new_replica(*group);
+            let messages = MessageStore::open(Arc::new(MemDisk::new(1)), "/queues".as_ref(), *group, Budget::new(0));
+            let mut machine = shards.new_replica(*group, Arc::new(messages.expect("the disk is empty")), 1);
             for (at, command) in (1..).zip(&it.log) {
                 machine.apply(LogIndex(at), command).unwrap();
                 machine.applied(LogIndex(at));

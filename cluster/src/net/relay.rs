@@ -32,7 +32,7 @@ const IDLE: Duration = Duration::from_secs(15);
 pub(super) struct Asked {
     /// The node to connect to.
     pub(super) node: NodeId,
-    /// Whether bulk data will travel on the connection: that has threads of their own here as well (R18).
+    /// Whether bulk data will travel on the connection. Such connections have their own threads here as well (R18).
     pub(super) data: bool,
 }
 

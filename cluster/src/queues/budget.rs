@@ -56,10 +56,10 @@ impl Share {
         self.exceeds(SHARD_BYTES, 2 * self.budget.bytes)
     }
 
-    /// Whether it uses more than `alone`, or all use more than `together` and it uses no less than the average.
+    /// Whether it uses more than `alone`, or all use more than `together` and it uses more than an even share of that.
     fn exceeds(&self, alone: usize, together: usize) -> bool {
         let (all, users) = (self.budget.used(), self.budget.users.load(Ordering::Relaxed));
-        self.used > alone || all > together && self.used * users >= all
+        self.used > alone || all > together && self.used * users > together
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{CopyCursor, Keys, MessageStore};
+use super::{CopyCursor, Key, Keys, MessageStore};
 use crate::blocking::blocking_io;
 use crate::clock::{Moment, SharedClock};
 use crate::ids::{GroupId, NodeId};
@@ -36,24 +37,30 @@ const PIECES: Rate = Rate {
 const FILES_PER_PEER: usize = 2;
 /// Largest file that is taken. It is held in memory until it is checked.
 const LARGEST_FILE: usize = 256 << 20;
-/// Ranges of keys in one request, each of at most 40 bytes. The receiver asks again for the others.
-const RANGES: usize = 100_000;
+/// Ranges of keys in one request, each of at most 40 bytes.
+pub(super) const RANGES: usize = 100_000;
 /// How long the next piece may take. The files of other shards may be ahead of it.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 const _: () = assert!(RANGES * 40 < MAX_GRPC_MESSAGE_BYTES);
 
 /// The files that a peer sends.
-pub(super) struct Files(Streaming<CopyPiece>);
+pub(super) struct Files {
+    pieces: Streaming<CopyPiece>,
+    /// After the last file: the keys that the peer needs too, and has lost.
+    pub(super) lost: Keys,
+}
 
-/// Asks `peer` for messages. It sends those that it has.
-pub(super) async fn ask(peers: &SharedPeers, peer: NodeId, group: GroupId, wanted: &Keys) -> io::Result<Files> {
+/// Asks `peer` for at most [`RANGES`] ranges of messages. It sends those that it has.
+pub(super) async fn ask(peers: &SharedPeers, peer: NodeId, group: GroupId, wanted: &[Range<Key>]) -> io::Result<Files> {
     let channel = peers.channel(peer, Purpose::Copies).ok_or_else(|| io::Error::other("its address is not known"))?;
-    let ranges = &wanted.ranges()[..wanted.ranges().len().min(RANGES)];
-    let request =
-        CopyRequest { group: group.0, keys: postcard::to_extend(ranges, Vec::new()).map_err(io::Error::other)?.into() };
-    let answer = timeout(PATIENCE, QueuesClient::new(channel).copy(request)).await?;
-    Ok(Files(answer.map_err(failed)?.into_inner()))
+    let mut client = QueuesClient::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
+    let answer = timeout(PATIENCE, client.copy(CopyRequest { group: group.0, keys: encode(wanted)? })).await?;
+    Ok(Files { pieces: answer.map_err(failed)?.into_inner(), lost: Keys::default() })
+}
+
+fn encode(ranges: &[Range<Key>]) -> io::Result<Bytes> {
+    postcard::to_extend(&ranges[..ranges.len().min(RANGES)], Vec::new()).map(Bytes::from).map_err(io::Error::other)
 }
 
 fn failed(status: Status) -> io::Error {
@@ -64,9 +71,12 @@ impl Files {
     /// The next file, not yet checked.
     pub(super) async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let mut file = BytesMut::new();
-        while let Some(piece) = timeout(PATIENCE, self.0.message()).await?.map_err(failed)? {
+        while let Some(piece) = timeout(PATIENCE, self.pieces.message()).await?.map_err(failed)? {
             if file.len() + piece.data.len() > LARGEST_FILE {
                 return Err(io::Error::other(format!("the peer sends a file of more than {LARGEST_FILE} bytes")));
+            }
+            if !piece.lost.is_empty() {
+                self.lost = postcard::from_bytes(&piece.lost).map_err(io::Error::other)?;
             }
             file.extend_from_slice(&piece.data);
             if piece.last {
@@ -93,7 +103,8 @@ struct Shared {
 struct Sending {
     shared: Arc<Shared>,
     store: Arc<MessageStore>,
-    cursor: CopyCursor,
+    /// `None` after the last piece.
+    cursor: Option<CopyCursor>,
     files: Arc<Semaphore>,
     /// The rest of the current file.
     file: Option<(Bytes, OwnedSemaphorePermit)>,
@@ -127,7 +138,8 @@ impl Queues for CopyService {
         let store = store.ok_or_else(|| Status::not_found(format!("no replica of group {group}")))?;
         let wanted = postcard::from_bytes(&keys).map_err(|error| Status::invalid_argument(error.to_string()))?;
         let files = self.0.files.lock().entry(peer).or_insert_with(|| Arc::new(Semaphore::new(FILES_PER_PEER))).clone();
-        let sending = Sending { shared: self.0.clone(), store, cursor: CopyCursor::new(wanted), files, file: None };
+        let sending =
+            Sending { shared: self.0.clone(), store, cursor: Some(CopyCursor::new(wanted)), files, file: None };
         let next = async |sending: Sending| sending.next().await.map_err(|error| Status::internal(error.to_string()));
         Ok(Response::new(Box::pin(stream::try_unfold(sending, next))))
     }
@@ -135,20 +147,25 @@ impl Queues for CopyService {
 
 impl Sending {
     async fn next(mut self) -> io::Result<Option<(CopyPiece, Self)>> {
+        let Some(mut cursor) = self.cursor.take() else { return Ok(None) };
         if self.file.is_none() {
-            let permit = self.files.clone().acquire_owned().await.map_err(io::Error::other)?;
-            self = blocking_io(move || {
-                self.file = self.store.copy(&mut self.cursor)?.map(|file| (file, permit));
-                Ok(self)
-            })
-            .await?;
+            let (permit, store) =
+                (self.files.clone().acquire_owned().await.map_err(io::Error::other)?, self.store.clone());
+            let file;
+            (file, cursor) = blocking_io(move || Ok((store.copy(&mut cursor)?, cursor))).await?;
+            self.file = file.map(|file| (file, permit));
         }
-        let Some((mut rest, permit)) = self.file.take() else { return Ok(None) };
+        let Some((mut rest, permit)) = self.file.take() else {
+            let store = self.store.clone();
+            let lost = blocking_io(move || encode(store.lost(&cursor).ranges())).await?;
+            return Ok(Some((CopyPiece { lost, ..CopyPiece::default() }, self)));
+        };
+        self.cursor = Some(cursor);
         let pause = PIECES.turn(&mut self.shared.pace.lock(), self.shared.clock.now());
         if let Some(pause) = pause.filter(|pause| !pause.is_zero()) {
             sleep(pause).await;
         }
-        let piece = CopyPiece { data: rest.split_to(rest.len().min(PIECE)), last: rest.is_empty() };
+        let piece = CopyPiece { data: rest.split_to(rest.len().min(PIECE)), last: rest.is_empty(), lost: Bytes::new() };
         self.file = (!piece.last).then_some((rest, permit));
         Ok(Some((piece, self)))
     }

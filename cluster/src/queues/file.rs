@@ -3,9 +3,9 @@
 //! ```text
 //! file       header | runs and shared bodies | directory | offset of the directory (8) | checksum (4)
 //! header     "RKQF" | version (1) | group (4)
-//! run        for each message: its tag, its `Place`, and its body unless that is shared | checksum (4)
+//! run        for each message: its tag, its `BodyLocation`, and its body unless that is shared | checksum (4)
 //! shared     body | checksum (4)
-//! directory  a `Line` for each run
+//! directory  a `DirectoryEntry` for each run
 //! ```
 //!
 //! A *run* has consecutive messages of one queue. Runs are sorted by their keys. A body with several receivers is
@@ -32,11 +32,11 @@ const TRAILER: u64 = 8 + SUM;
 /// A run ends once it has this many bytes, with the shared bodies before it. It is read, checked and lost as a whole.
 const RUN_BYTES: u64 = 32 << 10;
 /// The directory stays encoded in memory. Decoding can begin at every so many runs.
-const LANDMARK_EVERY: usize = 32;
+const SEEK_POINT_EVERY: usize = 32;
 
 /// Where a message's body is.
 #[derive(Serialize, Deserialize)]
-enum Place {
+enum BodyLocation {
     /// Its bytes follow.
     Here { len: u64 },
     /// Shared, and right behind the previous shared body of this run.
@@ -47,7 +47,7 @@ enum Place {
 
 /// A run in the directory.
 #[derive(Serialize, Deserialize)]
-struct Line {
+struct DirectoryEntry {
     /// Its queue, less that of the previous run.
     queue: u64,
     /// Its first position. In the queue of the previous run: less the end of that run.
@@ -117,14 +117,14 @@ impl Run {
         self.keys.end.position - self.keys.start.position
     }
 
-    /// The run behind this one. `None` if the line is impossible.
-    fn then(&self, line: &Line) -> Option<Self> {
-        let queue = QueueId(self.keys.end.queue.0.checked_add(line.queue)?);
-        let position = line.position.checked_add(if line.queue == 0 { self.keys.end.position } else { 0 })?;
-        let keys = Key { queue, position }..Key { queue, position: position.checked_add(line.count)? };
-        let start = self.bytes.end.checked_add(line.shared)?;
-        let bytes = start..start.checked_add(line.len)?;
-        (0 < line.count && line.count < line.len).then_some(Self { keys, bytes, shared: line.shared })
+    /// The run behind this one. `None` if the entry is impossible.
+    fn then(&self, entry: &DirectoryEntry) -> Option<Self> {
+        let queue = QueueId(self.keys.end.queue.0.checked_add(entry.queue)?);
+        let position = entry.position.checked_add(if entry.queue == 0 { self.keys.end.position } else { 0 })?;
+        let keys = Key { queue, position }..Key { queue, position: position.checked_add(entry.count)? };
+        let start = self.bytes.end.checked_add(entry.shared)?;
+        let bytes = start..start.checked_add(entry.len)?;
+        (0 < entry.count && entry.count < entry.len).then_some(Self { keys, bytes, shared: entry.shared })
     }
 
     /// The tags and bodies of its messages. `bytes` are those at [`Run::bytes`].
@@ -139,12 +139,12 @@ impl Run {
         for _ in 0..self.count() {
             let (tag, place) = take(&mut rest)?;
             let (offset, len) = match place {
-                Place::Here { len } => {
+                BodyLocation::Here { len } => {
                     messages.push((tag, Body::Own(bytes.slice_ref(rest.split_off(..usize::try_from(len).ok()?)?))));
                     continue;
                 }
-                Place::Next { len } => (next, len),
-                Place::At { offset, len } => (offset, len),
+                BodyLocation::Next { len } => (next, len),
+                BodyLocation::At { offset, len } => (offset, len),
             };
             next = offset.checked_add(len)?.checked_add(SUM).filter(|end| *end <= self.bytes.start)?;
             messages.push((tag, Body::Shared(offset..next)));
@@ -156,9 +156,9 @@ impl Run {
 /// The runs of a file. It takes about 8 bytes for each.
 #[derive(Debug)]
 pub(super) struct Directory {
-    lines: Box<[u8]>,
-    /// Offsets in `lines`, each with the run before that line.
-    landmarks: Box<[(usize, Run)]>,
+    entries: Box<[u8]>,
+    /// Offsets in `entries`, each with the run before that entry.
+    seek_points: Box<[(usize, Run)]>,
     /// Where the last run ends.
     end: u64,
 }
@@ -193,25 +193,25 @@ impl Directory {
         Self::read(group, content.len() as u64, |range| part(content, &range))
     }
 
-    fn decode(lines: Box<[u8]>) -> Option<Self> {
-        let (mut rest, mut run, mut landmarks) = (&lines[..], Run::before_first(), Vec::new());
+    fn decode(entries: Box<[u8]>) -> Option<Self> {
+        let (mut rest, mut run, mut seek_points) = (&entries[..], Run::before_first(), Vec::new());
         for number in 0.. {
-            if number % LANDMARK_EVERY == 0 {
-                landmarks.push((lines.len() - rest.len(), run.clone()));
+            if number % SEEK_POINT_EVERY == 0 {
+                seek_points.push((entries.len() - rest.len(), run.clone()));
             }
             if rest.is_empty() {
                 break;
             }
             run = run.then(&take(&mut rest)?)?;
         }
-        Some(Self { lines, landmarks: landmarks.into(), end: run.bytes.end })
+        Some(Self { entries, seek_points: seek_points.into(), end: run.bytes.end })
     }
 
     /// The runs that have `key` or later ones, in order.
     pub(super) fn runs_from(&self, key: Key) -> impl Iterator<Item = Run> + use<'_> {
-        // The first landmark is before every key.
-        let (at, run) = &self.landmarks[self.landmarks.partition_point(|(_, before)| before.keys.end <= key) - 1];
-        let (mut rest, mut run) = (&self.lines[*at..], run.clone());
+        // The first seek point is before every key.
+        let (at, run) = &self.seek_points[self.seek_points.partition_point(|(_, before)| before.keys.end <= key) - 1];
+        let (mut rest, mut run) = (&self.entries[*at..], run.clone());
         let runs = std::iter::from_fn(move || {
             run = run.then(&take(&mut rest)?)?;
             Some(run.clone())
@@ -244,7 +244,7 @@ impl Directory {
     }
 
     /// About the bytes of its messages among `keys`; 0 only if there are none. A shared body counts for its first
-    /// receiver alone, so a finished body is never taken for a needed one, but for within a run.
+    /// receiver alone. Within a run, bytes are split evenly among its messages.
     pub(super) fn bytes_among(&self, keys: &Keys) -> u64 {
         let share = |(part, run): (Range<Key>, Run)| {
             let bytes = run.shared + (run.bytes.end - run.bytes.start);
@@ -290,7 +290,7 @@ impl Writer {
     /// Adds a message with a body of its own.
     pub(super) fn add(&mut self, key: Key, tag: u64, body: &[u8]) {
         self.begin(key);
-        put(&mut self.run, &(tag, Place::Here { len: body.len() as u64 }));
+        put(&mut self.run, &(tag, BodyLocation::Here { len: body.len() as u64 }));
         self.run.extend_from_slice(body);
     }
 
@@ -313,7 +313,8 @@ impl Writer {
 
     fn refer(&mut self, tag: u64, body: &Range<u64>) {
         let (offset, len) = (body.start, body.end - body.start - SUM);
-        let place = if offset == self.next_shared { Place::Next { len } } else { Place::At { offset, len } };
+        let place =
+            if offset == self.next_shared { BodyLocation::Next { len } } else { BodyLocation::At { offset, len } };
         put(&mut self.run, &(tag, place));
         self.next_shared = body.end;
     }
@@ -340,7 +341,10 @@ impl Writer {
         let run = Run { keys: self.keys.clone(), bytes: start..self.out.len() as u64, shared };
         let queue = first.queue.0 - before.queue.0;
         let position = first.position - if queue == 0 { before.position } else { 0 };
-        put(&mut self.directory, &Line { queue, position, count: run.count(), shared, len: run.bytes.end - start });
+        put(
+            &mut self.directory,
+            &DirectoryEntry { queue, position, count: run.count(), shared, len: run.bytes.end - start },
+        );
         (self.previous, self.next_shared) = (run, 0);
     }
 

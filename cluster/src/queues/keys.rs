@@ -26,35 +26,54 @@ impl Key {
     }
 }
 
-/// A set of keys, as sorted ranges that do not touch. A range may span queues.
+/// A set, as sorted ranges that do not touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "Vec<Range<Key>>")]
-pub struct Keys(Vec<Range<Key>>);
+#[serde(from = "Vec<Range<T>>")]
+pub struct Ranges<T: Copy + Ord>(Vec<Range<T>>);
+
+/// A set of keys. A range may span queues.
+pub type Keys = Ranges<Key>;
+/// A set of positions in one queue.
+pub type Positions = Ranges<u64>;
 
 impl Keys {
     /// Every key.
     pub fn all() -> Self {
         Self::from_iter([Key::default()..Key::END])
     }
+}
 
-    /// Whether it has no key.
+impl<T: Copy + Ord> Ranges<T> {
+    /// Adds a range that is not empty, behind all others.
+    pub fn push(&mut self, range: Range<T>) {
+        match self.0.last_mut().filter(|last| last.end == range.start) {
+            Some(last) => last.end = range.end,
+            None => {
+                // Most sets of positions never have a second range.
+                self.0.reserve_exact(1);
+                self.0.push(range);
+            }
+        }
+    }
+
+    /// Whether it is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Its ranges, in order.
-    pub fn ranges(&self) -> &[Range<Key>] {
+    pub fn ranges(&self) -> &[Range<T>] {
         &self.0
     }
 
     /// The parts of `range` that are in the set, in order.
-    pub fn within(&self, range: Range<Key>) -> impl Iterator<Item = Range<Key>> + use<'_> {
+    pub fn within(&self, range: Range<T>) -> impl Iterator<Item = Range<T>> + use<'_, T> {
         let Range { start, end } = range;
         let later = self.0[self.0.partition_point(|it| it.end <= start)..].iter();
         later.take_while(move |it| it.start < end).map(move |it| it.start.max(start)..it.end.min(end))
     }
 
-    /// The keys that are not in `other`.
+    /// What is not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
         let mut left = Vec::new();
@@ -70,8 +89,8 @@ impl Keys {
     }
 }
 
-impl From<Vec<Range<Key>>> for Keys {
-    fn from(mut ranges: Vec<Range<Key>>) -> Self {
+impl<T: Copy + Ord> From<Vec<Range<T>>> for Ranges<T> {
+    fn from(mut ranges: Vec<Range<T>>) -> Self {
         ranges.retain(|range| !range.is_empty());
         ranges.sort_by_key(|range| range.start);
         ranges.dedup_by(|later, earlier| {
@@ -86,8 +105,8 @@ impl From<Vec<Range<Key>>> for Keys {
     }
 }
 
-impl FromIterator<Range<Key>> for Keys {
-    fn from_iter<I: IntoIterator<Item = Range<Key>>>(ranges: I) -> Self {
+impl<T: Copy + Ord> FromIterator<Range<T>> for Ranges<T> {
+    fn from_iter<I: IntoIterator<Item = Range<T>>>(ranges: I) -> Self {
         Vec::from_iter(ranges).into()
     }
 }

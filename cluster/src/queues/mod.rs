@@ -15,7 +15,7 @@ mod store;
 mod stores;
 
 pub use self::budget::Budget;
-pub use self::keys::{Key, Keys, Retention};
+pub use self::keys::{Key, Keys, Positions, Ranges, Retention};
 pub use self::recent::{BodyId, Message};
 pub use self::shard_files::{ShardFiles, Upkeep};
 pub use self::store::{Amount, Appender, CopyCursor, MessageStore, ReadError};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::{Keys, MessageStore, StoresConfig, copies};
@@ -33,7 +34,7 @@ impl Default for Upkeep {
 }
 
 /// What the shards of a node share.
-pub(super) struct Node {
+pub(super) struct Shared {
     pub(super) config: StoresConfig,
     /// Held while files are rewritten or checked, and during the pause that follows.
     pub(super) disk_work: tokio::sync::Mutex<()>,
@@ -43,17 +44,20 @@ pub(super) struct Node {
 pub struct ShardFiles {
     group: GroupId,
     store: Arc<MessageStore>,
-    node: Arc<Node>,
+    node: Arc<Shared>,
     /// Held while messages are copied to this replica.
     copying: Arc<tokio::sync::Mutex<()>>,
+    /// Ends the copy that is under way.
+    has_left: Notify,
 }
 
 /// How far the upkeep has come.
 #[derive(Default)]
 struct Progress {
-    /// The store's revisions after which space was freed, and at which nothing was missing.
+    /// The store's revision at which space was last freed.
     freed: u64,
-    whole: u64,
+    /// Its revision at which no message was missing.
+    complete: u64,
     next_snapshot: Moment,
     /// The number of the last file that was checked, and when the check of all files begins again.
     checked: u64,
@@ -61,8 +65,8 @@ struct Progress {
 }
 
 impl ShardFiles {
-    pub(super) fn new(group: GroupId, store: Arc<MessageStore>, node: Arc<Node>) -> Self {
-        Self { group, store, node, copying: Arc::default() }
+    pub(super) fn new(group: GroupId, store: Arc<MessageStore>, node: Arc<Shared>) -> Self {
+        Self { group, store, node, copying: Arc::default(), has_left: Notify::new() }
     }
 
     /// The store.
@@ -71,48 +75,68 @@ impl ShardFiles {
     }
 
     /// Runs for ever. It sleeps while the shard has no messages.
-    pub(super) async fn keep_up(self: Arc<Self>) {
+    pub(super) async fn run_upkeep(self: Arc<Self>) {
         let mut progress = Progress::default();
         loop {
             if self.store.is_unused() {
                 self.store.upkeep_due.notified().await;
             }
-            if let Err(error) = self.round(&mut progress).await {
-                tracing::error!(group = %self.group, %error, "cannot look after the files of queued messages; check the disk");
-            }
+            self.round(&mut progress).await;
             let _ = timeout(self.node.config.upkeep.pause, self.store.upkeep_due.notified()).await;
         }
     }
 
-    async fn round(&self, progress: &mut Progress) -> io::Result<()> {
+    /// A step that fails is tried again in the next round, and does not hold up the others.
+    async fn round(&self, progress: &mut Progress) {
         let (now, upkeep) = (self.node.config.clock.now(), self.node.config.upkeep);
-        if now >= progress.next_snapshot && self.store.take_finished() {
+        if now >= progress.next_snapshot && self.store.has_finished() || self.store.is_large() {
             progress.next_snapshot = now + upkeep.snapshot_every;
             self.store.snapshot_due.notify_one();
         }
         // First, because on a full disk only removing files lets the other steps succeed.
         let revision = self.store.revision();
-        if progress.freed != revision {
-            for files in self.with_store(|store| Ok(store.plan_rewrites())).await? {
-                self.paced(move |store| store.rewrite(&files)).await?;
-            }
+        if progress.freed != revision && self.free_space().await {
             progress.freed = revision;
         }
         for file in self.store.suspects() {
-            self.paced(move |store| store.check(file)).await?;
+            self.paced(move |store| store.check(file)).await;
         }
         if now >= progress.next_check {
             progress.checked = self.store.file_after(progress.checked).unwrap_or(0);
             match progress.checked {
                 0 => progress.next_check = now + upkeep.check_every,
-                file => self.paced(move |store| store.check(file)).await?,
+                file => _ = self.paced(move |store| store.check(file)).await,
             }
         }
         let revision = self.store.revision();
-        if progress.whole != revision && self.repair().await? {
-            progress.whole = revision;
+        if progress.complete != revision && self.logged(self.repair().await) == Some(true) {
+            progress.complete = revision;
         }
-        Ok(())
+    }
+
+    fn logged<T>(&self, result: io::Result<T>) -> Option<T> {
+        let group = self.group;
+        let log = |error: &io::Error| tracing::error!(%group, %error, "cannot look after the files of queued messages; check the disk");
+        result.inspect_err(log).ok()
+    }
+
+    /// Returns whether all rewrites have succeeded.
+    async fn free_space(&self) -> bool {
+        let Some(rewrites) = self.logged(self.with_store(|store| Ok(store.plan_rewrites())).await) else {
+            return false;
+        };
+        let mut succeeded = true;
+        for files in rewrites {
+            succeeded &= self.paced(move |store| store.rewrite(&files)).await;
+        }
+        succeeded
+    }
+
+    /// Removes all messages, because the replica has left this node.
+    pub(super) async fn clear(&self) -> io::Result<()> {
+        self.has_left.notify_waiters();
+        let _copying = self.copying.lock().await;
+        self.with_store(MessageStore::clear).await
     }
 
     async fn with_store<T: Send + 'static>(
@@ -123,12 +147,13 @@ impl ShardFiles {
         blocking_io(move || work(&store)).await
     }
 
-    /// Does `work`, which returns the bytes that it has read, and leaves the disk to the logs for a while.
-    async fn paced(&self, work: impl FnOnce(&MessageStore) -> io::Result<u64> + Send + 'static) -> io::Result<()> {
+    /// Does `work`, which returns the bytes that it has read. Then it pauses, so that Raft's logs get the disk. Returns
+    /// whether the work has succeeded.
+    async fn paced(&self, work: impl FnOnce(&MessageStore) -> io::Result<u64> + Send + 'static) -> bool {
         let _turn = self.node.disk_work.lock().await;
-        let bytes = self.with_store(work).await?;
+        let Some(bytes) = self.logged(self.with_store(work).await) else { return false };
         sleep(Duration::from_micros(bytes * 1_000_000 / MESSAGE_UPKEEP_BYTES_PER_SECOND)).await;
-        Ok(())
+        true
     }
 
     /// Copies what the saved snapshot needs and no file has. Returns whether nothing is missing now.
@@ -139,7 +164,7 @@ impl ShardFiles {
         if !missing.is_empty() {
             for peer in others {
                 match self.copy_from(peer, missing.clone()).await {
-                    Ok(left) => missing = left,
+                    Ok(left) => missing = left.missing,
                     Err(error) => {
                         tracing::warn!(group = %self.group, %peer, %error, "cannot copy queued messages from a replica")
                     }
@@ -159,23 +184,32 @@ impl ShardFiles {
         self.with_store(MessageStore::remove_damaged).await.map(|()| true)
     }
 
-    /// Copies those of `wanted` that no file has. Returns the ones that `peer` does not have either.
-    async fn copy_from(&self, peer: NodeId, mut wanted: Keys) -> io::Result<Keys> {
-        loop {
-            wanted = self.with_store(move |store| Ok(store.lacks(&wanted))).await?;
-            let (peers, mut copied) = (&self.node.config.peers, false);
-            if !wanted.is_empty() {
-                let mut files = copies::ask(peers, peer, self.group, &wanted).await?;
-                while let Some(file) = files.next().await? {
-                    self.with_store(move |store| store.add_copy(&file)).await?;
-                    copied = true;
-                }
-            }
-            if !copied {
-                return Ok(wanted);
-            }
+    /// Copies those of `wanted` that no file has.
+    async fn copy_from(&self, peer: NodeId, wanted: Keys) -> io::Result<Left> {
+        tokio::select! {
+            () = self.has_left.notified() => Err(io::Error::other("the replica has left this node")),
+            left = self.copy_all(peer, wanted) => left,
         }
     }
+
+    async fn copy_all(&self, peer: NodeId, wanted: Keys) -> io::Result<Left> {
+        let (wanted, mut lost) = (self.with_store(move |store| Ok(store.lacks(&wanted))).await?, Vec::new());
+        for ranges in wanted.ranges().chunks(copies::RANGES) {
+            let mut files = copies::ask(&self.node.config.peers, peer, self.group, ranges).await?;
+            while let Some(file) = files.next().await? {
+                self.with_store(move |store| store.add_copy(&file)).await?;
+            }
+            lost.extend_from_slice(files.lost.ranges());
+        }
+        Ok(Left { missing: self.with_store(move |store| Ok(store.lacks(&wanted))).await?, lost: lost.into() })
+    }
+}
+
+/// What a copy has not brought.
+struct Left {
+    missing: Keys,
+    /// Those that the peer needs too. It has finished the others, or has yet to notice their damage.
+    lost: Keys,
 }
 
 impl SnapshotFiles for ShardFiles {
@@ -187,28 +221,32 @@ impl SnapshotFiles for ShardFiles {
         (self.node.config.retention_of)(snapshot).map(|retention| self.store.saved(retention))
     }
 
-    fn fetch(self: Arc<Self>, snapshot: Bytes, from: NodeId) -> BoxFuture<'static, io::Result<()>> {
+    fn fetch(self: Arc<Self>, snapshot: Option<Bytes>, leader: NodeId) -> BoxFuture<'static, io::Result<()>> {
         Box::pin(async move {
-            let needed = (self.node.config.retention_of)(&snapshot)?.needed;
-            let copying = self.copying.clone().lock_owned().await;
+            let needed = match &snapshot {
+                Some(snapshot) => (self.node.config.retention_of)(snapshot)?.needed,
+                None => self.store.needed(),
+            };
+            let (copying, files) = (self.copying.clone().lock_owned().await, self.clone());
             #[expect(clippy::disallowed_methods, reason = "one for each shard; it ends with the copy, or the store")]
             let copy = tokio::spawn(async move {
                 let _copying = copying;
-                self.copy_from(from, needed).await
+                files.copy_from(leader, needed).await
             });
-            match copy.await.map_err(io::Error::other)??.is_empty() {
-                true => Ok(()),
-                false => Err(io::Error::other("the leader does not have all messages of this snapshot any more")),
+            let Left { missing, lost } = copy.await.map_err(io::Error::other)??;
+            // A message that all replicas have lost stops its queue. It must not stop the whole shard.
+            if missing.without(&lost).is_empty() {
+                return Ok(());
             }
+            if snapshot.is_none() {
+                self.store.snapshot_due.notify_one();
+            }
+            Err(io::Error::other("the leader has finished messages of this snapshot; a later one is needed"))
         })
     }
 
     fn is_full(&self) -> bool {
         self.store.is_full()
-    }
-
-    fn is_whole(&self) -> bool {
-        self.store.missing().is_empty()
     }
 
     fn snapshot_due(&self) -> BoxFuture<'_, ()> {

@@ -25,7 +25,7 @@ use crate::ids::GroupId;
 
 /// Maps keys to messages.
 ///
-/// It has no list of its files. A key's message never changes, so files may overlap, and any file that is whole may be
+/// It has no list of its files. A key's message never changes, so files may overlap, and any intact file may be
 /// used. The saved snapshot says which messages must be there, and which may go.
 pub struct MessageStore {
     group: GroupId,
@@ -45,26 +45,36 @@ type Files = BTreeMap<u64, Arc<File>>;
 
 struct State {
     recent: Recent,
-    /// Earlier recent messages, while they are being written.
+    /// Earlier recent messages, oldest first, until they are written.
     sealed: Vec<Arc<Recent>>,
     share: Share,
     /// By their numbers.
     files: Arc<Files>,
     /// Files of which a read has failed.
     suspects: BTreeSet<u64>,
-    /// That of the saved snapshot.
+    /// The saved snapshot's retention.
     retention: Arc<Retention>,
     /// Counts the changes of `retention`, and the losses of messages.
     revision: u64,
-    /// Whether messages were finished since the last snapshot began.
-    has_finished: bool,
-    /// Whether `snapshot_due` was notified since then.
+    /// Snapshots that must be saved to free the space of the finished messages.
+    snapshots_owed: u8,
+    /// Whether a damaged file was set aside since a snapshot was saved.
+    has_lost: bool,
+    /// Whether `snapshot_due` was notified since then, because of the memory.
     has_asked: bool,
 }
 
 impl State {
     fn count_memory(&mut self) {
         self.share.set(self.recent.bytes() + self.sealed.iter().map(|sealed| sealed.bytes()).sum::<usize>());
+    }
+
+    /// All messages in memory. They do not change any more, so they can be read without the lock.
+    fn seal(&mut self) -> Vec<Arc<Recent>> {
+        if self.recent.bytes() > 0 {
+            self.sealed.push(Arc::new(std::mem::take(&mut self.recent)));
+        }
+        self.sealed.clone()
     }
 
     fn is_empty(&self) -> bool {
@@ -119,7 +129,8 @@ impl MessageStore {
             suspects: BTreeSet::new(),
             retention: Arc::default(),
             revision: 0,
-            has_finished: false,
+            snapshots_owed: 0,
+            has_lost: false,
             has_asked: false,
         };
         let (flushing, rewriting, snapshot_due, upkeep_due) = Default::default();
@@ -134,7 +145,8 @@ impl MessageStore {
 
     /// Notes that messages were finished. A snapshot then follows in time, which frees their space.
     pub fn note_finished(&self) {
-        self.state.lock().has_finished = true;
+        // The next one to be saved may have begun already.
+        self.state.lock().snapshots_owed = 2;
     }
 
     /// Whether it must be [flushed](Self::flush) before it takes more.
@@ -142,8 +154,8 @@ impl MessageStore {
         self.state.lock().share.is_full()
     }
 
-    /// Moves the recent messages into a durable file, but for those that are finished. `snapshot` says which are, if
-    /// one is about to be saved. Otherwise the saved one does. Blocks.
+    /// Moves the recent messages into a durable file. It leaves out those that are finished: by the retention of the
+    /// `snapshot` that is about to be saved, or else by that of the saved one. Blocks.
     ///
     /// # Errors
     /// Those of the disk. The messages stay in memory.
@@ -151,10 +163,7 @@ impl MessageStore {
         let _flushing = self.flushing.lock();
         let (sealed, saved) = {
             let state = &mut *self.state.lock();
-            if state.recent.bytes() > 0 {
-                state.sealed.push(Arc::new(std::mem::take(&mut state.recent)));
-            }
-            (state.sealed.clone(), state.retention.clone())
+            (state.seal(), state.retention.clone())
         };
         for recent in sealed {
             let content = recent.to_file(self.group, &snapshot.unwrap_or(&saved).kept);
@@ -171,6 +180,7 @@ impl MessageStore {
     pub fn saved(&self, retention: Retention) {
         let mut state = self.state.lock();
         (state.retention, state.revision, state.has_asked) = (Arc::new(retention), state.revision + 1, false);
+        (state.snapshots_owed, state.has_lost) = (state.snapshots_owed.saturating_sub(1), false);
         if state.is_empty() && !state.retention.needed.is_empty() {
             self.upkeep_due.notify_one();
         }
@@ -181,6 +191,11 @@ impl MessageStore {
         let files = self.state.lock().files.clone();
         let lacks = |left: Keys, file: &Arc<File>| left.without(&file.directory.runs().map(|run| run.keys).collect());
         files.values().fold(needed.clone(), lacks)
+    }
+
+    /// The messages that the saved snapshot needs.
+    pub(super) fn needed(&self) -> Keys {
+        self.state.lock().retention.needed.clone()
     }
 
     /// The messages that the saved snapshot needs and no file has.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tonic::service::RoutesBuilder;
 
 use super::copies::CopyService;
-use super::shard_files::{Node, ShardFiles, Upkeep};
+use super::shard_files::{ShardFiles, Shared, Upkeep};
 use super::{Budget, MessageStore, Retention};
 use crate::blocking::blocking_io;
 use crate::clock::SharedClock;
@@ -22,7 +22,7 @@ use crate::net::SharedPeers;
 pub struct StoresConfig {
     /// Their disk.
     pub disk: SharedDisk,
-    /// The folder of their files. Created if missing.
+    /// The folder of their files. Created with the first one.
     pub dir: PathBuf,
     /// Bytes for the recent messages of all shards, see [`Budget`].
     pub memory: usize,
@@ -40,7 +40,7 @@ pub struct StoresConfig {
 
 /// The message stores of a node. Dropping it ends their upkeep.
 pub struct MessageStores {
-    node: Arc<Node>,
+    node: Arc<Shared>,
     budget: Arc<Budget>,
     copies: CopyService,
     /// Held while a store is opened.
@@ -52,7 +52,7 @@ impl MessageStores {
     /// No store is open yet.
     pub fn new(config: StoresConfig) -> Self {
         let (budget, copies) = (Budget::new(config.memory), CopyService::new(config.clock.clone()));
-        let node = Arc::new(Node { config, disk_work: tokio::sync::Mutex::default() });
+        let node = Arc::new(Shared { config, disk_work: tokio::sync::Mutex::default() });
         Self { node, budget, copies, open: tokio::sync::Mutex::default(), upkeep: Mutex::default() }
     }
 
@@ -74,9 +74,17 @@ impl MessageStores {
         let store = Arc::new(blocking_io(move || MessageStore::open(disk, &dir, group, budget)).await?);
         self.copies.offer(group, store.clone());
         let files = Arc::new(ShardFiles::new(group, store, self.node.clone()));
-        self.upkeep.lock().spawn(files.clone().keep_up());
+        self.upkeep.lock().spawn(files.clone().run_upkeep());
         open.insert(group, files.clone());
         Ok(files)
+    }
+
+    /// Removes the messages of a shard whose replica has left this node.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn clear(&self, group: GroupId) -> io::Result<()> {
+        self.of(group).await?.clear().await
     }
 
     /// Bytes of the recent messages of all shards.

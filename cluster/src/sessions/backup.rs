@@ -214,6 +214,7 @@ impl ShardState {
         let mut more = 0;
         for (filter, options) in filters {
             let bytes = filter_bytes(&filter);
+            self.subscribers.set(key.broker, session.id, &filter, Some(options));
             if session.subscriptions.insert(filter, options).is_none() {
                 more += bytes;
             }

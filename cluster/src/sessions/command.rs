@@ -3,7 +3,6 @@
 //! They are encoded as a version byte, then postcard. Variants and fields are only ever appended.
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::{BackupEntry, Bounded, Cursor, Numbered};
@@ -181,6 +180,13 @@ pub enum Outcome {
         /// The home, though its incarnation may have ended. `None` if the session never had one.
         home: Option<Home>,
     },
+    /// The answer to an [`Append`](super::Append). The publishes from `next` on were not taken, and must be sent again.
+    Appended {
+        /// The number of the worker's next publish.
+        next: u64,
+        /// Messages that this command has dropped, because their queues were full.
+        dropped: u64,
+    },
 }
 
 /// Why a claim or a change was refused.
@@ -277,7 +283,7 @@ pub(super) fn encode<T: Serialize>(version: u8, body: &T) -> Bytes {
 }
 
 /// Reads what [`encode`] wrote. Excess bytes are an error.
-pub(super) fn decode<T: DeserializeOwned>(version: u8, bytes: &[u8], what: &str) -> Result<T, UnknownCommand> {
+pub(super) fn decode<'a, T: Deserialize<'a>>(version: u8, bytes: &'a [u8], what: &str) -> Result<T, UnknownCommand> {
     let Some((&first, body)) = bytes.split_first() else {
         return Err(UnknownCommand(format!("{what}: empty")));
     };

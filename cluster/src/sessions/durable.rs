@@ -140,6 +140,10 @@ impl ShardState {
             self.put_due(key, earlier);
         }
         let mine = session.is_some_and(|(id, _)| self.sessions.get(key).is_some_and(|s| s.id == id));
+        let has_served = leave.fire_will || leave.keep.is_none_or(|keep| keep.expiry.is_some());
+        if let Some((id, _)) = session.filter(|_| has_served) {
+            self.queues.connection_ended(id);
+        }
         let goes_on = mine && self.keep(key, leave.keep);
         if mine && !goes_on {
             self.end_session(key, out);
@@ -193,6 +197,11 @@ impl ShardState {
         self.recount(key.broker, |tally| {
             (tally.sessions, tally.filter_bytes) = (tally.sessions - 1, tally.filter_bytes - bytes);
         });
+        self.queues.end(session.id);
+        session.subscriptions.keys().for_each(|filter| self.subscribers.set(key.broker, session.id, filter, None));
+        if self.tally(key.broker).sessions == 0 {
+            self.subscribers.forget(key.broker);
+        }
         if let Some(home) = session.home {
             out.push(Effect::Discard { key: key.clone(), session: session.id, home });
         }
@@ -254,6 +263,7 @@ impl ShardState {
         let (mut more, mut less) = (0, 0);
         for (filter, options) in changes {
             let bytes = filter_bytes(&filter);
+            self.subscribers.set(key.broker, session.id, &filter, options);
             let had = match options {
                 Some(options) => session.subscriptions.insert(filter, options).is_some(),
                 None => session.subscriptions.remove(&filter).is_some(),

@@ -14,6 +14,7 @@ impl ShardState {
         }
         self.expired.insert(incarnation.node, incarnation.number);
         self.end_streams(incarnation);
+        self.end_append_streams(incarnation);
         self.end_watched();
         let contested: Vec<ClaimKey> = self
             .pending

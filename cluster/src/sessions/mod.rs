@@ -5,9 +5,10 @@
 //! the driver on the shard's leader. Whatever the driver must repeat until it is done (R4) is also in [`ShardView`], so
 //! that a new leader needs nothing but the state.
 //!
-//! Each command has a file: `claim`, `release`, `expire`, `tick`, `forget`. `numbered` takes the proposals that a node
+//! Each command has a file: `append`, `claim`, `release`, `expire`, `tick`, `forget`. `numbered` takes the proposals that a node
 //! makes for its connections, once and in order (R13); [`Outbox`] is the proposer's end of that stream.
 
+mod append;
 mod backup;
 mod bounds;
 mod claim;
@@ -20,9 +21,12 @@ mod homes;
 mod machine;
 mod numbered;
 mod outbox;
+mod queue;
+mod queued;
 mod release;
 mod snapshot;
 mod state;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
@@ -38,6 +42,8 @@ mod tests_numbered;
 #[cfg(test)]
 mod tests_order;
 #[cfg(test)]
+mod tests_queues;
+#[cfg(test)]
 mod tests_random;
 #[cfg(test)]
 mod tests_snapshot;
@@ -46,6 +52,7 @@ mod tests_wire;
 mod tick;
 mod wills;
 
+pub use append::{Append, AppendRun, Publish, QueueLimits, Receivers};
 pub use backup::{BackupEntry, Cursor, Part};
 pub use bounds::{Bounded, ShardLimits, Tally};
 pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal};
@@ -54,6 +61,9 @@ pub use homes::Homeless;
 pub use machine::{Machine, Observer};
 pub use numbered::{Numbered, Proposal};
 pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
+pub use queue::{Progress, Queue, SEND_WINDOW};
+pub use queued::{Delivery, Queued, QueuedMessage};
+pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
 pub use wills::Will;
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::state::Claim;
-use super::{ClaimKey, Claimant, Effect, Outcome, Refusal, ShardLimits, ShardState, Will};
+use super::{ClaimKey, Claimant, Effect, Outcome, Progress, Refusal, ShardLimits, ShardState, Will};
 use crate::handle::{Home, Leave, Report};
 use crate::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::retained::Time;
@@ -152,6 +152,17 @@ pub enum Proposal {
         /// What its worker says.
         report: Report,
     },
+    /// The connection has finished messages of its session's queue. Since level 11.
+    Progress {
+        /// The client.
+        key: ClaimKey,
+        /// The connection.
+        nonce: Nonce,
+        /// The epoch of its grant.
+        epoch: Epoch,
+        /// What it has done.
+        progress: Progress,
+    },
 }
 
 impl Proposal {
@@ -218,6 +229,7 @@ impl ShardState {
                     it.claim(key, claim, will, Some(heard), limits, out)
                 })
             }
+            Proposal::Progress { key, nonce, epoch, progress } => self.progress(&key, by(nonce), epoch, &progress),
             Proposal::Report { key, nonce, report } => self.report(&key, by(nonce), report),
         }
     }

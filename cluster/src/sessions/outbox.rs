@@ -217,6 +217,7 @@ fn broker_of(what: &Proposal) -> BrokerId {
         | Proposal::Describe { key, .. }
         | Proposal::WatchedClaim { key, .. }
         | Proposal::Report { key, .. }
+        | Proposal::Progress { key, .. }
         | Proposal::Subscribe { key, .. }
         | Proposal::Recall { key, .. } => key.broker,
     }

@@ -1,6 +1,7 @@
 //! The shard's state as versioned, deterministic bytes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{decode, encode};
 use super::durable::{Attached, Session};
 use super::events::Events;
+use super::queue::Queues;
 use super::state::{Bucket, Record, Revocation, Sweep};
 use super::tick::Timer;
 use super::wills::DueWill;
@@ -15,7 +17,11 @@ use super::{ClaimKey, Claimant, ShardState};
 use crate::consensus::UnknownCommand;
 use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Sequence};
 use crate::level::Level;
+use crate::queues::Retention;
 
+/// The [`Retention`] of the queued messages, the fields of version 6, and the queues. A shard writes this version only
+/// once it has used its queues.
+const WITH_QUEUES: u8 = 7;
 /// The fields of version 5, followed by client events. A shard writes this version only after its first event, and
 /// makes events only when every node supports them.
 const WITH_EVENTS: u8 = 6;
@@ -51,6 +57,19 @@ struct Stored {
     level: Level,
 }
 
+/// What a shard's snapshot says about its queued messages. Reads only its beginning.
+///
+/// # Errors
+/// That part is not valid.
+pub fn retention_of(snapshot: &[u8]) -> io::Result<Retention> {
+    match snapshot.split_first() {
+        Some((&WITH_QUEUES, rest)) => {
+            postcard::from_bytes(rest).map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))
+        }
+        _ => Ok(Retention::default()),
+    }
+}
+
 impl ShardState {
     /// The whole state as bytes.
     pub fn snapshot(&self) -> Bytes {
@@ -73,6 +92,9 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
+        if !self.queues.are_unused() {
+            return encode(WITH_QUEUES, &(self.retention(), &stored, &self.events, &self.queues));
+        }
         if !self.events.are_unused() {
             return encode(WITH_EVENTS, &(&stored, &self.events));
         }
@@ -91,11 +113,20 @@ impl ShardState {
     /// The bytes are not a snapshot, or one of a version that this binary does not know.
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
+        let mut queues = Queues::default();
         let (stored, events): (Stored, Events) = match bytes.first() {
+            Some(&WITH_QUEUES) => {
+                let all: (Retention, _, _, _) = decode(WITH_QUEUES, bytes, WHAT)?;
+                queues = all.3;
+                (all.1, all.2)
+            }
             Some(&VERSION_4) => (decode(VERSION_4, &[bytes, &FIRST_LEVEL].concat(), WHAT)?, Events::default()),
             Some(&WITH_EVENTS) => decode(WITH_EVENTS, bytes, WHAT)?,
             _ => (decode(VERSION, bytes, WHAT)?, Events::default()),
         };
+        if !queues.are_sound() {
+            return Err(UnknownCommand(format!("{WHAT}: a queue has messages behind its end")));
+        }
         if events.last >= EPOCHS {
             return Err(UnknownCommand(format!("{WHAT}: event {}", events.last)));
         }
@@ -108,7 +139,8 @@ impl ShardState {
         }
         let expired = expired.into_iter().collect();
         let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, events, ..Self::default() };
-        streams.keys().for_each(|incarnation| state.count(*incarnation));
+        streams.keys().chain(queues.streams.keys().map(|(of, _)| of)).for_each(|incarnation| state.count(*incarnation));
+        state.queues = queues;
         for (key, record) in &records {
             state.count(record.held.claim.by.incarnation);
             if let Some(claim) = &record.waiting {

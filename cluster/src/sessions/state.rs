@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::durable::{Attached, Session};
 use super::events::{Events, Unpublished};
 use super::homes::Homeless;
+use super::queue::Queues;
+use super::subscribers::Subscribers;
 use super::tick::Timer;
 use super::wills::DueWill;
 use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, SWEEP_STEP, Tally};
@@ -38,6 +40,10 @@ pub struct ShardState {
     pub(super) attached: BTreeMap<Claimant, Attached>,
     /// Every session that outlives its connections, served or not.
     pub(super) sessions: BTreeMap<ClaimKey, Session>,
+    /// Their queues.
+    pub(super) queues: Queues,
+    /// Their subscriptions, by topic. Derived from `sessions`.
+    pub(super) subscribers: Subscribers,
     /// IDs of all sessions. Derived from `sessions`.
     pub(super) names: OrdSet<SessionId>,
     /// Sessions that no connection serves and whose home is gone. Derived from `sessions`.
@@ -68,8 +74,8 @@ pub struct ShardState {
     pub(super) sweep: Option<Sweep>,
     /// Claims to be revoked, because another claimant waits. Derived from `records`.
     pub(super) pending: OrdMap<ClaimKey, Revocation>,
-    /// Number of claims, held or waiting, of each incarnation; its numbered stream counts as one more. Derived from
-    /// `records` and `streams`.
+    /// Number of claims, held or waiting, of each incarnation; each of its streams counts as one more. Derived from
+    /// `records`, `streams` and `queues`.
     pub(super) incarnations: OrdMap<Incarnation, u64>,
 }
 

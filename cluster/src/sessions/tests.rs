@@ -177,6 +177,10 @@ fn takeovers_are_limited_in_shard_time() {
 #[derive(Default)]
 struct Seen(Vec<(LogIndex, usize, Vec<Effect>)>, std::sync::Arc<std::sync::atomic::AtomicUsize>);
 impl Observer for Seen {
+    fn queued(&mut self, _: &Queued) {}
+
+    fn finished(&mut self) {}
+
     fn applied(&mut self, index: LogIndex, view: ShardView, effects: Vec<Effect>) {
         self.1.fetch_add(effects.len(), std::sync::atomic::Ordering::Relaxed);
         self.0.push((index, view.pending.len(), effects));
@@ -185,13 +189,13 @@ impl Observer for Seen {
 
 #[test]
 fn the_machine_shows_each_run_to_its_observer() {
-    let mut m = Machine::new(Seen::default());
+    let mut m = Machine::new(Seen::default(), 1);
     let out = m.apply(LogIndex(1), &claim("c", A).encode()).unwrap();
     assert_eq!(Outcome::decode(&out), Ok(granted(1)));
     m.apply(LogIndex(1), &claim("c", B).encode()).unwrap();
     m.applied(LogIndex(1));
     let snapshot = m.snapshot();
-    let mut copy = Machine::new(Seen::default());
+    let mut copy = Machine::new(Seen::default(), 1);
     copy.restore(&snapshot).unwrap();
     copy.applied(LogIndex(1));
     assert_eq!(copy.state(), m.state());
@@ -200,9 +204,9 @@ fn the_machine_shows_each_run_to_its_observer() {
 
 #[test]
 fn what_is_not_known_stops_the_replica() {
-    let mut m = Machine::new(Seen::default());
+    let mut m = Machine::new(Seen::default(), 1);
     let mut bytes = claim("c", A).encode().to_vec();
-    bytes[0] = 2;
+    bytes[0] = 3;
     assert!(m.apply(LogIndex(1), &bytes).is_err());
     assert!(m.apply(LogIndex(1), &[]).is_err());
     assert!(m.apply(LogIndex(1), &[1, 200]).is_err());

@@ -14,6 +14,9 @@ pub struct CopyPiece {
     /// Whether a file ends with this piece.
     #[prost(bool, tag = "2")]
     pub last: bool,
+    /// Only in a last piece without data: those of the requested keys that the sender needs too, and has lost.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub lost: ::prost::bytes::Bytes,
 }
 /// Generated client implementations.
 pub mod queues_client {

@@ -77,8 +77,8 @@ pub enum CallKind {
     /// Lists the groups that the sender leads; replaces a heartbeat for each group. The call's group is 0xffffffff, so
     /// that a version that does not know this call answers NO_GROUP.
     NodeHeartbeat = 7,
-    /// Asks whether the receiver's replica has all files of its snapshot. The answer is 0x01 if it has, and otherwise empty.
-    IsWhole = 8,
+    /// Lets the receiver copy from the sender what its replica's saved snapshot needs. It answers when that is done.
+    FetchFiles = 8,
 }
 impl CallKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -95,7 +95,7 @@ impl CallKind {
             Self::Propose => "CALL_KIND_PROPOSE",
             Self::ReadIndex => "CALL_KIND_READ_INDEX",
             Self::NodeHeartbeat => "CALL_KIND_NODE_HEARTBEAT",
-            Self::IsWhole => "CALL_KIND_IS_WHOLE",
+            Self::FetchFiles => "CALL_KIND_FETCH_FILES",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -109,7 +109,7 @@ impl CallKind {
             "CALL_KIND_PROPOSE" => Some(Self::Propose),
             "CALL_KIND_READ_INDEX" => Some(Self::ReadIndex),
             "CALL_KIND_NODE_HEARTBEAT" => Some(Self::NodeHeartbeat),
-            "CALL_KIND_IS_WHOLE" => Some(Self::IsWhole),
+            "CALL_KIND_FETCH_FILES" => Some(Self::FetchFiles),
             _ => None,
         }
     }

@@ -14,7 +14,7 @@ async fn messages_for_subscribers_that_are_away_are_counted_and_so_is_their_loss
     let bench = async || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
         command.args("bench pairs --pubs 1 --away --count 300 --qos 1 --json --hosts".split(' '));
-        command.arg(info.node(1).mqtt.to_string()).arg("--credentials").arg(&file);
+        command.arg(&info.node(1).mqtt).arg("--credentials").arg(&file);
         let report: Value = serde_json::from_str(&output(&mut command).await).expect("it prints JSON");
         json!([report["count"], report["drained"]["count"], report["lost"], report["duplicates"], report["failed"]])
     };

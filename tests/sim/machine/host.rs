@@ -136,7 +136,14 @@ impl Host for SimulatedHost {
         for group in (1..=config.cluster.shards).map(GroupId) {
             self.replicas.check_log(self.node, group, &*shards.group(group));
         }
-        let stores = Arc::new(Stores { metadata, shards, retained, disk, snapshots: data.join("snapshots") });
+        let stores = Arc::new(Stores {
+            metadata,
+            shards,
+            retained,
+            disk,
+            snapshots: data.join("snapshots"),
+            queues: data.join("queues"),
+        });
         let earlier = {
             let parts = &mut *self.parts.lock();
             (parts.stores.replace(stores.clone()), std::mem::take(&mut parts.workers))

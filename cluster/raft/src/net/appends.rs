@@ -1,6 +1,5 @@
 //! The appends of one leader to one follower. Over a distance several are in flight, up to a window of bytes.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,13 +8,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::errors::RPCError;
 use openraft::raft::StreamAppendResult;
+use rookery_cluster::clock::Moment;
 use tokio::sync::watch;
 
 use super::commits;
+use super::window::Window;
 use crate::types::{AppendRequest, AppendResponse, LogId, Types, command_bytes};
 
-/// Bytes of entries that may be in flight to one follower. At a round trip of 150 ms, that is 28 MB a second.
-const WINDOW_BYTES: usize = 4 << 20;
 /// Requests that may be in flight to one follower.
 const WINDOW_REQUESTS: usize = 64;
 
@@ -24,15 +23,16 @@ pub(crate) type Sent<T> = Result<T, RPCError<Types>>;
 
 /// How to send to a follower at the moment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pace {
-    /// Whether a request may leave before the previous one is answered.
-    pub(crate) pipelined: bool,
-    /// Bytes of entries in one request. A single entry may have more.
-    pub(crate) request_bytes: usize,
+pub(crate) enum Pace {
+    /// Within the [`Window`], a request need not wait for the answers to earlier ones.
+    Pipelined,
+    /// One request at a time, with at most so many bytes or a single entry.
+    OneAtATime(usize),
 }
 
-/// The way to a follower.
+/// Sends appends to one follower.
 pub(crate) trait Follower: Send {
+    fn now(&self) -> Moment;
     fn pace(&self) -> Pace;
     /// Sends a request behind the earlier ones, and returns its answer to come.
     fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>>;
@@ -46,15 +46,16 @@ pub(crate) fn send<'a>(
     appended: watch::Receiver<u64>,
     linger: Duration,
 ) -> BoxStream<'a, Sent<StreamAppendResult<Types>>> {
-    let empty = Arc::new(AtomicU64::new(0));
-    let counter = empty.clone();
+    let empty_requests = Arc::new(AtomicU64::new(0));
+    let counter = empty_requests.clone();
     let counted = requests.inspect(move |it| _ = counter.fetch_add(it.entries.is_empty().into(), Ordering::Relaxed));
     let appends = Appends {
         follower,
         requests: commits::merged(counted, |request| request.entries.is_empty(), linger).fuse(),
         appended,
-        empty,
-        unsent: VecDeque::new(),
+        empty_requests,
+        window: Window::default(),
+        unsent: None,
         in_flight: FuturesOrdered::new(),
         bytes: 0,
         last_sent: 0,
@@ -68,11 +69,12 @@ struct Appends<F> {
     appended: watch::Receiver<u64>,
     /// Counts the requests without entries that openraft has made.
     ///
-    /// openraft takes an answer as proof that the follower followed when the *last* request up to that entry was made,
-    /// and confirms reads with it. A request without entries ends at the same entry as the one before it. So the answer
-    /// to an earlier request must not be passed on, once such a request exists.
-    empty: Arc<AtomicU64>,
-    unsent: VecDeque<AppendRequest>,
+    /// openraft dates an answer by the newest request that ends at the same entry, and confirms reads with that date. A
+    /// request without entries ends at the same entry as the one before it. So once there is such a request, the answers
+    /// to earlier ones must not be passed on.
+    empty_requests: Arc<AtomicU64>,
+    window: Window,
+    unsent: Option<AppendRequest>,
     in_flight: FuturesOrdered<BoxFuture<'static, (Request, Sent<AppendResponse>)>>,
     /// Bytes of the entries in flight.
     bytes: usize,
@@ -85,8 +87,9 @@ struct Request {
     prev: Option<LogId>,
     last: Option<LogId>,
     bytes: usize,
-    /// [`Appends::empty`] when it was sent.
-    empty: u64,
+    at: Moment,
+    /// [`Appends::empty_requests`] when it was sent.
+    empty_requests: u64,
 }
 
 impl<F: Follower> Appends<F> {
@@ -94,8 +97,10 @@ impl<F: Follower> Appends<F> {
         loop {
             let pace = self.follower.pace();
             while self.has_room(pace)
-                && let Some(request) = self.unsent.pop_front()
+                && let Some(mut request) = self.unsent.take()
             {
+                let most = if let Pace::OneAtATime(most) = pace { most } else { self.window.request_bytes() };
+                self.unsent = split_off(&mut request, most);
                 self.send(&request);
             }
             let (is_idle, has_room, last_sent) = (self.in_flight.is_empty(), self.has_room(pace), self.last_sent);
@@ -109,21 +114,22 @@ impl<F: Follower> Appends<F> {
             tokio::select! {
                 biased;
                 Some((request, answer)) = self.in_flight.next(), if !is_idle => {
+                    self.window.answered(request.bytes, self.follower.now().since(request.at), self.bytes);
                     self.bytes -= request.bytes;
                     let result = answer.map(|answer| answer.into_stream_result(request.prev, request.last));
-                    if request.empty == self.empty.load(Ordering::Relaxed) || !matches!(result, Ok(Ok(_))) {
+                    if request.empty_requests == self.empty_requests.load(Ordering::Relaxed) || !matches!(result, Ok(Ok(_))) {
                         return Some(result);
                     }
                 }
-                Some(request) = next_request, if has_room => self.unsent = split(request, pace.request_bytes),
+                Some(request) = next_request, if has_room => self.unsent = Some(request),
                 else => return None,
             }
         }
     }
 
     fn has_room(&self, pace: Pace) -> bool {
-        let is_within_window = self.bytes < WINDOW_BYTES && self.in_flight.len() < WINDOW_REQUESTS;
-        self.in_flight.is_empty() || pace.pipelined && is_within_window
+        let is_within_window = self.bytes < self.window.bytes() && self.in_flight.len() < WINDOW_REQUESTS;
+        self.in_flight.is_empty() || matches!(pace, Pace::Pipelined) && is_within_window
     }
 
     fn send(&mut self, request: &AppendRequest) {
@@ -131,27 +137,28 @@ impl<F: Follower> Appends<F> {
         let last = request.entries.last().map(|entry| entry.log_id).or(prev);
         self.bytes += bytes;
         self.last_sent = last.map_or(0, |last| last.index());
-        let sent = Request { prev, last, bytes, empty: self.empty.load(Ordering::Relaxed) };
+        let sent = Request {
+            prev,
+            last,
+            bytes,
+            at: self.follower.now(),
+            empty_requests: self.empty_requests.load(Ordering::Relaxed),
+        };
         let answer = self.follower.send(request);
         self.in_flight.push_back(Box::pin(async move { (sent, answer.await) }));
     }
 }
 
-/// Requests with the same entries, each with at most `most` bytes or a single entry.
-fn split(mut request: AppendRequest, most: usize) -> VecDeque<AppendRequest> {
-    let (entries, mut bytes) = (std::mem::take(&mut request.entries), 0);
-    let mut parts = VecDeque::new();
-    for entry in entries {
-        bytes += command_bytes(&entry);
-        if let Some(last) = request.entries.last().filter(|_| bytes > most) {
-            let next = AppendRequest { prev_log_id: Some(last.log_id), entries: Vec::new(), ..request };
-            parts.push_back(std::mem::replace(&mut request, next));
-            bytes = command_bytes(&entry);
-        }
-        request.entries.push(entry);
-    }
-    parts.push_back(request);
-    parts
+/// Shortens a request to `most` bytes or a single entry. Returns a request with the other entries, if there are any.
+fn split_off(request: &mut AppendRequest, most: usize) -> Option<AppendRequest> {
+    let mut bytes = 0;
+    let fitting = request.entries.iter().take_while(|entry| {
+        bytes += command_bytes(entry);
+        bytes <= most
+    });
+    let kept = Some(fitting.count().max(1)).filter(|kept| *kept < request.entries.len())?;
+    let (prev_log_id, entries) = (Some(request.entries[kept - 1].log_id), request.entries.split_off(kept));
+    Some(AppendRequest { prev_log_id, entries, ..*request })
 }
 
 #[cfg(test)]

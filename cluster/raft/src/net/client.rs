@@ -10,7 +10,9 @@ use futures_util::stream::{BoxStream, Stream};
 use openraft::errors::{ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{SnapshotResponse, StreamAppendResult};
+use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::log::GroupLog;
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
 use tokio::sync::watch;
@@ -19,7 +21,7 @@ use crate::codec::BadBytes;
 use crate::machine::Signals;
 use crate::net::appends::{self, Follower, Pace, Sent};
 use crate::net::link::{CallError, Link};
-use crate::net::{commits, snapshot, wire};
+use crate::net::{commits, snapshot, window, wire};
 use crate::peers::Peers;
 use crate::types::{
     AppendRequest, AppendResponse, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest, VoteResponse,
@@ -34,12 +36,8 @@ const SHARD_APPEND: Duration = Duration::from_secs(60);
 /// Up to this round trip, a request waits for the answer to the previous one. Entries gather meanwhile, which saves
 /// messages and costs little time.
 const NEAR: Duration = Duration::from_millis(2);
-/// Bytes of entries in one pipelined request.
-const PIPELINED_BYTES: usize = 256 << 10;
-/// Beyond this round trip, a connection that loses packets carries some tens of KB a second. Requests that are not
-/// pipelined are then small, because the heartbeats of all groups may wait behind them.
+/// Beyond this round trip, requests that are not pipelined are small: the heartbeats of all groups may wait behind them.
 const FAR: Duration = Duration::from_millis(20);
-const FAR_BYTES: usize = 32 << 10;
 
 type Answers<'s> = BoxStream<'s, Sent<StreamAppendResult<Types>>>;
 
@@ -49,6 +47,8 @@ pub(crate) struct Network {
     pub(crate) me: NodeId,
     pub(crate) group: GroupId,
     pub(crate) peers: Peers,
+    pub(crate) clock: SharedClock,
+    pub(crate) log: Arc<dyn GroupLog>,
     /// The index of the last entry in the log.
     pub(crate) appended: watch::Receiver<u64>,
     pub(crate) signals: Arc<Signals>,
@@ -58,7 +58,7 @@ impl RaftNetworkFactory<Types> for Network {
     type Network = Client;
 
     async fn new_client(&mut self, target: u64, _node: &()) -> Client {
-        Client { of: self.clone(), target: NodeId(target), lingers: false }
+        Client { network: self.clone(), target: NodeId(target), lingers: false }
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
@@ -69,7 +69,7 @@ impl RaftNetworkFactory<Types> for Network {
 
 /// One group's way to one peer.
 pub(crate) struct Client {
-    of: Network,
+    network: Network,
     target: NodeId,
     /// Whether it sends the heartbeats of a shard.
     lingers: bool,
@@ -78,12 +78,12 @@ pub(crate) struct Client {
 impl Client {
     /// Whether it sends the entries of a shard.
     fn is_bulk(&self) -> bool {
-        self.of.group != GroupId::METADATA && !self.lingers
+        self.network.group != GroupId::METADATA && !self.lingers
     }
 
     fn link(&self, kind: CallKind) -> Link {
         let purpose = if kind == CallKind::Append && self.is_bulk() { Purpose::Shards } else { Purpose::Raft };
-        self.of.peers.link(self.target, purpose)
+        self.network.peers.link(self.target, purpose)
     }
 
     /// Sends a call behind the earlier ones, and returns its answer to come.
@@ -94,8 +94,8 @@ impl Client {
         limit: Duration,
         decode: fn(&Bytes) -> Result<T, BadBytes>,
     ) -> impl Future<Output = Sent<T>> + use<T> {
-        let answering = self.link(kind).call(self.of.group, kind, body, self.lingers);
-        let (id, target) = (self.of.me.0, self.target.0);
+        let answering = self.link(kind).call(self.network.group, kind, body, self.lingers);
+        let (id, target) = (self.network.me.0, self.target.0);
         async move {
             match answering.within(limit).await {
                 Ok(reply) => decode(&reply).map_err(|e| Unreachable::new(&e).into()),
@@ -113,19 +113,24 @@ impl Client {
 }
 
 impl Follower for &Client {
+    fn now(&self) -> Moment {
+        self.network.clock.now()
+    }
+
     fn pace(&self) -> Pace {
-        let round_trip = self.of.peers.channels().distance(self.target).map(|distance| distance.round_trip);
+        let round_trip = self.network.peers.channels().distance(self.target).map(|distance| distance.round_trip);
         let is_near = round_trip.is_some_and(|it| it <= NEAR);
         if self.is_bulk() && !is_near && self.link(CallKind::Append).keeps_order() {
-            return Pace { pipelined: true, request_bytes: PIPELINED_BYTES };
+            return Pace::Pipelined;
         }
-        Pace { pipelined: false, request_bytes: if round_trip > Some(FAR) { FAR_BYTES } else { usize::MAX } }
+        Pace::OneAtATime(if round_trip > Some(FAR) { window::LEAST } else { usize::MAX })
     }
 
     fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>> {
         // openraft purges nothing that it is still sending. After an error it does, and sends the snapshot instead.
-        let first = request.entries.first().map(|entry| entry.log_id.index());
-        if first.is_some() && first <= self.of.signals.purge.lock().regardless {
+        let (purge, purged) =
+            (*self.network.signals.purge.lock(), || self.network.log.state().purged.map(|(upto, _)| upto.0));
+        if request.entries.first().is_some_and(|first| purge.cuts_off(first.log_id.index(), purged)) {
             return Box::pin(ready(Err(Unreachable::from_string("the follower is too far behind").into())));
         }
         let limit = if self.is_bulk() { SHARD_APPEND } else { APPEND };
@@ -146,7 +151,7 @@ impl RaftNetworkV2<Types> for Client {
     {
         // Nodes act on the metadata as soon as they know it. Heartbeats have no entries to wait for.
         let linger = if self.is_bulk() { commits::LINGER } else { Duration::ZERO };
-        Box::pin(ready(Ok(appends::send(&*self, requests, self.of.appended.clone(), linger))))
+        Box::pin(ready(Ok(appends::send(&*self, requests, self.network.appended.clone(), linger))))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {
@@ -168,7 +173,7 @@ impl RaftNetworkV2<Types> for Client {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = snapshot::send(&self.of.peers, self.target, self.of.group, &vote, snapshot, option.soft_ttl()) => match sent {
+            sent = snapshot::send(&self.network.peers, self.target, self.network.group, &vote, snapshot, option.soft_ttl()) => match sent {
                 Ok(vote) => Ok(SnapshotResponse::new(vote)),
                 Err(why) => Err(Unreachable::from_string(why).into()),
             },

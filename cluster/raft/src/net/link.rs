@@ -231,7 +231,7 @@ impl Worker {
                         self.peers.suspect(self.peer);
                     }
                     if silent > SILENCE_CHECKS {
-                        // Silence on that connection proves nothing: it may be slow, or wait for a disk.
+                        // The shards' connection has no check for silence of its own, so it is reset too.
                         self.peers.reset(self.peer, Purpose::Shards);
                         break "the peer is silent".to_owned();
                     }

@@ -7,4 +7,5 @@ mod commits;
 pub(crate) mod link;
 pub(crate) mod service;
 pub(crate) mod snapshot;
+mod window;
 pub(crate) mod wire;

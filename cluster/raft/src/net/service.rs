@@ -74,7 +74,7 @@ impl RaftRpc for RaftService {
         let (group, vote, snapshot) = snapshot::receive(request.into_inner()).await?;
         let replica = self.0.replica(group).ok_or_else(|| Status::not_found(format!("no replica of group {group}")))?;
         tracing::info!(%peer, %group, bytes = snapshot.snapshot.len(), "installing a snapshot");
-        let fetched = replica.fetch_files(snapshot.snapshot.clone(), peer).await;
+        let fetched = replica.fetch_files(Some(snapshot.snapshot.clone()), peer).await;
         fetched.map_err(|error| Status::aborted(format!("the snapshot's files were not copied: {error}")))?;
         match replica.install(vote, snapshot).await {
             Ok(response) => Ok(Response::new(SnapshotReply { vote: codec::vote_to_bytes(&response.vote) })),
@@ -165,7 +165,7 @@ async fn start(inner: &Inner, peer: NodeId, call: Call) -> Started {
         return Started::Done(Err((ReplyStatus::Refused, "this node does not vote yet".to_owned())));
     }
     if kind != CallKind::Propose {
-        let mut answering = async move { call_raft(&replica, kind, &call.body).await }.boxed();
+        let mut answering = async move { call_raft(&replica, peer, kind, &call.body).await }.boxed();
         // The first poll queues the call at the core. If that queue is full, an append may be overtaken and refused.
         return unconstrained(&mut answering).now_or_never().map_or(Started::Answering(answering), Started::Done);
     }
@@ -188,7 +188,7 @@ async fn propose(replica: &Replica, group: GroupId, body: &Bytes) -> Result<Writ
     replica.write(commands).await.map_err(stopped)
 }
 
-async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<Bytes, Refusal> {
+async fn call_raft(replica: &Replica, peer: NodeId, kind: CallKind, body: &Bytes) -> Result<Bytes, Refusal> {
     let raft = &replica.raft;
     match kind {
         CallKind::Append => {
@@ -217,7 +217,10 @@ async fn call_raft(replica: &Replica, kind: CallKind, body: &Bytes) -> Result<By
             let answer: Result<_, ProposeError> = replica.read_index().boxed().await;
             answer.map(|answer| wire::answer_to_bytes(&answer)).map_err(stopped)
         }
-        CallKind::IsWhole => Ok(if replica.is_whole().await { wire::WHOLE } else { Bytes::new() }),
+        CallKind::FetchFiles => match replica.fetch_files(None, peer).await {
+            Ok(()) => Ok(Bytes::new()),
+            Err(error) => Err((ReplyStatus::Refused, error.to_string())),
+        },
         CallKind::Propose | CallKind::NodeHeartbeat | CallKind::Unspecified => {
             Err((ReplyStatus::Refused, "unknown kind of call".to_owned()))
         }

@@ -238,9 +238,6 @@ pub(crate) fn answer_from_bytes(bytes: &Bytes) -> Result<Answer, BadBytes> {
 /// The body of a call for a read index that asks the leader for its members instead. Earlier versions ignore the body.
 pub(crate) const ASK_FOR_MEMBERS: Bytes = Bytes::from_static(&[1]);
 
-/// The answer of a replica that has all files of its snapshot.
-pub(crate) const WHOLE: Bytes = Bytes::from_static(&[1]);
-
 /// What a leader tells a node that asks for its members.
 pub(crate) fn members_to_bytes(status: &GroupStatus) -> Bytes {
     let mut w = Writer::new(64);

@@ -16,7 +16,6 @@ use tokio::time::timeout;
 
 use super::Replica;
 use crate::net::link::CallError;
-use crate::net::wire;
 use crate::types::Types;
 
 /// A leadership transfer that is not done by then has failed, as far as its caller is concerned.
@@ -54,7 +53,7 @@ impl Replica {
             }
         }
         for voter in new {
-            if !self.is_whole_at(*voter).await {
+            if !self.has_files(*voter).await {
                 return Err(ProposeError::Unavailable);
             }
         }
@@ -62,15 +61,15 @@ impl Replica {
         self.write_members(ChangeMembers::ReplaceAllNodes(nodes)).await.map(drop)
     }
 
-    /// Whether the replica at `node` has all files of its snapshot. One that returns to the group has deleted them, and
-    /// may catch up with the log long before it has copied them again.
-    async fn is_whole_at(&self, node: NodeId) -> bool {
+    /// Lets the replica at `node` copy the files that it lacks, and returns whether that is done. One that returns to
+    /// the group has deleted its files, and may catch up with the log long before it has them again.
+    async fn has_files(&self, node: NodeId) -> bool {
         if self.files.is_none() {
             return true;
         }
         let link = self.peers.link(node, Purpose::Control);
-        match link.call(self.group, CallKind::IsWhole, Bytes::new(), false).within(PROPOSE_TIMEOUT).await {
-            Ok(answer) => answer == wire::WHOLE,
+        match link.call(self.group, CallKind::FetchFiles, Bytes::new(), false).within(PROPOSE_TIMEOUT).await {
+            Ok(_) => true,
             // A release that does not know the call has no files.
             Err(error) => matches!(error, CallError::Refused(_, why) if why.starts_with("unknown kind of call")),
         }

@@ -6,43 +6,58 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::queues::Amount;
+use rookery_cluster::sessions::QueuedMessage;
 
 use crate::harness::{Cluster, GROUP, Kept, Node, eventually};
-use crate::mailboxes::{Command, MEMORY, body, key};
+use crate::shard::{Commands, Storage, key, topic};
 
 const LEN: usize = 1000;
 /// Messages that one command adds.
 const STEP: u64 = 50;
 
-/// A snapshot is due after about ten commands.
-fn kept() -> Kept {
-    Kept { has_mailboxes: true, snapshot_bytes: 700, ..Kept::default() }
+/// Nodes with a shard that has the queues 1 and 2, and the numbers for its commands.
+fn cluster(nodes: u64, snapshot_bytes: u64) -> (Cluster, Commands) {
+    let cluster = Cluster::with(nodes, |_| Kept { is_shard: true, snapshot_bytes, ..Kept::default() });
+    let mut commands = Commands::default();
+    commands.sessions(2).into_iter().for_each(|command| propose(&cluster.nodes[0], command));
+    (cluster, commands)
 }
 
-fn propose(node: &Node, command: Command) {
+fn propose(node: &Node, command: Bytes) {
     eventually("the command is applied", || {
-        node.on(async |groups| groups.propose(GROUP, command.encode()).await).is_ok()
+        node.on(async |groups| groups.propose(GROUP, command.clone()).await).is_ok()
     });
 }
 
-fn fill(node: &Node, queue: u64, positions: Range<u64>) {
-    positions
-        .step_by(STEP as usize)
-        .for_each(|first| propose(node, Command::Fill { queue, until: first + STEP, len: LEN }));
+fn content(queue: u64, position: u64) -> Vec<u8> {
+    (queue << 48 | position).to_le_bytes().repeat(LEN / 8)
+}
+
+/// Adds the messages at these positions with one command.
+fn publish(node: &Node, commands: &mut Commands, queue: u64, positions: Range<u64>) {
+    let (topic, contents) = (topic(queue), Vec::from_iter(positions.map(|position| content(queue, position))));
+    propose(node, commands.publish(contents.iter().map(|content| (&*topic, &**content))));
+}
+
+fn fill(node: &Node, commands: &mut Commands, queue: u64, positions: Range<u64>) {
+    positions.step_by(STEP as usize).for_each(|first| publish(node, commands, queue, first..first + STEP));
 }
 
 /// Whether the node reads the right messages at these positions.
 fn has(node: &Node, queue: u64, positions: Range<u64>) -> bool {
     let most = Amount { messages: positions.clone().count(), bytes: usize::MAX };
     let read = node.store().read(key(queue, positions.start), most).unwrap_or_default();
-    read.iter().map(|message| message.body.to_vec()).eq(positions.map(|position| body(key(queue, position), LEN)))
+    read.iter()
+        .map(|it| QueuedMessage::decode(it).unwrap().content)
+        .eq(positions.map(|position| content(queue, position)))
 }
 
 fn files(node: &Node, extension: &str) -> Vec<PathBuf> {
-    let all = fs::read_dir(node.dir.join("queues")).unwrap().map(|entry| entry.unwrap().path());
+    let all = fs::read_dir(node.dir.join("queues")).into_iter().flatten().map(|entry| entry.unwrap().path());
     all.filter(|path| path.extension().unwrap() == extension).collect()
 }
 
@@ -62,8 +77,8 @@ fn follower(cluster: &Cluster) -> NodeId {
 
 #[test]
 fn messages_outlive_the_log_and_the_death_of_all_nodes() {
-    let mut cluster = Cluster::with(3, |_| kept());
-    fill(&cluster.nodes[0], 1, 0..3000);
+    let (mut cluster, mut commands) = cluster(3, 500_000);
+    fill(&cluster.nodes[0], &mut commands, 1, 0..3000);
     eventually("all logs are purged", || {
         cluster.nodes.iter().all(|node| node.kept[&GROUP].log.state().purged.is_some())
     });
@@ -73,17 +88,14 @@ fn messages_outlive_the_log_and_the_death_of_all_nodes() {
 }
 
 #[test]
-fn memory_stays_within_its_budget_although_the_log_is_short() {
-    let mut cluster = Cluster::with(1, |_| Kept { snapshot_bytes: 1 << 30, ..kept() });
-    // Each command adds one budget, and all may be in one run of entries.
-    let (messages, node) = (MEMORY as u64 / LEN as u64, &cluster.nodes[0]);
-    let proposals = (1..=12).map(|step| Command::Fill { queue: 1, until: step * messages, len: LEN }.encode());
-    node.on(async |groups| {
-        for proposal in proposals {
-            groups.propose(GROUP, proposal).await.unwrap();
-            assert!(node.memory() < 7 * MEMORY / 2, "{} bytes", node.memory());
-        }
-    });
+fn memory_stays_within_its_budget_long_before_the_log_asks_for_a_snapshot() {
+    let (mut cluster, mut commands) = cluster(1, 1 << 30);
+    let (node, budget) = (&cluster.nodes[0], Storage::SMALL.memory);
+    let messages = (budget / LEN) as u64;
+    for first in (0..12).map(|step| step * messages) {
+        publish(node, &mut commands, 1, first..first + messages);
+        assert!(node.memory() < 7 * budget / 2, "{} bytes", node.memory());
+    }
     cluster.nodes[0].kill();
     cluster.nodes[0].restart();
     eventually("all messages are back", || has(&cluster.nodes[0], 1, 0..12 * messages));
@@ -91,15 +103,15 @@ fn memory_stays_within_its_budget_although_the_log_is_short() {
 
 #[test]
 fn finished_messages_free_their_space_while_another_queue_sleeps() {
-    let cluster = Cluster::with(3, |_| kept());
+    let (cluster, mut commands) = cluster(3, 500_000);
     for round in 0..5 {
-        fill(&cluster.nodes[0], 1, round * STEP..(round + 1) * STEP);
-        fill(&cluster.nodes[0], 2, round * 1000..(round + 1) * 1000);
+        fill(&cluster.nodes[0], &mut commands, 1, round * STEP..(round + 1) * STEP);
+        fill(&cluster.nodes[0], &mut commands, 2, round * 1000..(round + 1) * 1000);
     }
-    propose(&cluster.nodes[0], Command::Finish { queue: 2, until: 5000 });
+    propose(&cluster.nodes[0], commands.finish(2, 0..5000));
     let on_disk =
         |node: &Node| files(node, "messages").iter().filter_map(|it| Some(it.metadata().ok()?.len())).sum::<u64>();
-    let most = 2 * 5 * STEP * (LEN as u64 + 20);
+    let most = 2 * 5 * STEP * (LEN as u64 + 30);
     eventually("the space is free", || cluster.nodes.iter().all(|node| on_disk(node) < most && node.memory() == 0));
     assert!(cluster.nodes.iter().all(|node| has(node, 1, 0..5 * STEP)));
 }
@@ -107,10 +119,10 @@ fn finished_messages_free_their_space_while_another_queue_sleeps() {
 /// The copy takes longer than the leader keeps its log, and the leader rewrites its files meanwhile.
 #[test]
 fn a_replica_catches_up_under_load() {
-    let mut cluster = Cluster::with(3, |_| kept());
+    let (mut cluster, mut commands) = cluster(3, 500_000);
     let (leader, away) = (cluster.leader(), follower(&cluster));
     cluster.node(away).kill();
-    fill(cluster.node(leader), 1, 0..5000);
+    fill(cluster.node(leader), &mut commands, 1, 0..5000);
     cluster.wires.set_distance(Duration::from_millis(2));
     cluster.node(away).restart();
     let (leader, away) = (&cluster.nodes[leader.0 as usize - 1], &cluster.nodes[away.0 as usize - 1]);
@@ -119,16 +131,16 @@ fn a_replica_catches_up_under_load() {
         let load = threads.spawn(|| {
             let mut filled = 0;
             while !has_caught_up.load(Ordering::Relaxed) {
-                fill(leader, 2, filled..filled + 2 * STEP);
+                fill(leader, &mut commands, 2, filled..filled + 2 * STEP);
                 filled += 2 * STEP;
-                propose(leader, Command::Finish { queue: 2, until: filled - STEP });
+                propose(leader, commands.finish(2, 0..filled - STEP));
             }
             filled
         });
-        let _end_load = SetOnDrop(&has_caught_up);
-        eventually("the replica has installed a snapshot", || away.view().applied >= before);
+        let end_load = SetOnDrop(&has_caught_up);
+        eventually("the replica has installed a snapshot", || away.status().applied >= before);
         assert!(has(away, 1, 0..4000), "its files came before it");
-        drop(_end_load);
+        drop(end_load);
         load.join().unwrap()
     });
     cluster.settled();
@@ -146,8 +158,8 @@ impl Drop for SetOnDrop<'_> {
 
 #[test]
 fn damage_is_repaired_from_the_others_at_a_leader_and_at_a_follower_that_reads_nothing() {
-    let mut cluster = Cluster::with(3, |_| kept());
-    fill(&cluster.nodes[0], 1, 0..3000);
+    let (mut cluster, mut commands) = cluster(3, 500_000);
+    fill(&cluster.nodes[0], &mut commands, 1, 0..3000);
     cluster.settled();
     for node in [follower(&cluster), cluster.leader()] {
         let node = cluster.node(node);
@@ -165,24 +177,43 @@ fn damage_is_repaired_from_the_others_at_a_leader_and_at_a_follower_that_reads_n
 
 #[test]
 fn a_replica_that_returns_without_its_files_gets_no_vote_before_it_has_them() {
-    let mut cluster = Cluster::with(2, |_| kept());
+    let (mut cluster, mut commands) = cluster(2, 500_000);
     let leader = cluster.leader();
     let other = NodeId(3 - leader.0);
     let set_members = |cluster: &mut Cluster, voters: Vec<NodeId>, learners: Vec<NodeId>| {
         cluster.node(leader).on(async |groups| groups.change_membership(GROUP, voters, learners).await)
     };
-    fill(cluster.node(leader), 1, 0..3000);
+    fill(cluster.node(leader), &mut commands, 1, 0..3000);
     eventually("it is a learner", || set_members(&mut cluster, vec![leader], vec![other]).is_ok());
     cluster.settled();
-    // A file in place of the folder keeps it from storing what it copies.
+    eventually("it has files", || !files(cluster.node(other), "messages").is_empty());
+    // It leaves and returns. A file in place of its folder keeps it from storing what it copies.
     let (folder, store) = (cluster.node(other).dir.join("queues"), cluster.node(other).store());
-    let moved = folder.with_extension("moved");
-    fs::rename(&folder, &moved).unwrap();
+    cluster.node(other).on(async |groups| groups.remove_replica(GROUP).await);
+    store.clear().unwrap();
+    fs::remove_dir(&folder).unwrap();
     fs::write(&folder, "").unwrap();
-    let _ = store.clear();
+    cluster.node(other).add(GROUP).unwrap();
     assert_eq!(set_members(&mut cluster, vec![leader, other], vec![]), Err(ProposeError::Unavailable));
     fs::remove_file(&folder).unwrap();
     fs::create_dir(&folder).unwrap();
     eventually("it votes again", || set_members(&mut cluster, vec![leader, other], vec![]).is_ok());
     assert!(store.missing().is_empty() && has(cluster.node(other), 1, 0..2000));
+}
+
+#[test]
+fn a_message_that_only_a_dead_replica_has_does_not_stop_the_shard() {
+    let (mut cluster, mut commands) = cluster(3, 500_000);
+    let (leader, behind) = (cluster.leader(), follower(&cluster));
+    let dead = NodeId(6 - leader.0 - behind.0);
+    cluster.node(behind).kill();
+    fill(cluster.node(leader), &mut commands, 1, 0..3000);
+    cluster.settled();
+    [dead, leader].into_iter().for_each(|node| cluster.node(node).kill());
+    damage(cluster.node(leader));
+    [leader, behind].into_iter().for_each(|node| cluster.node(node).restart());
+    fill(cluster.node(leader), &mut commands, 2, 0..STEP);
+    assert!(!has(cluster.node(leader), 1, 0..3000));
+    cluster.node(dead).restart();
+    eventually("all have all messages", || cluster.nodes.iter().all(|node| has(node, 1, 0..3000)));
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_cluster::claims::LocalShards;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::consensus::{Consensus, GroupStatus};
 use rookery_cluster::ids::{GroupId, NodeId};
@@ -25,7 +26,7 @@ use tonic::transport::server::TcpIncoming;
 use tonic::transport::{Channel, Endpoint, Server};
 
 use crate::ledger::{Ledger, SharedView, View};
-use crate::mailboxes::{self, Mailboxes};
+use crate::shard::Storage;
 use crate::wires::Wires;
 
 /// The group of most tests.
@@ -65,14 +66,14 @@ pub struct Kept {
     pub snapshot_bytes: u64,
     /// The version of commands that its machine knows.
     pub version: u8,
-    /// Whether its machine is [`Mailboxes`], and not a [`Ledger`].
-    pub has_mailboxes: bool,
+    /// Whether its machine is a real shard, and not a [`Ledger`].
+    pub is_shard: bool,
 }
 
 impl Default for Kept {
     fn default() -> Self {
         let (log, view) = (Arc::new(MemLog::new()), SharedView::default());
-        Kept { log, view, snapshot_bytes: 1 << 30, version: 1, has_mailboxes: false }
+        Kept { log, view, snapshot_bytes: 1 << 30, version: 1, is_shard: false }
     }
 }
 
@@ -83,11 +84,12 @@ pub struct Node {
     addresses: Addresses,
     wires: Arc<Wires>,
     running: Option<(Runtime, Groups)>,
+    storage: Storage,
     stores: Option<MessageStores>,
 }
 
 impl Node {
-    fn new(id: NodeId, dir: &Path, addresses: &Addresses, wires: &Arc<Wires>) -> Node {
+    fn new(id: NodeId, dir: &Path, addresses: &Addresses, wires: &Arc<Wires>, storage: Storage) -> Node {
         let dir = dir.join(id.to_string());
         Node {
             id,
@@ -96,6 +98,7 @@ impl Node {
             addresses: addresses.clone(),
             wires: wires.clone(),
             running: None,
+            storage,
             stores: None,
         }
     }
@@ -105,7 +108,7 @@ impl Node {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let channels = Mutex::default();
         let peers = Arc::new(Peers { me: self.id, wires: self.wires.clone(), channels });
-        let stores = mailboxes::stores(self.id, &self.dir, peers.clone());
+        let stores = self.storage.stores(self.id, &self.dir, peers.clone());
         let known = self.addresses.lock().get(&self.id).copied();
         let (groups, address) = runtime.block_on(async {
             let groups = Groups::start(Settings {
@@ -144,9 +147,9 @@ impl Node {
         let kept = self.kept.entry(group).or_default().clone();
         let (runtime, groups) = self.running.as_ref().unwrap();
         let mut config = config(group, &kept);
-        if kept.has_mailboxes {
+        if kept.is_shard {
             let files = runtime.block_on(self.stores.as_ref().unwrap().of(group)).unwrap();
-            config.machine = Box::new(Mailboxes::new(files.store().clone(), kept.view));
+            config.machine = Box::new(LocalShards::default().new_replica(group, files.store().clone(), self.id.0));
             config.files = Some(files);
         }
         runtime.block_on(groups.add_group(config))
@@ -236,13 +239,18 @@ pub struct Cluster {
 impl Cluster {
     /// Nodes that run and have no group.
     pub fn bare(n: u64) -> Cluster {
+        Cluster::bare_with(n, Storage::SMALL)
+    }
+
+    /// The same, with other message stores.
+    pub fn bare_with(n: u64, storage: Storage) -> Cluster {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         let name = format!("rookery-raft-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         let dir = std::env::temp_dir().join(name);
         let _ = std::fs::remove_dir_all(&dir);
         let addresses = Addresses::default();
         let wires = Wires::new(addresses.clone());
-        let mut nodes: Vec<Node> = (1..=n).map(|id| Node::new(NodeId(id), &dir, &addresses, &wires)).collect();
+        let mut nodes: Vec<Node> = (1..=n).map(|id| Node::new(NodeId(id), &dir, &addresses, &wires, storage)).collect();
         nodes.iter_mut().for_each(Node::start);
         Cluster { nodes, dir, wires }
     }
@@ -291,6 +299,9 @@ impl Cluster {
             let views: Vec<View> = self.alive().map(Node::view).collect();
             view = views[0].clone();
             views.iter().all(|other| *other == view)
+                && self
+                    .alive()
+                    .all(|node| Some(node.status().applied) == self.alive().map(|it| it.status().applied).max())
         });
         view
     }

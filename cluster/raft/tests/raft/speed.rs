@@ -12,12 +12,12 @@ use rookery_raft::Groups;
 use crate::harness::{Cluster, GROUP, Kept};
 use crate::ledger::command;
 
-async fn run(groups: &Groups, callers: u64, each: u64, base: u64, bytes: usize) -> f64 {
+async fn run(groups: &Groups, callers: u64, each: u64, base: u64) -> f64 {
     #[expect(clippy::disallowed_methods, reason = "a measurement")]
     let start = Instant::now();
     let callers_done = (0..callers).map(|caller| async move {
         for seq in 0..each {
-            groups.propose(GROUP, command(1, base + caller, seq, bytes)).await.unwrap();
+            groups.propose(GROUP, command(1, base + caller, seq, 200)).await.unwrap();
         }
     });
     futures_util::future::join_all(callers_done).await;
@@ -29,8 +29,8 @@ fn report(cluster: &Cluster) {
     for node in &cluster.nodes {
         let place = if node.id == leader { "leader" } else { "follower" };
         let base = node.id.0 * 10_000;
-        let one = node.on(async |groups| run(groups, 1, 300, base, 200).await);
-        let many = node.on(async |groups| run(groups, 64, 100, base + 1000, 200).await);
+        let one = node.on(async |groups| run(groups, 1, 300, base).await);
+        let many = node.on(async |groups| run(groups, 64, 100, base + 1000).await);
         println!("{place}: {one:.0}/s from one caller, {many:.0}/s from 64");
     }
 }
@@ -56,7 +56,7 @@ fn speed_of_three_nodes_with_fsync() {
 }
 
 /// Processor time of this process so far, in ticks of 10 ms.
-fn ticks() -> u64 {
+pub fn ticks() -> u64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
     fields[11].parse::<u64>().unwrap() + fields[12].parse::<u64>().unwrap()
@@ -76,19 +76,5 @@ fn speed_idle_groups_cost_little() {
         std::thread::sleep(Duration::from_secs(5));
         let percent = (ticks() - before) as f64 / 5.0;
         println!("window {window}: {percent:.1} % of a core for 3 nodes with 17 groups");
-    }
-}
-
-#[test]
-#[ignore = "a measurement"]
-fn speed_of_one_shard_over_a_distance() {
-    const BYTES: usize = 256 << 10;
-    let cluster = Cluster::with(3, |_| Kept { snapshot_bytes: 16 << 20, ..Kept::default() });
-    cluster.wires.set_distance(Duration::from_millis(75));
-    let leader = cluster.leader();
-    for node in &cluster.nodes {
-        let place = if node.id == leader { "leader" } else { "follower" };
-        let rate = node.on(async |groups| run(groups, 32, 12, node.id.0 * 10_000, BYTES).await);
-        println!("{place}: {:.1} MB/s at a round trip of 150 ms", rate * BYTES as f64 / 1e6);
     }
 }

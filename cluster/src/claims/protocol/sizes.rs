@@ -8,6 +8,8 @@ use crate::sessions::Proposal;
 pub(super) const PROPOSAL_OVERHEAD: usize = 256;
 /// Bytes of one change of a subscription besides its filter, at most.
 pub(super) const CHANGE_OVERHEAD: usize = 16;
+/// Bytes of a range of positions, at most.
+const RANGE_BYTES: usize = 20;
 
 const _: () = assert!(PROPOSAL_OVERHEAD < MAX_COMMAND_BYTES);
 
@@ -31,6 +33,7 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
         Proposal::Subscribe { key, changes, .. } => {
             key.client.len() + changes.iter().map(|(filter, _)| filter.len() + CHANGE_OVERHEAD).sum::<usize>()
         }
+        Proposal::Progress { key, progress, .. } => key.client.len() + progress.finished.ranges().len() * RANGE_BYTES,
         Proposal::Recall { key, after, .. } | Proposal::Describe { key, after, .. } => {
             key.client.len() + after.as_ref().map_or(0, |after| after.len())
         }

@@ -11,15 +11,17 @@ use crate::disk::{DiskFile, SharedDisk, folder_of, read_all, replace};
 use crate::ids::GroupId;
 use crate::queues::file::Directory;
 
-const WHOLE: &str = "messages";
+const INTACT: &str = "messages";
 /// A file that is being written.
 const NEW: &str = "new";
 /// A damaged file, until other replicas have replaced all its messages.
 const DAMAGED: &str = "damaged";
+/// What a disk loses at once, bytes.
+const BLOCK: usize = 4096;
 /// The number of `EIO`.
 const DISK_CANNOT_READ: i32 = 5;
 
-/// A file that is whole, as far as is known.
+/// A file that is intact, as far as is known.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) number: u64,
@@ -48,14 +50,14 @@ pub(super) fn read_part(file: &dyn DiskFile, range: Range<u64>) -> io::Result<By
 
 impl Folder {
     pub(super) fn open(disk: SharedDisk, dir: &Path, group: GroupId) -> io::Result<(Self, Vec<File>)> {
-        disk.create_dir_all(dir)?;
-        disk.sync_dir(folder_of(dir))?;
-        // A process that was killed may have renamed a file without a sync. From now on the store relies on that file.
-        disk.sync_dir(dir)?;
         let folder = Self { disk, dir: dir.to_owned(), group, last: Mutex::new(Some(0)) };
         folder.remove_all(NEW)?;
-        let numbers = folder.numbers(WHOLE)?;
+        let numbers = folder.numbers(INTACT)?;
         *folder.last.lock() = Some(numbers.iter().copied().chain(folder.numbers(DAMAGED)?).max().unwrap_or(0));
+        if !numbers.is_empty() {
+            // A process that was killed may have renamed a file without a sync. From now on the store relies on it.
+            folder.disk.sync_dir(dir)?;
+        }
         let mut files = Vec::new();
         for number in numbers {
             let read = |file: &dyn DiskFile| Directory::read(group, file.len()?, |range| read_part(file, range));
@@ -65,7 +67,7 @@ impl Folder {
                 Err(error) => {
                     return Err(io::Error::new(
                         error.kind(),
-                        format!("{}: {error}", folder.path(number, WHOLE).display()),
+                        format!("{}: {error}", folder.path(number, INTACT).display()),
                     ));
                 }
             }
@@ -80,16 +82,27 @@ impl Folder {
     fn numbers(&self, kind: &str) -> io::Result<Vec<u64>> {
         let (prefix, suffix) = (format!("{}-", self.group), format!(".{kind}"));
         let number = |name: &String| name.strip_prefix(&prefix)?.strip_suffix(&suffix)?.parse::<u32>().ok();
-        Ok(self.disk.list(&self.dir)?.iter().filter_map(number).map(u64::from).collect())
+        let names = self.disk.list(&self.dir).or_else(|error| unless_gone(Err(error)).map(|()| Vec::new()))?;
+        Ok(names.iter().filter_map(number).map(u64::from).collect())
     }
 
     /// Opens a file. None stays open, because there may be thousands.
     pub(super) fn file(&self, number: u64) -> io::Result<std::sync::Arc<dyn DiskFile>> {
-        self.disk.open(&self.path(number, WHOLE))
+        self.disk.open(&self.path(number, INTACT))
     }
 
+    /// A whole file. Blocks that the disk cannot read are zeros, so that only their runs look damaged.
     pub(super) fn content(&self, number: u64) -> io::Result<Bytes> {
-        Ok(read_all(&*self.file(number)?)?.into())
+        let file = self.file(number)?;
+        match read_all(&*file) {
+            Err(error) if is_damage(&error) => {}
+            read => return read.map(Bytes::from),
+        }
+        let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
+        for (offset, block) in (0..).step_by(BLOCK).zip(content.chunks_mut(BLOCK)) {
+            file.read_at(offset, block).or_else(|error| if is_damage(&error) { Ok(()) } else { Err(error) })?;
+        }
+        Ok(content.into())
     }
 
     fn change(&self) -> io::Result<MutexGuard<'_, Option<u64>>> {
@@ -101,9 +114,13 @@ impl Folder {
         let directory = Directory::of(self.group, content)?;
         let mut last = self.change()?;
         let number = last.unwrap_or(0) + 1;
+        if number == 1 {
+            self.disk.create_dir_all(&self.dir)?;
+            self.disk.sync_dir(folder_of(&self.dir))?;
+        }
         *last = Some(number);
         let new = self.path(number, NEW);
-        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path(number, WHOLE), &[content])?;
+        replace(&*self.disk, &*self.disk.create(&new)?, &new, &self.path(number, INTACT), &[content])?;
         written(File { number, directory });
         Ok(())
     }
@@ -111,12 +128,12 @@ impl Folder {
     /// Removes a file. It may be back after a power failure, which does no harm.
     pub(super) fn remove(&self, number: u64) -> io::Result<()> {
         let _change = self.change()?;
-        unless_gone(self.disk.remove(&self.path(number, WHOLE)))
+        unless_gone(self.disk.remove(&self.path(number, INTACT)))
     }
 
     /// Takes a damaged file out of use.
     pub(super) fn set_aside(&self, number: u64, why: &io::Error) -> io::Result<()> {
-        let (_change, path) = (self.change()?, self.path(number, WHOLE));
+        let (_change, path) = (self.change()?, self.path(number, INTACT));
         tracing::error!(
             group = %self.group, file = %path.display(), %why,
             "a file of queued messages is damaged; this node copies them from other replicas; check its disk"

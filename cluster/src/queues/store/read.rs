@@ -147,7 +147,7 @@ impl MessageStore {
     /// Those of the disk. Damaged messages are left out.
     pub fn copy(&self, cursor: &mut CopyCursor) -> io::Result<Option<Bytes>> {
         while !cursor.wanted.is_empty() {
-            let state = self.state.lock();
+            let mut state = self.state.lock();
             // A rewritten file has a higher number than its sources, so its messages are not missed.
             let content = match state.files.range(cursor.after + 1..).next().map(|(_, file)| file.clone()) {
                 Some(file) => {
@@ -156,8 +156,11 @@ impl MessageStore {
                     self.copy_file(&file, &cursor.wanted)?
                 }
                 None => {
-                    let mut memory = state.sealed.iter().map(Arc::as_ref).chain([&state.recent]);
-                    let Some(content) = memory.find_map(|it| it.to_file(self.group, &cursor.wanted)) else { break };
+                    let memory = state.seal();
+                    drop(state);
+                    let Some(content) = memory.iter().find_map(|it| it.to_file(self.group, &cursor.wanted)) else {
+                        break;
+                    };
                     Some(content)
                 }
             };
@@ -168,6 +171,14 @@ impl MessageStore {
             }
         }
         Ok(None)
+    }
+
+    /// After a copy: those of the messages not copied that this replica needs too.
+    pub(in crate::queues) fn lost(&self, cursor: &CopyCursor) -> Keys {
+        if cursor.wanted.is_empty() {
+            return Keys::default();
+        }
+        cursor.wanted.without(&cursor.wanted.without(&self.missing()))
     }
 
     fn copy_file(&self, file: &File, wanted: &Keys) -> io::Result<Option<Bytes>> {

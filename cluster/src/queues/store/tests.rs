@@ -217,6 +217,18 @@ fn a_check_finds_damage_that_nobody_reads_and_keeps_the_other_runs() {
 }
 
 #[test]
+fn a_merge_keeps_the_intact_copy_of_a_message_that_is_damaged_in_another_file() {
+    let (disk, other, mut model) = (MemDisk::new(1), open(&MemDisk::new(2)), Model::default());
+    let store = open(&disk);
+    (0..3).for_each(|_| model.publish(&other, [1, 2], 100));
+    (0..2).for_each(|_| _ = copy(&other, &store, Keys::all()));
+    store.saved(model.retention());
+    assert!(disk.flip(&Path::new(DIR).join("3-1.messages"), 150, 1));
+    store.rewrite(&[1, 2]).unwrap();
+    assert!(store.missing().is_empty() && model.is_in(&store));
+}
+
+#[test]
 fn a_file_that_is_gone_or_cut_is_missing() {
     let (disk, mut model) = (MemDisk::new(1), Model::default());
     let store = open(&disk);

@@ -32,6 +32,7 @@ impl MessageStore {
     /// # Errors
     /// Those of the disk. No message is lost.
     pub fn rewrite(&self, numbers: &[u64]) -> io::Result<u64> {
+        let _rewriting = self.rewriting.lock();
         self.replace(numbers, true)
     }
 
@@ -40,13 +41,13 @@ impl MessageStore {
     /// # Errors
     /// Those of the disk.
     pub fn check(&self, number: u64) -> io::Result<u64> {
+        let _rewriting = self.rewriting.lock();
         let read = self.replace(&[number], false)?;
         self.state.lock().suspects.remove(&number);
         Ok(read)
     }
 
-    fn replace(&self, numbers: &[u64], also_if_whole: bool) -> io::Result<u64> {
-        let _rewriting = self.rewriting.lock();
+    fn replace(&self, numbers: &[u64], also_if_intact: bool) -> io::Result<u64> {
         let (files, retention) = {
             let state = self.state.lock();
             (Vec::from_iter(numbers.iter().filter_map(|it| state.files.get(it).cloned())), state.retention.clone())
@@ -56,8 +57,15 @@ impl MessageStore {
         let sources = needed.iter().map(|file| self.source(file)).collect::<io::Result<Vec<_>>>()?;
         let read = sources.iter().map(|source| source.content.len() as u64).sum();
         let rewritten = rewrite(self.group, &sources, &retention.kept);
-        if rewritten.damaged.is_empty() && !also_if_whole {
+        if rewritten.damaged.is_empty() && !also_if_intact {
             return Ok(read);
+        }
+        if !rewritten.damaged.is_empty() && sources.len() > 1 {
+            // The result may lack a message that is damaged in one file, although another file has it.
+            return rewritten
+                .damaged
+                .keys()
+                .try_fold(read, |read, at| Ok(read + self.replace(&[needed[*at].number], false)?));
         }
         rewritten.content.map_or(Ok(()), |content| self.add_file(&content))?;
         self.forget(numbers, !rewritten.damaged.is_empty());
@@ -70,7 +78,7 @@ impl MessageStore {
         Arc::make_mut(&mut state.files).retain(|number, _| !numbers.contains(number));
         state.suspects.retain(|number| !numbers.contains(number));
         if loses_messages {
-            state.revision += 1;
+            (state.revision, state.has_lost) = (state.revision + 1, true);
             // The saved snapshot may be older than the lost messages, and would not miss them.
             self.snapshot_due.notify_one();
         }
@@ -102,6 +110,7 @@ impl MessageStore {
         let files = {
             let state = &mut *self.state.lock();
             (state.recent, state.sealed, state.revision) = (Recent::default(), Vec::new(), state.revision + 1);
+            state.retention = Arc::default();
             state.count_memory();
             std::mem::take(&mut state.files)
         };
@@ -109,8 +118,11 @@ impl MessageStore {
         self.folder.remove_damaged()
     }
 
-    /// Removes the damaged files that were set aside.
+    /// Removes the damaged files that were set aside, unless only a later snapshot can tell whether they are replaced.
     pub(in crate::queues) fn remove_damaged(&self) -> io::Result<()> {
+        if self.state.lock().has_lost {
+            return Ok(());
+        }
         self.folder.remove_damaged()
     }
 
@@ -135,8 +147,13 @@ impl MessageStore {
         state.is_empty() && state.retention.needed.is_empty()
     }
 
-    /// Whether messages were finished since the last call.
-    pub(in crate::queues) fn take_finished(&self) -> bool {
-        std::mem::take(&mut self.state.lock().has_finished)
+    /// Whether a snapshot would free the space of finished messages.
+    pub(in crate::queues) fn has_finished(&self) -> bool {
+        self.state.lock().snapshots_owed > 0
+    }
+
+    /// Whether it has more than its share of the node's memory.
+    pub(in crate::queues) fn is_large(&self) -> bool {
+        self.state.lock().share.is_large()
     }
 }

@@ -1,3 +1,4 @@
+use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use futures_util::FutureExt;
@@ -8,9 +9,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
+use crate::net::window::LEAST;
 use crate::types::{Batch, Entry, LeaderId, Vote};
-
-const PIPELINED: Pace = Pace { pipelined: true, request_bytes: usize::MAX };
 
 fn id(index: u64) -> LogId {
     LogId::new(LeaderId::new(1, 1), index)
@@ -20,6 +20,10 @@ fn id(index: u64) -> LogId {
 type Unanswered = Arc<Mutex<VecDeque<(u64, usize, oneshot::Sender<AppendResponse>)>>>;
 
 impl Follower for (Pace, Unanswered) {
+    fn now(&self) -> Moment {
+        Moment::default()
+    }
+
     fn pace(&self) -> Pace {
         self.0
     }
@@ -82,19 +86,19 @@ impl Leader {
 
 #[tokio::test]
 async fn requests_leave_without_waiting_until_the_window_is_full() {
-    let mut leader = Leader::new(PIPELINED);
-    (1..=6).for_each(|index| leader.request(index..=index, WINDOW_BYTES / 4));
+    let mut leader = Leader::new(Pace::Pipelined);
+    (1..=9).for_each(|index| leader.request(index..=index, LEAST / 4));
     assert_eq!(leader.in_flight(), [(0, 1), (1, 1), (2, 1), (3, 1)]);
     leader.answer(1, AppendResponse::Success);
     assert_eq!(leader.confirmed(), None, "answers keep the order of the requests");
     leader.answer(0, AppendResponse::Success);
     assert_eq!([leader.confirmed(), leader.confirmed()], [Some(1), Some(2)]);
-    assert_eq!(leader.in_flight(), [(2, 1), (3, 1), (4, 1), (5, 1)]);
+    assert_eq!(leader.in_flight(), Vec::from_iter((2..8).map(|prev| (prev, 1))), "the window has grown");
 }
 
 #[tokio::test]
 async fn without_pipelining_small_parts_leave_one_at_a_time() {
-    let mut leader = Leader::new(Pace { pipelined: false, request_bytes: 100 });
+    let mut leader = Leader::new(Pace::OneAtATime(100));
     leader.request(1..=3, 50);
     leader.request(4..=5, 500);
     for (sent, confirmed) in [((0, 2), 2), ((2, 1), 3), ((3, 1), 4), ((4, 1), 5)] {
@@ -106,7 +110,7 @@ async fn without_pipelining_small_parts_leave_one_at_a_time() {
 
 #[tokio::test]
 async fn the_news_of_a_commit_waits_for_the_answers() {
-    let mut leader = Leader::new(PIPELINED);
+    let mut leader = Leader::new(Pace::Pipelined);
     leader.request(1..=1, 10);
     leader.commit();
     assert_eq!(leader.in_flight(), [(0, 1)]);
@@ -115,10 +119,10 @@ async fn the_news_of_a_commit_waits_for_the_answers() {
     assert_eq!(leader.in_flight(), [(1, 0)]);
 }
 
-/// See [`Appends::empty`].
+/// See [`Appends::empty_requests`].
 #[tokio::test]
 async fn an_answer_never_stands_for_a_later_request_without_entries() {
-    let mut leader = Leader::new(PIPELINED);
+    let mut leader = Leader::new(Pace::Pipelined);
     leader.request(1..=1, 10);
     leader.commit();
     leader.request(2..=2, 10);
@@ -131,7 +135,7 @@ async fn an_answer_never_stands_for_a_later_request_without_entries() {
 
 #[tokio::test]
 async fn a_conflict_names_the_entry_before_its_request() {
-    let mut leader = Leader::new(PIPELINED);
+    let mut leader = Leader::new(Pace::Pipelined);
     leader.request(8..=9, 10);
     assert_eq!(leader.in_flight(), [(7, 2)]);
     leader.answer(0, AppendResponse::Conflict);
