@@ -42,7 +42,7 @@ impl Window {
     pub(crate) fn answered(&mut self, bytes: usize, time: Duration, in_flight: usize) {
         self.quickest = self.quickest.min(time);
         if time - self.quickest > LATE {
-            self.bytes = self.bytes.saturating_sub(bytes).max(LEAST);
+            self.bytes = self.bytes.saturating_sub(bytes / 2).max(LEAST);
         } else if in_flight >= self.bytes / 2 && time < SLOW {
             self.bytes = (self.bytes + bytes).min(MOST);
         }
