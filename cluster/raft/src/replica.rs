@@ -52,8 +52,8 @@ pub(crate) struct Replica {
 /// Where a replica stands.
 pub(crate) enum Standing {
     Leads,
-    /// That node, if it knows one.
-    Follows(Option<NodeId>),
+    /// That node and its term, if it knows one.
+    Follows(Option<(NodeId, u64)>),
     /// And why.
     Stopped(String),
 }
@@ -145,7 +145,10 @@ impl Replica {
             Some(_) if self.signals.left.load(Ordering::Acquire) => Standing::Follows(None),
             Some(why) => Standing::Stopped(why),
             None if self.leads_by(&metrics) && self.node_heartbeats.holds(self.group) => Standing::Leads,
-            None => Standing::Follows(metrics.current_leader.map(NodeId).filter(|leader| *leader != self.me)),
+            None => {
+                let leader = metrics.current_leader.map(NodeId).filter(|leader| *leader != self.me);
+                Standing::Follows(leader.map(|leader| (leader, metrics.current_term)))
+            }
         }
     }
 

@@ -17,8 +17,8 @@ struct State {
     replicas: Vec<NodeId>,
     /// The node that last answered as the leader, or that a replica has named since.
     leader: Option<NodeId>,
-    /// The leader that the replica on this node named last.
-    named: Option<NodeId>,
+    /// The leader that the replica on this node named last, and its term.
+    named: Option<(NodeId, u64)>,
     /// The nodes that did not lead, or did not answer, in this round.
     missed: BTreeSet<NodeId>,
 }
@@ -33,10 +33,13 @@ impl Route {
         self.0.lock().leader
     }
 
-    /// The node to ask. `named` is the leader according to this node's replica. It comes first only while it is news.
-    pub(crate) fn next(&self, named: Option<NodeId>) -> Option<NodeId> {
+    /// The node to ask. `named` is the leader according to this node's replica, and its term. It comes first only while
+    /// it is news.
+    pub(crate) fn next(&self, named: Option<(NodeId, u64)>) -> Option<NodeId> {
         let state = &mut *self.0.lock();
-        if std::mem::replace(&mut state.named, named) != named && named.is_some() {
+        let is_news = std::mem::replace(&mut state.named, named) != named;
+        let named = named.map(|(leader, _)| leader);
+        if is_news && named.is_some() {
             state.leader = named;
         }
         if state.leader.is_some() {
@@ -81,7 +84,7 @@ mod tests {
     fn search(route: &Route, leader: u64, hints: &[u64]) -> Vec<u64> {
         let hint = |node: u64| Some(NodeId(hints[node as usize])).filter(|hint| hint.0 != 0);
         let mut asked = Vec::new();
-        while let Some(node) = route.next(hint(0)).filter(|_| asked.len() < 20) {
+        while let Some(node) = route.next(hint(0).map(|leader| (leader, 1))).filter(|_| asked.len() < 20) {
             asked.push(node.0);
             if node.0 == leader {
                 route.found(node);
@@ -115,6 +118,14 @@ mod tests {
         let route = route(&[1, 2, 3]);
         assert_eq!(search(&route, 2, &[1, 2, 0, 0]), [1, 2]);
         assert_eq!(search(&route, 3, &[3, 0, 0, 0]), [3]);
+    }
+
+    #[test]
+    fn a_leader_that_is_elected_again_is_asked_first() {
+        let route = route(&[1, 2, 3]);
+        assert_eq!(route.next(Some((NodeId(2), 1))), Some(NodeId(2)));
+        route.missed(NodeId(2), None);
+        assert_eq!([1, 2].map(|term| route.next(Some((NodeId(2), term)))), [Some(NodeId(1)), Some(NodeId(2))]);
     }
 
     /// One answer may be lost, or come a moment before its node leads.

@@ -210,7 +210,7 @@ async fn call_raft(replica: &Replica, peer: NodeId, kind: CallKind, body: &Bytes
         }
         CallKind::ReadIndex if *body == wire::ASK_FOR_MEMBERS => Ok(wire::answer_to_bytes(&match replica.standing() {
             Standing::Leads => Answer::Done(0, vec![wire::members_to_bytes(&replica.status())]),
-            Standing::Follows(leader) => Answer::NotLeader(leader.map(|leader| leader.0)),
+            Standing::Follows(leader) => Answer::NotLeader(leader.map(|(leader, _)| leader.0)),
             Standing::Stopped(why) => return Err(stopped(why)),
         })),
         CallKind::ReadIndex => {
