@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_cluster::feeds::Feeds;
 use rookery_cluster::handle::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
@@ -9,6 +10,7 @@ use rookery_cluster::handle::{
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::Time;
 use rookery_cluster::retained::store::Store;
+use rookery_cluster::sessions::Progress;
 
 use super::budgets::Budgets;
 use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
@@ -41,9 +43,13 @@ pub trait Services: Send + Sync + 'static {
     fn events_published(&self, answer: EventsPublished);
     /// Stores changes of a session's subscriptions in its shard.
     fn persist(&self, changes: SubscriptionChanges);
-    /// Asks a session's shard for the session's subscriptions, for `worker`. The answer comes after all messages that
-    /// were on their way to this worker: the client may have got them already from the session's old home.
+    /// Asks a session's shard for the session's subscriptions, for `worker`. Unless the shard has the queue, the answer
+    /// comes after all messages that were on their way to this worker: the client may have got them from the old home.
     fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce);
+    /// The way to the queues of sessions, if shards have them.
+    fn feeds(&self) -> Option<&Feeds>;
+    /// Tells a session's shard what the connection `nonce` has done with its queue.
+    fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress);
     /// Asks the shards which of these sessions, all kept by `worker`, have ended.
     fn find_ended(&self, worker: WorkerId, kept: Vec<KeptSession>);
     /// Asks the home of a session for its subscriptions, or for its state, for `worker`; `answer` is called once.

@@ -244,6 +244,17 @@ impl Shared {
                 self.config.mailboxes[usize::from(to.0)].post(mail);
             }
             Effect::Send { to: Holder::Peer(peer), batch } => self.send(peer, batch),
+            Effect::Send { to: Holder::Shard(shard), batch } => {
+                if let Some(feeds) = services.feeds() {
+                    feeds.append(worker, shard, batch.seq, batch.runs);
+                }
+            }
+            Effect::Feed { shard, nonce, reader, order } => {
+                if let Some(feeds) = services.feeds() {
+                    feeds.order(shard, (worker, nonce), reader, order);
+                }
+            }
+            Effect::Progress { nonce, epoch, progress } => services.progress(nonce, epoch, *progress),
             Effect::Send { to: Holder::Store, batch } => self.keep_batch(Vec::new(), batch),
             Effect::ReadRetained { conn, broker, filter, after, most } => {
                 self.read_retained(conn, broker, filter, after, most);
@@ -381,6 +392,9 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
     core.share_budget(config.services.budgets().clone());
     if let Some(bulletin) = config.services.bulletin() {
         core.publish_figures(bulletin);
+    }
+    if let Some(feeds) = config.services.feeds() {
+        core.use_shard_queues(Box::new(feeds.clone()));
     }
     if let Some(keeper) = Keeper::of(&config) {
         core.retain(Arc::new(keeper));

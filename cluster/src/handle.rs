@@ -1,8 +1,10 @@
 //! Types shared by the broker's workers and the cluster's drivers: the events that drivers post to a worker's mailbox,
 //! and the data in calls to the drivers. Calls never block; answers arrive as [`ClusterEvent`]s.
 
+mod claim_events;
 mod clients;
 mod events;
+mod feeds;
 mod pushes;
 mod trace;
 
@@ -12,15 +14,17 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::claim_events::{ClaimEvent, ClaimRefusal};
 pub use self::clients::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession,
     Seek, SeenClient, SeenConnection,
 };
 pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
+pub use self::feeds::{FeedEvent, FeedOrder, QueueState, Reader, Sharding, Stretch};
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::trace::{TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
-use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
+use crate::ids::{BrokerId, ClientId, Epoch, GroupId, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
 use crate::retained::{Record, Stamp, Time};
 
 /// A worker's mailbox. Posting never blocks and never fails: the senders' credit bounds the mailbox (R10).
@@ -70,6 +74,8 @@ pub enum ClusterEvent {
     Will { token: u64, broker: BrokerId, will: FiringWill },
     /// Publish these client events now. Answer by `Sessions::events_published`.
     Events(EventBatch),
+    /// News of the queues in shards.
+    Feed(FeedEvent),
 }
 
 /// A will that is due.
@@ -95,6 +101,8 @@ pub enum Holder {
     Worker(WorkerId),
     /// This node's store of retained messages, which wants those of all brokers.
     Store,
+    /// The queues of this shard. They take only messages of QoS 1 and 2.
+    Shard(GroupId),
 }
 
 /// One change of interest.
@@ -404,41 +412,4 @@ pub struct Keep {
     pub expiry: Option<u32>,
     /// The worker that has its queue. `None`: the home stays the same.
     pub home: Option<Home>,
-}
-
-/// News about a connection's claim.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClaimEvent {
-    /// The connection now serves the client. This needs no answer. If the connection is gone, call `Sessions::release`.
-    Granted { broker: BrokerId, client: ClientId, nonce: Nonce, epoch: Epoch, session: Option<SessionGrant> },
-    /// A newer claim is waiting. Send DISCONNECT 0x8E (3.1.1: close), then call `Sessions::release`. This event is
-    /// repeated until then (R4).
-    Revoked { broker: BrokerId, client: ClientId, nonce: Nonce, epoch: Epoch },
-    /// The waiting connection does not get the claim.
-    Refused { broker: BrokerId, client: ClientId, nonce: Nonce, why: ClaimRefusal },
-    /// The result of `Sessions::persist`: whether the shard has stored the changes.
-    Persisted { nonce: Nonce, token: u64, stored: bool },
-    /// The other result of `Sessions::persist`: the filters of the broker's sessions have reached their limit, and the
-    /// shard has stored none of the changes. Answer 0x97 in SUBACK.
-    OverQuota { nonce: Nonce, token: u64 },
-    /// The result of `Sessions::recall`: the session's subscriptions. `None` if the shard did not answer.
-    Recalled { nonce: Nonce, subscriptions: Option<Vec<Subscription>> },
-    /// The session has ended, or another worker has taken it over. Delete what this worker keeps of it.
-    Discard { broker: BrokerId, client: ClientId, session: SessionId },
-}
-
-/// Why a claim was refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ClaimRefusal {
-    /// A newer claim replaced this one while it waited: CONNACK 0x88 (R5).
-    Superseded,
-    /// The shard has no quorum, or did not answer in time (`limits::CLAIM_TIMEOUT`): CONNACK 0x88.
-    Unavailable,
-    /// This client ID was taken over too often in a short time: CONNACK 0x9F (R5).
-    TooFast,
-    /// The broker's sessions have reached their limit: CONNACK 0x97.
-    QuotaExceeded,
-    /// Too many of the broker's client events are not published yet: CONNACK 0x89.
-    EventsBehind,
 }

@@ -49,10 +49,12 @@ impl Level {
     pub const TAGGED_RECORDS: Level = Level(10);
     /// A backup contains the certificate authority.
     pub const AUTHORITY_IN_BACKUPS: Level = Level(10);
-    /// The queues of sessions are in their shards. Only shards know it, and workers do not: no cluster reaches it.
+    /// The queues of sessions are in their shards. It is incomplete: only tests reach it, see `mutants::level`.
     pub const REPLICATED_QUEUES: Level = Level(11);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(10);
+    /// The highest level that this binary can apply. In a release, that is [`Level::LATEST`].
+    pub const KNOWN: Level = if cfg!(feature = "mutants") { Self::REPLICATED_QUEUES } else { Self::LATEST };
 }
 
 impl fmt::Display for Level {

@@ -13,6 +13,7 @@ pub mod consensus;
 pub mod control;
 pub mod disk;
 pub mod distance;
+pub mod feeds;
 pub mod forward;
 pub mod handle;
 pub mod ids;

@@ -1,7 +1,14 @@
 //! Deliberate bugs. The chaos suite must catch each of them, which shows that its checks can fail.
 //!
 //! They exist only with the build feature `mutants`, which tests have and releases do not. The variable `CHAOS_MUTANT`
-//! then turns one of them on.
+//! then turns one of them on. The same feature lets tests run a level that is not finished.
+
+use crate::level::Level;
+
+/// The level that this node offers. With the build feature and the variable `CHAOS_QUEUES`, it has replicated queues.
+pub fn level() -> Level {
+    if cfg!(feature = "mutants") && std::env::var_os("CHAOS_QUEUES").is_some() { Level::KNOWN } else { Level::LATEST }
+}
 
 /// One deliberate fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

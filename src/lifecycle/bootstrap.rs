@@ -254,7 +254,7 @@ fn proposals(founding: &Founding, files: &NodeFiles) -> Vec<CommandBody> {
         CommandBody::AddJoinToken { hash: founding.join_hash, expires: founding.join_expires, uses: JOIN_TOKEN_USES },
         CommandBody::SetReplicas { groups: replicas },
         // So the cluster has all features from the moment that it is ready.
-        CommandBody::RaiseLevel { to: Level::LATEST },
+        CommandBody::RaiseLevel { to: rookery_cluster::mutants::level() },
     ]
 }
 

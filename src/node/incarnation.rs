@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
+use rookery_cluster::feeds::{Feeds, FeedsConfig};
 use rookery_cluster::forward::{Forward, ForwardConfig};
 use rookery_cluster::handle::SharedWorkerPort;
 use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::leases::driver::LeaseStatus;
-use rookery_cluster::metadata::{Lease, State};
+use rookery_cluster::metadata::{Lease, Level, State};
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::retained::store::Store;
+use rookery_cluster::sessions::QueueLimits;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -87,7 +89,7 @@ impl Node {
         let forward = Forward::start_behind(
             ForwardConfig {
                 own: incarnation,
-                workers: ports,
+                workers: ports.clone(),
                 peers,
                 clock: self.clock.clone(),
                 data: self.data_threads.handle(),
@@ -97,6 +99,11 @@ impl Node {
             &self.forwarding,
         );
         self.services.begin(incarnation, forward.clone());
+        let mut tasks = JoinSet::new();
+        if view.level() >= Level::REPLICATED_QUEUES {
+            let feeds = self.feeds(incarnation, &view, ports);
+            tasks.spawn_on(feeds.run(forward.clone().heard_from_all()), &self.shard_threads.handle());
+        }
         let seed = self.rng.u64();
         let accountant = Arc::new(Accountant::new(self.config.limits.buffers));
         mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
@@ -113,7 +120,6 @@ impl Node {
             })
         });
         let workers = workers.collect::<io::Result<Vec<_>>>().map_err(NodeError::Threads)?;
-        let mut tasks = JoinSet::new();
         tasks.spawn(follow::whereabouts(
             view.clone(),
             self.metadata.watch(),
@@ -131,6 +137,31 @@ impl Node {
         ));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
         Ok(Running { workers, forward, accountant, listeners: None, members, swim, tasks })
+    }
+
+    /// Lets the workers use the queues in the shards.
+    fn feeds(&self, own: Incarnation, view: &State, workers: Vec<SharedWorkerPort>) -> Feeds {
+        let metadata = self.metadata.clone();
+        let limits = move |broker| {
+            let view = metadata.view();
+            let limits = view.broker(broker).map(|broker| &broker.settings.limits);
+            limits
+                .map(|it| QueueLimits { messages: it.queue_messages.into(), bytes: it.queue_bytes })
+                .unwrap_or_default()
+        };
+        let feeds = Feeds::new(FeedsConfig {
+            own,
+            shards: view.shard_groups().collect(),
+            workers,
+            consensus: Arc::new(self.groups.clone()),
+            meta: self.services.meta.clone(),
+            peers: self.peers.clone(),
+            clock: self.clock.clone(),
+            sources: self.sessions.sources(),
+            limits: Box::new(limits),
+        });
+        self.sessions.attach_feeds(feeds.clone());
+        self.services.feeds.get_or_init(|| feeds).clone()
     }
 
     /// Starts the features, and opens the ports for clients.

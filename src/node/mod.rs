@@ -123,7 +123,7 @@ struct Node {
     api: Option<ApiPorts>,
     port: Option<Serving>,
     data_threads: Threads,
-    _shard_threads: Threads,
+    shard_threads: Threads,
     handshake_threads: Threads,
     placement: Option<Placement>,
     tasks: JoinSet<()>,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{ControlService, NodeMetadata};
+use rookery_cluster::feeds;
 use rookery_cluster::forward::ForwardService;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::reach::ReachService;
@@ -75,6 +76,7 @@ impl PeerPort {
         let introducing = async move { links.introduce(introduced, lease, &meta, more).await };
         let report = Box::new(move || self.links.report());
         let reach = ReachService { name: self.name, net: self.net.clone(), tls: self.tls.clone(), report };
+        let sources = self.sessions.sources();
         let sessions = Arc::new(self.sessions);
         let (applied, kept, subscribers) = (self.services.clone(), self.services.clone(), self.services.clone());
         let control = ControlService::new(self.lease, sessions, self.meta, applied, kept, subscribers);
@@ -83,6 +85,7 @@ impl PeerPort {
         control.add_to(&mut peers);
         self.forwarding.add_to(&mut peers);
         self.messages.add_service_to(&mut peers);
+        feeds::add_service_to(&mut peers, sources, Arc::new(self.groups.clone()));
         peers.add_service(address_service(exchange));
         peers.add_service(reach.server());
         peers.add_service(ingest::peer_service(self.services.features.ingest.clone()));

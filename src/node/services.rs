@@ -14,6 +14,7 @@ use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{
     AppliedPort, Handover, SharedControl, SharedMeta, SubscribersPort, subscribers_elsewhere,
 };
+use rookery_cluster::feeds::Feeds;
 use rookery_cluster::forward::Forward;
 use rookery_cluster::handle::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
@@ -26,6 +27,7 @@ use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::Time;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::rng::SharedRng;
+use rookery_cluster::sessions::Progress;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -67,6 +69,8 @@ pub struct NodeServices {
     mailboxes: Vec<Arc<Mailbox>>,
     store: Store,
     forward: OnceLock<Forward>,
+    /// Set if shards have the queues of sessions.
+    pub(super) feeds: OnceLock<Feeds>,
     /// The incarnation under which the workers serve.
     incarnation: OnceLock<Incarnation>,
     /// The metadata index up to which the workers know of changes.
@@ -117,6 +121,7 @@ impl NodeServices {
             mailboxes,
             store,
             forward: OnceLock::new(),
+            feeds: OnceLock::new(),
             incarnation: OnceLock::new(),
             told: watch::Sender::new(LogIndex(0)),
         })
@@ -198,7 +203,18 @@ impl Services for NodeServices {
     }
 
     fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
-        moves::recall(self, worker, broker, client, nonce);
+        match self.feeds() {
+            Some(_) => self.sessions.recall(broker, client, nonce),
+            None => moves::recall(self, worker, broker, client, nonce),
+        }
+    }
+
+    fn feeds(&self) -> Option<&Feeds> {
+        self.feeds.get()
+    }
+
+    fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress) {
+        self.sessions.progress(nonce, epoch, progress);
     }
 
     fn find_ended(&self, worker: WorkerId, kept: Vec<KeptSession>) {

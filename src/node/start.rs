@@ -271,7 +271,7 @@ impl Node {
             api,
             port: Some(port),
             data_threads,
-            _shard_threads: shard_threads,
+            shard_threads,
             handshake_threads,
             placement: Some(placement),
             tasks,

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use rookery_cluster::ids::Incarnation;
 use rookery_cluster::membership;
-use rookery_cluster::metadata::{Addresses, Level, NodeCard};
+use rookery_cluster::metadata::{Addresses, NodeCard};
 
 use crate::config::Config;
 
@@ -45,7 +45,7 @@ pub fn card(config: &Config) -> NodeCard {
         region: config.node.region.clone(),
         zone: config.node.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        level: Level::LATEST,
+        level: rookery_cluster::mutants::level(),
     }
 }
 

@@ -60,7 +60,11 @@ impl World {
 
     /// Judges a random run.
     pub fn judge(&self) -> Summary {
-        let known: KnownFile = toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
+        let mut known: KnownFile =
+            toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
+        if std::env::var_os(crate::QUEUES.0).is_some() {
+            known.violation.iter_mut().for_each(|it| it.breaks.retain(|(promise, _)| *promise != Promise::P5));
+        }
         let (verdict, mut failures) = self.verdict(&known.violation, &[]);
         let (history, mut counts) = (self.history.borrow(), BTreeMap::new());
         let mut count = |what: String, count: u64| *counts.entry(what).or_default() += count;

@@ -78,6 +78,8 @@ const CONSENSUS: &str = "cluster/src/consensus";
 const CONTROL: &str = "cluster/src/control";
 const DISTANCE: &str = "cluster/src/distance";
 const DISK: &str = "cluster/src/disk";
+const FEEDS: &str = "cluster/src/feeds";
+const FEEDS_WIRE: &str = "cluster/src/feeds/wire";
 const HANDLE: &str = "cluster/src/handle";
 const BLOCKING: &str = "cluster/src/blocking";
 const IDS: &str = "cluster/src/ids";
@@ -141,13 +143,13 @@ pub const MODULES: &[Module] = &[
     pure(RATE, &[], &[CLOCK]),
     pure(LIMITS, &[], &[IDS]),
     driver(CONSENSUS, &["futures_util"], &[IDS]),
-    pure(HANDLE, &[], &[CLOCK, IDS, RETAINED]),
+    pure(HANDLE, &[], &[CLOCK, IDS, QUEUES, RETAINED]),
     // cluster: the four traits for I/O, each with its real implementation
     driver(CLOCK, &["rustix"], &[]),
     driver(RNG, &["ring"], &[]),
     driver(BLOCKING, &["tokio"], &[]),
     driver(PANICS, &[], &[]),
-    driver(MUTANTS, &[], &[]),
+    driver(MUTANTS, &[], &[LEVEL]),
     // cluster: for the log of a process
     pure(CONDITIONS, &[], &[CLOCK]),
     driver(NAMES, &["parking_lot"], &[IDS]),
@@ -249,10 +251,51 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "tokio"],
         &[CLOCK, CONSENSUS, CONTROL, IDS, LIMITS, NAMES, "cluster/src/leases/holder", "cluster/src/leases/table"],
     ),
+    pure(FEEDS_WIRE, &[], &[HANDLE, IDS, QUEUES, SESSIONS]),
+    pure("cluster/src/feeds/appends", &[], &[BACKOFF, HANDLE, IDS, LIMITS, SESSIONS]),
+    pure("cluster/src/feeds/following", &[], &[FEEDS_WIRE, HANDLE, IDS, SESSIONS]),
+    pure("cluster/src/feeds/readers", &[], &[FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS]),
+    driver(
+        FEEDS,
+        &["futures_util", "parking_lot", "postcard", "tokio", "tonic"],
+        &[
+            BACKOFF,
+            BLOCKING,
+            CLAIMS_PROTOCOL,
+            CLOCK,
+            CONSENSUS,
+            CONTROL,
+            FEEDS_WIRE,
+            HANDLE,
+            IDS,
+            LIMITS,
+            NET,
+            PROTO,
+            QUEUES,
+            SESSIONS,
+            "cluster/src/feeds/appends",
+            "cluster/src/feeds/following",
+            "cluster/src/feeds/readers",
+        ],
+    ),
     driver(
         "cluster/src/claims",
         &["futures_util", "parking_lot", "tokio"],
-        &[CLAIMS_PROTOCOL, CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEASES, LEVEL, LIMITS, QUEUES, RETAINED, SESSIONS],
+        &[
+            CLAIMS_PROTOCOL,
+            CLOCK,
+            CONSENSUS,
+            CONTROL,
+            FEEDS,
+            HANDLE,
+            IDS,
+            LEASES,
+            LEVEL,
+            LIMITS,
+            QUEUES,
+            RETAINED,
+            SESSIONS,
+        ],
     ),
     driver(
         "cluster/src/placement",
@@ -314,13 +357,17 @@ pub const MODULES: &[Module] = &[
     pure("broker/src/mqtt", &[], &[]),
     pure(CODEC, &[], &[]),
     pure(RARE, &[], &[]),
-    pure("broker/src/mqtt/session", &["postcard"], &[RATE, CLOCK, IDS, LIMITS, TOPICS, CODEC, RARE]),
+    pure(
+        "broker/src/mqtt/session",
+        &["postcard"],
+        &[RATE, CLOCK, HANDLE, IDS, LIMITS, QUEUES, SESSIONS, TOPICS, CODEC, RARE],
+    ),
     // The owners of a worker's state. They do not know the handlers in `core`, which call them. Nor do they know each
     // other, except that `clients` uses the matches of `tenants`.
     pure(KEYS, &[], &[]),
     pure(STATS, &[], &["broker/src/mqtt/session"]),
     pure(VIEW, &[], &[CLOCK, IDS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", STATS]),
-    pure(ROUTES, &["slab"], &[CLOCK, HANDLE, IDS, LIMITS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS]),
+    pure(ROUTES, &["slab"], &[CLOCK, HANDLE, IDS, LIMITS, SESSIONS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS]),
     pure(TENANTS, &["slab"], &[CLOCK, IDS, LIMITS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS, STATS]),
     pure(
         CLIENTS,
@@ -351,6 +398,7 @@ pub const MODULES: &[Module] = &[
             IDS,
             LIMITS,
             RETAINED,
+            SESSIONS,
             TOPICS,
             CODEC,
             "broker/src/mqtt/session",
@@ -370,7 +418,20 @@ pub const MODULES: &[Module] = &[
     driver(
         "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[BLOCKING, CLOCK, HANDLE, IDS, LIMITS, QUOTA, RETAINED, RETAINED_STORE, "broker/src/core", CODEC],
+        &[
+            BLOCKING,
+            CLOCK,
+            FEEDS,
+            HANDLE,
+            IDS,
+            LIMITS,
+            QUOTA,
+            RETAINED,
+            RETAINED_STORE,
+            SESSIONS,
+            "broker/src/core",
+            CODEC,
+        ],
     ),
     driver(
         "src/listeners",
@@ -802,6 +863,7 @@ pub const MODULES: &[Module] = &[
         "src/peers",
         &["futures_util", "parking_lot", "tokio"],
         &[
+            MUTANTS,
             CLOCK,
             CONTROL,
             DISTANCE,
@@ -823,6 +885,7 @@ pub const MODULES: &[Module] = &[
         "src/lifecycle",
         &["futures_util", "parking_lot", "rustix", "serde_json", "tokio"],
         &[
+            MUTANTS,
             BACKUP,
             BLOCKING,
             CLOCK,
@@ -890,6 +953,7 @@ pub const MODULES: &[Module] = &[
             CONTROL,
             DISK,
             DISTANCE,
+            FEEDS,
             HANDLE,
             IDS,
             LEASES,
@@ -904,6 +968,7 @@ pub const MODULES: &[Module] = &[
             RETAINED_STORE,
             RNG,
             SAVED,
+            SESSIONS,
             THREADS,
             TOPICS,
             "broker/src",

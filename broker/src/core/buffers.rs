@@ -50,6 +50,7 @@ impl Core {
             }
             self.drop_unsent(key);
             self.continue_reads(key);
+            self.note_feed(key);
         }
         self.account_for(key);
     }

@@ -29,6 +29,7 @@ impl Core {
         if let Err(ending) = self.clients.send_waiting(now, key) {
             return self.fault(key, Fault::End(ending), out);
         }
+        self.open_feed(key, out);
         self.drop_unsent(key);
         self.continue_reads(key);
         self.clients.resume(key);

@@ -2,7 +2,7 @@
 //! `moving`). Then the client is served.
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, SessionGrant};
+use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 use rookery_cluster::ids::{Epoch, Nonce};
 
 use super::clients::{Client, Clients, Credentials, Durable, Importing};
@@ -131,6 +131,8 @@ impl Core {
                 self.on_persisted(nonce, token, Err(ReasonCode::QUOTA_EXCEEDED), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
+            ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, queue, out),
+            ClaimEvent::Progressed { nonce, stored } => self.on_progressed(now, nonce, stored, out),
             ClaimEvent::Discard { broker, client, session } => self.end_session(broker, &client, Some(session), out),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),
         }
@@ -186,8 +188,9 @@ impl Core {
         admitted.settings = self.tenants[tenant].shared(admitted.settings);
         let is_delayed = connect.will.as_ref().is_some_and(|will| will.delay.unwrap_or(0) > 0);
         let durable = grant.map(|grant| Durable { id: grant.id, expiry });
-        let client =
+        let mut client =
             Box::new(Client::new(session, admitted, (nonce, epoch), tenant, durable).with_will(will_bytes, is_delayed));
+        self.feeds.begin(&mut client, QueueState::default());
         self.tenants.count_session(tenant, client.kept_bytes());
         self.begin_session(key, connect, client, grant, out);
         true

@@ -35,6 +35,7 @@ impl Core {
                     Ok(Delivery::Dropped(why)) => ("dropped", DropReason::Subscriber(*why).label()),
                     Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
                     Err(Skipped::Gone) => ("dropped", "the client has left"),
+                    Err(Skipped::Fed) => ("queued", "in the shard of its session"),
                 };
                 self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
             }
@@ -48,7 +49,7 @@ impl Core {
                         self.drop_delivery(tenant, limit.drop_reason(), receiver.conn, message);
                     }
                 }
-                Err(Skipped::Gone) => {}
+                Err(Skipped::Gone | Skipped::Fed) => {}
             }
         }
         self.stats.publishes_delivered += delivered;
@@ -66,6 +67,9 @@ impl Core {
         let mut message = Message::new(publish.topic, &publish);
         message.dedup_key = self.next_dedup_key(publish.qos);
         self.deliver(now, tenant, &receivers, None, &mut message);
+        if self.feeds.are_on() {
+            self.append_for(tenant, to, &message);
+        }
     }
 
     /// The deduplication key of a new publish. Empty at QoS 0, which is never queued.

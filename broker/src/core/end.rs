@@ -159,6 +159,7 @@ impl Core {
         self.remember(key, &client, farewell.cause);
         self.report_disconnected(key, &client, farewell.cause, out);
         let leave = self.leave(&client, farewell);
+        Self::close_feed(&mut client, leave.keep.is_some(), out);
         let release = release(&client, leave, after);
         let owner = (client.broker(), client.id().clone());
         out.extend(if farewell.fire_will && client.may_be_owed(self.clock) || self.held.has_of(&owner) {
@@ -169,7 +170,7 @@ impl Core {
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.give_connection(client.broker());
-        match leave.keep {
+        match leave.keep.filter(|keep| keep.home.is_some()) {
             Some(keep) => _ = self.park(key, client, keep.expiry, out),
             None => {
                 self.report_queue(&mut client);
@@ -191,7 +192,8 @@ impl Core {
     fn leave(&self, client: &Client, farewell: Farewell) -> Leave {
         let keep = client.durable().and_then(|durable| {
             let expiry = farewell.expiry.unwrap_or(durable.expiry);
-            (expiry > 0).then(|| Keep { expiry: Some(expiry), home: Some(self.here()) })
+            let home = client.session().feed().is_none().then(|| self.here());
+            (expiry > 0).then_some(Keep { expiry: Some(expiry), home })
         });
         Leave { keep, fire_will: farewell.fire_will }
     }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use rookery_cluster::handle::{
-    ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FiringWill, Holder, Home, InterestChange,
-    KeptSession, Kicked, Leave, Report, Run, SessionAsked, SessionOffer, SubscriptionChanges,
+    ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder, FiringWill, Holder, Home,
+    InterestChange, KeptSession, Kicked, Leave, Reader, Report, Run, SessionAsked, SessionOffer, SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
+use rookery_cluster::sessions::Progress;
 
 use super::{
     Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged, ProgramPublish,
@@ -36,6 +37,8 @@ pub enum Input<'a> {
     /// clients only. Exception: if all members of a shared subscription have left this worker, members elsewhere get
     /// the message.
     Forwarded { origin: u64, via: Via<'a>, runs: &'a [Run] },
+    /// News of the queues in shards.
+    Feed(&'a FeedEvent),
     /// `from` accepted this worker's batches up to `through`.
     Accepted { from: Holder, through: u64 },
     /// There is credit again on the route to `to`.
@@ -136,6 +139,10 @@ pub enum Effect {
     Persist(SubscriptionChanges),
     /// Ask the shard for a session's subscriptions; answered by [`ClaimEvent::Recalled`].
     Recall { broker: BrokerId, client: ClientId, nonce: Nonce },
+    /// Pass on an order of the connection `nonce`, which reads its session's queue; answered by [`Input::Feed`].
+    Feed { shard: GroupId, nonce: Nonce, reader: Reader, order: FeedOrder },
+    /// Tell the shard what that connection has done; answered by [`ClaimEvent::Progressed`].
+    Progress { nonce: Nonce, epoch: Epoch, progress: Box<Progress> },
     /// Ask the shards which of these sessions, all kept here, have ended; answered by [`ClaimEvent::Discard`] for each.
     FindEnded(Vec<KeptSession>),
     /// Ask the worker that keeps a session for its subscriptions, or for its state; answered by [`Input::Fetched`].

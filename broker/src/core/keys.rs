@@ -9,8 +9,11 @@ pub struct ConnKey {
     pub generation: u32,
 }
 
-/// A route's index in the worker's table.
+/// A route's index in the worker's table, with [`TO_SHARD`] if it leads to a shard.
 pub type RouteIndex = u16;
+
+/// Marks the routes to shards, so that the index of subscriptions need not store what a route leads to.
+pub const TO_SHARD: RouteIndex = 1 << 15;
 
 /// A tenant's index in the worker's table.
 pub type TenantIndex = usize;

@@ -25,6 +25,8 @@ mod deliver;
 mod dropped;
 mod end;
 mod events;
+mod feed;
+mod from_shard;
 mod history;
 mod hook;
 mod ingest;
@@ -56,7 +58,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Holder;
+use rookery_cluster::handle::{FeedEvent, Holder};
 use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::mutants::Mutant;
 
@@ -67,6 +69,7 @@ pub use self::deliver::origin;
 use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims};
 use self::events::Events;
+use self::feed::Feeds;
 use self::history::{Calendar, History};
 use self::hook::HeldMessages;
 pub use self::hook::{HookMessage, ProgramPublish, Verdict};
@@ -104,6 +107,7 @@ pub struct Core {
     tenants: Tenants,
     routes: Routes,
     // State that only one of the other modules uses.
+    feeds: Feeds,
     moves: Moves,
     wills: Wills,
     events: Events,
@@ -149,6 +153,7 @@ impl Core {
             clients: Clients::default(),
             tenants: Tenants::new(seed),
             routes: Routes::default(),
+            feeds: Feeds::default(),
             moves: Moves::default(),
             wills: Wills::default(),
             events: Events::default(),
@@ -231,6 +236,9 @@ impl Core {
             Input::Authenticated { conn, result } => self.on_authenticated(now, conn, result, out),
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),
+            Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
+            Input::Feed(&FeedEvent::Appended { shard, through, dropped }) => self.on_appended(shard, through, dropped),
+            Input::Feed(FeedEvent::Messages(all)) => all.iter().for_each(|(to, its)| self.on_fed(now, *to, its, out)),
             Input::Accepted { from, through } => self.on_accepted(from, through),
             Input::Credit { to } => self.on_credit(now, to, out),
             Input::NoCredit { to, batch } => self.on_no_credit(now, to, batch),
@@ -294,6 +302,7 @@ impl Core {
             out.push(Effect::AskHook(self.held.take_questions()));
         }
         self.ingests.flush(out);
+        self.flush_feeds(out);
         self.flush_routes(now, out);
         self.flush_store(now, out);
         self.resume_all(now, out);
@@ -332,6 +341,7 @@ impl Core {
             || self.held.has_questions()
             || self.notices.are_due()
             || self.ingests.is_due()
+            || self.feeds.are_due()
     }
 
     /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route

@@ -16,7 +16,7 @@ mod lost;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Home, SessionAsked, Subscription};
+use rookery_cluster::handle::{Home, QueueState, SessionAsked, Subscription};
 use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, Nonce};
 
 use self::awaited::Awaited;
@@ -205,9 +205,28 @@ impl Core {
             return;
         }
         match subscriptions {
+            // The shard has yet to learn that the cluster has queues, so it has none.
+            Some(subscriptions) if self.feeds.are_on() => {
+                self.on_resumed(nonce, &subscriptions, QueueState::default(), out)
+            }
             Some(subscriptions) => self.on_state_lost(key, &subscriptions, out),
             None => self.not_imported(key, "too few nodes can be reached to read the session", out),
         }
+    }
+
+    /// The shard has answered for a connection that resumes a session.
+    pub(super) fn on_resumed(
+        &mut self,
+        nonce: Nonce,
+        subscriptions: &[Subscription],
+        queue: QueueState,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(key) = self.clients.by_claim(nonce) else { return };
+        let Some(importing) = self.clients.importing(key).filter(|it| it.stage() == Stage::Recalling) else { return };
+        self.feeds.begin(importing.client_mut(), queue);
+        importing.client_mut().session_mut().forget_received();
+        self.advertise(key, subscriptions, out);
     }
 
     fn not_imported(&mut self, key: ConnKey, what: &'static str, out: &mut Vec<Effect>) {

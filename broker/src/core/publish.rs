@@ -1,5 +1,6 @@
 //! Handles a client's PUBLISH: checks the packet, gives the message to the `pipeline`, and sends the acknowledgement.
 
+mod append;
 mod ask;
 mod forward;
 mod own;

@@ -192,6 +192,7 @@ impl Core {
             self.clients.mark_dirty(key);
         }
         self.continue_reads(key);
+        self.note_feed(key);
         Ok(())
     }
 }

@@ -224,8 +224,8 @@ impl Core {
         let (locality, names) = match self.routes.holder(route) {
             Holder::Worker(worker) => (Locality::Node, [self.node_name(), worker_name(worker), 0]),
             Holder::Peer(node) => (Locality::Cluster, [mix(node.0) | 1, 0, 0]),
-            // The store has no subscribers.
-            Holder::Store => (Locality::Cluster, [0; 3]),
+            // Neither has members.
+            Holder::Store | Holder::Shard(_) => (Locality::Cluster, [0; 3]),
         };
         Candidate { who: Target::Route(route), locality, readiness, load: 0, names }
     }

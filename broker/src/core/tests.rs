@@ -24,6 +24,7 @@ mod ends;
 mod events;
 mod exempt;
 mod farewell;
+mod feeds;
 mod hook;
 mod ingest;
 mod memory;

@@ -25,6 +25,7 @@ impl Core {
         self.end_all(overdue, out);
         self.discard_overdue(now, out);
         self.drop_expired(now);
+        self.tick_feeds(now, out);
         self.ask_again(out);
         self.find_ended(now, out);
         self.tick_given(now);

@@ -163,7 +163,7 @@ impl Core {
             let _ = match self.routes.holder(*route) {
                 Holder::Worker(worker) => write!(detail, ", some at worker {worker} of this node"),
                 Holder::Peer(node) => write!(detail, ", some at node {node}"),
-                Holder::Store => Ok(()),
+                Holder::Store | Holder::Shard(_) => Ok(()),
             };
         }
         if groups > 0 {

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClusterEvent, Holder};
+use rookery_cluster::handle::{ClusterEvent, FeedEvent, Holder};
 use rookery_cluster::ids::WorkerId;
 
 use super::{Shared, spawn};
@@ -107,6 +107,12 @@ fn on_cluster(shared: &Shared, event: ClusterEvent) {
         ClusterEvent::RetainedInStep => shared.step(Input::RetainedInStep),
         ClusterEvent::RetainedComplete => shared.step(Input::RetainedComplete),
         ClusterEvent::Events(batch) => shared.step(Input::Events(&batch)),
+        ClusterEvent::Feed(event) => {
+            shared.step(Input::Feed(&event));
+            if let FeedEvent::Filters { receipt, .. } = event {
+                receipt.done();
+            }
+        }
         ClusterEvent::Claim(event) => shared.step(Input::Claim(event)),
         ClusterEvent::Will { token, broker, will } => shared.step(Input::Will { token, broker, will: &will }),
     }

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::protocol::views::{ShardUpdate, ShardViews};
+use crate::feeds::{Source, Sources};
 use crate::ids::{Epoch, GroupId, LogIndex};
 use crate::queues::MessageStore;
 use crate::sessions::{Effect, Homeless, Machine, Observer, Queued, ShardView};
@@ -19,17 +20,25 @@ pub struct LocalShards(Arc<Shared>);
 struct Shared {
     views: Mutex<ShardViews>,
     updated: Notify,
+    sources: Sources,
 }
 
 impl LocalShards {
     /// Creates an empty replica of `group`, to be run by Raft. See [`Machine::new`] for `seed`.
     pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Machine<ReplicaObserver> {
-        Machine::new(ReplicaObserver { shards: self.clone(), group, messages }, seed)
+        let source = self.0.sources.add(group, messages.clone());
+        Machine::new(ReplicaObserver { shards: self.clone(), group, messages, source }, seed)
+    }
+
+    /// The replicas, as sources of filters and messages.
+    pub(super) fn sources(&self) -> Sources {
+        self.0.sources.clone()
     }
 
     /// Forgets the state of a replica that Raft does not run any more.
     pub fn remove(&self, group: GroupId) {
         self.0.views.lock().remove(group);
+        self.0.sources.remove(group);
     }
 
     /// The number of effects that were dropped because the driver was too slow.
@@ -73,10 +82,12 @@ pub struct ReplicaObserver {
     shards: LocalShards,
     group: GroupId,
     messages: Arc<MessageStore>,
+    source: Arc<Source>,
 }
 
 impl Observer for ReplicaObserver {
     fn applied(&mut self, _index: LogIndex, view: ShardView, effects: Vec<Effect>) {
+        self.source.set_filters(view.filters.as_ref());
         let updated = self.shards.0.views.lock().applied(self.group, view, effects);
         if updated {
             self.shards.0.updated.notify_one();
@@ -89,6 +100,8 @@ impl Observer for ReplicaObserver {
             let body = appender.body(body);
             messages.iter().for_each(|&(key, tag)| appender.add(key, tag, body));
         }
+        drop(appender);
+        self.source.queued(queued);
     }
 
     fn finished(&mut self) {

@@ -23,8 +23,8 @@ mod tests;
 mod tests_resting;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -41,10 +41,11 @@ use self::streams::Streams;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::SharedConsensus;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
+use crate::feeds::{Feeds, Sources};
 use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, Report, SharedWorkerPort};
 use crate::ids::{BrokerId, ClientId, Epoch, GroupId, NodeId, Nonce, SessionId, WorkerId};
 use crate::leases::driver::Lease;
-use crate::sessions::ClaimKey;
+use crate::sessions::{ClaimKey, Progress};
 
 /// The bounds on this node's claims.
 const BOUNDS: Bounds = Bounds { pending: 131_072, releasing: 1 << 20, resting: 65_536 };
@@ -77,6 +78,8 @@ struct Inner {
     shards: LocalShards,
     runtime: Handle,
     ports: RwLock<Vec<Option<SharedWorkerPort>>>,
+    /// Set if shards have the queues.
+    feeds: OnceLock<Feeds>,
     registry: Mutex<Registry>,
     /// Wakes the task that waits for the registry's timer.
     timer_set: Notify,
@@ -119,6 +122,7 @@ impl Claims {
             shards,
             runtime: Handle::current(),
             ports: RwLock::default(),
+            feeds: OnceLock::new(),
             registry: Mutex::new(Registry::new(BOUNDS)),
             timer_set: Notify::new(),
             filters_refused: AtomicU64::new(0),
@@ -143,6 +147,21 @@ impl Claims {
             ports.resize_with(at + 1, || None);
         }
         ports[at] = Some(port);
+    }
+
+    /// Lets stored subscriptions wait until all nodes have their filters.
+    pub fn attach_feeds(&self, feeds: Feeds) {
+        let _ = self.0.feeds.set(feeds);
+    }
+
+    /// This node's replicas, as sources of filters and messages.
+    pub fn sources(&self) -> Sources {
+        self.0.shards.sources()
+    }
+
+    /// Reports what a connection has done with its session's queue. Answered by [`ClaimEvent::Progressed`].
+    pub fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress) {
+        self.update(|registry, _| registry.progress(nonce, epoch, progress));
     }
 
     /// Claims a client ID for a connection. The worker gets one [`ClaimEvent`], `Granted` or `Refused`, within

@@ -32,8 +32,11 @@ impl Claims {
         loop {
             match query.step() {
                 Step::Propose(proposal) => {
-                    let outcome = self.propose_and_wait(&query.key, query.by, proposal).await;
-                    query.answered(outcome.ok());
+                    let outcome = match self.propose_and_wait(&query.key, query.by, proposal).await {
+                        Ok(Outcome::Subscribed { version }) => self.await_filters(&query.key, version).await,
+                        outcome => outcome.ok(),
+                    };
+                    query.answered(outcome);
                 }
                 Step::Answer(worker, event) => {
                     if let ClaimEvent::OverQuota { .. } = event {
@@ -43,6 +46,12 @@ impl Claims {
                 }
             }
         }
+    }
+
+    /// Waits until all nodes have this version of the filters of the client's shard. `None` at the timeout.
+    async fn await_filters(&self, key: &ClaimKey, version: u64) -> Option<Outcome> {
+        let shard = self.0.meta.group_of(key.broker, &key.client);
+        self.0.feeds.get()?.await_filters(shard, version).await.then_some(Outcome::Done)
     }
 
     /// Proposes something to the shard of `key`, in this node's stream, and waits for the outcome.

@@ -50,6 +50,8 @@ pub(super) struct Inner {
     pub(super) serving: RwLock<Serving>,
     /// Notified when a peer has acknowledged interest.
     pub(super) acknowledged: tokio::sync::Notify,
+    /// Whether the workers have the interest of every live peer.
+    pub(super) complete: tokio::sync::watch::Sender<bool>,
     pub(super) retained: Option<Retained>,
     workers: Vec<Worker>,
     /// Streams from peers, by sending worker.
@@ -102,6 +104,7 @@ impl Inner {
             barrier_began: tokio::sync::Notify::new(),
             serving: RwLock::default(),
             acknowledged: tokio::sync::Notify::new(),
+            complete: tokio::sync::watch::Sender::new(false),
             retained: config.retained.map(|store| Retained::new(store, config.own.node)),
             workers: (0..count).map(|_| Worker::default()).collect(),
             receivers: Mutex::default(),

@@ -109,6 +109,7 @@ impl Inner {
                 self.post(worker, ClusterEvent::Barrier { token, seen });
             }
             Output::Complete => {
+                self.complete.send_replace(true);
                 self.ports.iter().for_each(|port| port.post(ClusterEvent::InterestComplete(true)));
             }
             Output::Expired { peer, token } => {

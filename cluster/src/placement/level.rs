@@ -22,6 +22,6 @@ pub(super) async fn raise(consensus: &SharedConsensus, metadata: &Metadata, view
 /// The level to rise to. Nodes that are down count as well: they will return with their old binary.
 fn next(view: &State) -> Option<Level> {
     let registered = view.nodes().filter(|node| node.lease != Lease::Never);
-    let lowest = registered.map(|node| node.card.level).min()?.min(Level::LATEST);
+    let lowest = registered.map(|node| node.card.level).min()?.min(Level::KNOWN);
     (lowest > view.level()).then_some(lowest)
 }

@@ -56,6 +56,14 @@ impl<T: Copy + Ord> Ranges<T> {
         }
     }
 
+    /// Removes everything before `first`.
+    pub fn remove_before(&mut self, first: T) {
+        self.0.drain(..self.0.partition_point(|range| range.end <= first));
+        if let Some(range) = self.0.first_mut() {
+            range.start = range.start.max(first);
+        }
+    }
+
     /// Whether it is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -4,15 +4,15 @@
 //! command may be repeated, in whole or in part, and none overtakes another. The order of the log decides between a
 //! publish and a SUBSCRIBE.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::command::{decode, encode};
 use super::queued::{Delivery, Queued};
 use super::{ClaimKey, Effect, Outcome, Refusal, ShardState};
 use crate::consensus::UnknownCommand;
+use crate::handle::Run;
 use crate::ids::{BrokerId, Incarnation, QueueId, SessionId, WorkerId};
-use crate::level::Level;
 use crate::queues::Key;
 
 /// The first byte. That of a [`Command`](super::Command) is 1.
@@ -45,7 +45,7 @@ pub struct AppendRun<'a> {
 }
 
 /// What one queue may hold. Further messages are dropped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueLimits {
     /// Messages.
     pub messages: u64,
@@ -92,10 +92,35 @@ fn at_once<S: Serializer>(bytes: &&[u8], to: S) -> Result<S::Ok, S::Error> {
     to.serialize_bytes(bytes)
 }
 
+impl Publish<'_> {
+    /// Encodes all of a publish but its content, which the caller adds.
+    pub fn encode_head(to: &mut BytesMut, topic: &str, qos: u8, receivers: Receivers<'_>, content_bytes: usize) {
+        // Writing to a buffer that grows cannot fail.
+        *to = postcard::to_extend(&(topic, qos, receivers, content_bytes), std::mem::take(to)).unwrap_or_default();
+    }
+}
+
 impl<'a> Append<'a> {
     /// Encodes it for the log.
     pub fn encode(&self) -> Bytes {
         encode(VERSION, self)
+    }
+
+    /// The same bytes, from runs whose bodies are encoded publishes, see [`Publish::encode_head`].
+    pub fn join(
+        from: (Incarnation, WorkerId),
+        first: u64,
+        runs: &[&Run],
+        limits: impl Fn(BrokerId) -> QueueLimits,
+    ) -> Bytes {
+        let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 48).sum::<usize>() + 48);
+        // Writing to a vector cannot fail.
+        command = postcard::to_extend(&(VERSION, from, first, runs.len()), command).unwrap_or_default();
+        for run in runs {
+            command = postcard::to_extend(&(run.broker, limits(run.broker), run.count), command).unwrap_or_default();
+            command.extend_from_slice(&run.body);
+        }
+        command.into()
     }
 
     /// Decodes a command of the log; `None` if it is of another kind.
@@ -112,7 +137,7 @@ impl ShardState {
             return Outcome::Refused(Refusal::Expired);
         }
         let (mut next, mut dropped) = (self.queues.streams.get(&stream).copied().unwrap_or(0), 0);
-        if append.first > next || self.level < Level::REPLICATED_QUEUES {
+        if append.first > next || !self.has_queues() {
             return Outcome::Appended { next, dropped };
         }
         self.end_earlier_incarnations(append.incarnation, effects);
@@ -129,6 +154,7 @@ impl ShardState {
                 next += 1;
             }
         }
+        self.queues.commands = self.queues.commands.wrapping_add(1);
         if self.queues.streams.insert(stream, next).is_none() {
             self.count(append.incarnation);
         }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::bounds::filter_bytes;
 use super::command::{decode, encode};
 use super::durable::Session;
 use super::snapshot::EPOCHS;
@@ -210,16 +209,8 @@ impl ShardState {
     }
 
     fn take_filters(&mut self, key: &ClaimKey, filters: Vec<Subscription>) {
-        let Some(session) = self.sessions.get_mut(key) else { return };
-        let mut more = 0;
-        for (filter, options) in filters {
-            let bytes = filter_bytes(&filter);
-            self.subscribers.set(key.broker, session.id, &filter, Some(options));
-            if session.subscriptions.insert(filter, options).is_none() {
-                more += bytes;
-            }
-        }
-        self.recount(key.broker, |tally| tally.filter_bytes += more);
+        let changes = Vec::from_iter(filters.into_iter().map(|(filter, options)| (filter, Some(options))));
+        self.change_subscriptions(key, &changes);
         self.note_home(key);
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackupEntry, Bounded, Cursor, Numbered};
 use crate::consensus::UnknownCommand;
-use crate::handle::{Home, SessionGrant, Subscription};
+use crate::handle::{Home, QueueState, SessionGrant, Subscription};
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::level::Level;
 
@@ -186,6 +186,18 @@ pub enum Outcome {
         next: u64,
         /// Messages that this command has dropped, because their queues were full.
         dropped: u64,
+    },
+    /// The shard has stored subscriptions whose messages it queues. SUBACK waits until all nodes have their filters.
+    Subscribed {
+        /// The version of the shard's filters that has them.
+        version: u64,
+    },
+    /// The last page of a session's subscriptions, in a shard that has its queue.
+    Resumed {
+        /// Sorted by filter.
+        subscriptions: Vec<Subscription>,
+        /// The queue.
+        queue: QueueState,
     },
 }
 

@@ -10,7 +10,7 @@ use super::bounds::filter_bytes;
 use super::state::Claim;
 use super::tick::Timer;
 use super::wills::{DueWill, Will};
-use super::{ClaimKey, Claimant, Effect, Outcome, RECALL_BYTES, Refusal, ShardLimits, ShardState};
+use super::{ClaimKey, Claimant, Effect, Outcome, Queue, RECALL_BYTES, Refusal, ShardLimits, ShardState};
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
 use crate::ids::{Epoch, Incarnation, SessionId, WorkerId};
 use crate::level::Level;
@@ -100,6 +100,9 @@ impl ShardState {
             let home = session.home.filter(|home| !self.has_ended(home.incarnation));
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
+        if let Some(grant) = grant.filter(|_| self.has_queues()) {
+            self.queues.connection_began(grant.id);
+        }
         let entry = self.attached.get_mut(&claim.by);
         match (entry, grant) {
             (Some(entry), grant) => {
@@ -141,8 +144,8 @@ impl ShardState {
         }
         let mine = session.is_some_and(|(id, _)| self.sessions.get(key).is_some_and(|s| s.id == id));
         let has_served = leave.fire_will || leave.keep.is_none_or(|keep| keep.expiry.is_some());
-        if let Some((id, _)) = session.filter(|_| has_served) {
-            self.queues.connection_ended(id);
+        if let Some((id, _)) = session {
+            self.queues.connection_ended(id, has_served);
         }
         let goes_on = mine && self.keep(key, leave.keep);
         if mine && !goes_on {
@@ -198,7 +201,9 @@ impl ShardState {
             (tally.sessions, tally.filter_bytes) = (tally.sessions - 1, tally.filter_bytes - bytes);
         });
         self.queues.end(session.id);
-        session.subscriptions.keys().for_each(|filter| self.subscribers.set(key.broker, session.id, filter, None));
+        for (filter, options) in session.subscriptions.iter() {
+            self.note_subscription((key.broker, session.id), filter, (Some(*options), None));
+        }
         if self.tally(key.broker).sessions == 0 {
             self.subscribers.forget(key.broker);
         }
@@ -259,23 +264,28 @@ impl ShardState {
         if !self.has_room_to_subscribe(key, session, &changes, limits) {
             return Outcome::Refused(Refusal::QuotaExceeded);
         }
-        let Some(session) = self.sessions.get_mut(key) else { return Outcome::Refused(Refusal::Superseded) };
+        self.change_subscriptions(key, &changes);
+        self.filters_to_await(&changes).unwrap_or(Outcome::Done)
+    }
+
+    /// Adds, replaces and removes subscriptions of a session.
+    pub(super) fn change_subscriptions(&mut self, key: &ClaimKey, changes: &[(Arc<str>, Option<u64>)]) {
         let (mut more, mut less) = (0, 0);
         for (filter, options) in changes {
-            let bytes = filter_bytes(&filter);
-            self.subscribers.set(key.broker, session.id, &filter, options);
-            let had = match options {
-                Some(options) => session.subscriptions.insert(filter, options).is_some(),
-                None => session.subscriptions.remove(&filter).is_some(),
+            let Some(session) = self.sessions.get_mut(key) else { return };
+            let before = match options {
+                Some(options) => session.subscriptions.insert(filter.clone(), *options),
+                None => session.subscriptions.remove(filter).map(|(_, options)| options),
             };
-            match (had, options) {
-                (false, Some(_)) => more += bytes,
-                (true, None) => less += bytes,
+            match (before, options) {
+                (None, Some(_)) => more += filter_bytes(filter),
+                (Some(_), None) => less += filter_bytes(filter),
                 _ => {}
             }
+            let session = (key.broker, session.id);
+            self.note_subscription(session, filter, (before, *options));
         }
         self.recount(key.broker, |tally| tally.filter_bytes = tally.filter_bytes + more - less);
-        Outcome::Done
     }
 
     /// Subscriptions of the session that `by` serves: those after `after`, as many as fit into an answer.
@@ -284,6 +294,11 @@ impl ShardState {
         let Some(session) = self.sessions.get(key).filter(|_| serves) else {
             return Outcome::Refused(Refusal::Superseded);
         };
-        session.page(after)
+        match session.page(after) {
+            Outcome::Subscriptions { subscriptions, more: false } if self.has_queues() => {
+                Outcome::Resumed { subscriptions, queue: self.queue(session.id).map(Queue::state).unwrap_or_default() }
+            }
+            page => page,
+        }
     }
 }

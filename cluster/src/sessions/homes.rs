@@ -50,7 +50,8 @@ impl ShardState {
         let incarnations = |home: Home| !self.has_ended(home.incarnation);
         match self.sessions.get(key) {
             Some(session)
-                if !self.is_served(key)
+                if !self.has_queues()
+                    && !self.is_served(key)
                     && !session.home.is_some_and(incarnations)
                     && !ends_with_its_state(session.subscriptions.iter().map(|(_, options)| *options)) =>
             {

@@ -244,6 +244,7 @@ impl ShardState {
             Proposal::Recall { key, nonce, after } => {
                 Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))
             }
+            Proposal::Subscribe { changes, .. } => self.filters_to_await(changes),
             Proposal::Describe { key, session, after } => Some(self.describe(key, *session, after.as_ref())),
             _ => None,
         };

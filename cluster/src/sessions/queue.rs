@@ -7,23 +7,31 @@ use serde::{Deserialize, Serialize};
 
 use super::append::QueueLimits;
 use super::{ClaimKey, Claimant, Outcome, Refusal, ShardState};
+use crate::handle::QueueState;
 use crate::ids::{Epoch, Incarnation, QueueId, SessionId, WorkerId};
-use crate::level::Level;
 use crate::queues::{Key, Positions, Retention};
 
 /// A message may be sent only while it is less than this many positions behind the first one in the committed queue.
 /// Its packet identifier follows from its position, so sending needs no commit.
 pub const SEND_WINDOW: u64 = 1 << 15;
 
+/// What a queue may hold beyond its limits while a connection serves it. That is room for the messages that are on
+/// their way to the client, and for those that the client has finished and the shard has yet to hear of.
+pub const SERVED_SLACK: QueueLimits = QueueLimits { messages: 2 * SEND_WINDOW, bytes: 16 << 20 };
+
 /// The queues of a shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Queues {
-    /// Those of the sessions that have had a message.
+    /// Those of the sessions that have had a message or a connection.
     pub(super) by_id: BTreeMap<QueueId, Queue>,
     /// The number of each worker's next publish.
     pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
     /// Changes whenever messages are finished.
     pub(super) finishes: u64,
+    /// See [`super::ShardView::queue_commands`].
+    pub(super) commands: u64,
+    /// See [`super::QueuedFilters::version`].
+    pub(super) filters_version: u64,
 }
 
 /// The messages that wait for one session, or that it has not acknowledged.
@@ -37,17 +45,32 @@ pub struct Queue {
     bytes: u64,
     /// See [`Queue::sent`].
     sent: u64,
-    /// Whether the connection that serves the session has said how far it has sent, and sends no more.
-    has_stopped: bool,
+    /// See [`QueueState::releasing`].
+    releasing: Positions,
+    connection: Connection,
+}
+
+/// The connection of a queue's session.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Connection {
+    #[default]
+    None,
+    Sending,
+    /// It has said how far it has sent, and sends no more.
+    Stopped,
 }
 
 /// What a connection has done with its session's queue.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The positions of the messages that it has finished since its last report.
     pub finished: Positions,
     /// Their bytes, so that the shard need not read them.
     pub bytes: u64,
+    /// Those among them that the client has answered with PUBREC. Their PUBREL leaves once this report is committed.
+    pub received: Positions,
+    /// The positions of earlier such messages whose PUBCOMP has come.
+    pub completed: Positions,
     /// Set in its last report: it has sent no message from this position on.
     pub stopped_at: Option<u64>,
 }
@@ -73,10 +96,23 @@ impl Queue {
         self.sent
     }
 
+    /// What a connection needs to go on with it.
+    pub(super) fn state(&self) -> QueueState {
+        QueueState {
+            waiting: self.waiting.clone(),
+            next: self.next,
+            sent: self.sent,
+            releasing: self.releasing.clone(),
+        }
+    }
+
     /// Adds a message, and returns its position. `None` if the queue is full.
     pub(super) fn push(&mut self, bytes: u64, limits: QueueLimits) -> Option<u64> {
         let (position, all_bytes) = (self.next, self.bytes.checked_add(bytes)?);
-        if self.messages >= limits.messages || all_bytes > limits.bytes {
+        let slack = if self.connection == Connection::Sending { SERVED_SLACK } else { QueueLimits::default() };
+        if self.messages >= limits.messages.saturating_add(slack.messages)
+            || all_bytes > limits.bytes.saturating_add(slack.bytes)
+        {
             return None;
         }
         (self.next, self.messages, self.bytes) = (position.checked_add(1)?, self.messages + 1, all_bytes);
@@ -96,8 +132,12 @@ impl Queue {
             self.messages = self.waiting.ranges().iter().map(|range| range.end - range.start).sum();
             self.bytes = if self.messages == 0 { 0 } else { self.bytes.saturating_sub(progress.bytes) };
         }
+        if !progress.received.is_empty() || !progress.completed.is_empty() {
+            let releasing = Positions::from([self.releasing.ranges(), progress.received.ranges()].concat());
+            self.releasing = releasing.without(&progress.completed);
+        }
         if let Some(position) = progress.stopped_at {
-            (self.sent, self.has_stopped) = (self.sent.max(position.min(self.next)), true);
+            (self.sent, self.connection) = (self.sent.max(position.min(self.next)), Connection::Stopped);
         }
     }
 
@@ -118,10 +158,16 @@ impl Queues {
         self.by_id.values().all(Queue::is_sound) && self.streams.values().all(|next| *next < u64::MAX / 2)
     }
 
-    /// The connection that served the session has ended. Unless it has said otherwise, it may have sent a whole window.
-    pub(super) fn connection_ended(&mut self, session: SessionId) {
+    /// A connection has got the session.
+    pub(super) fn connection_began(&mut self, session: SessionId) {
+        self.by_id.entry(session.into()).or_default().connection = Connection::Sending;
+    }
+
+    /// That connection has ended. If it has served, it may have sent a whole window, unless it has said otherwise.
+    pub(super) fn connection_ended(&mut self, session: SessionId, has_served: bool) {
         if let Some(queue) = self.by_id.get_mut(&session.into())
-            && !std::mem::take(&mut queue.has_stopped)
+            && std::mem::take(&mut queue.connection) != Connection::Stopped
+            && has_served
         {
             queue.sent = queue.sent.max(queue.window().end);
         }
@@ -136,7 +182,7 @@ impl Queues {
 }
 
 impl ShardState {
-    /// The queue of a session; `None` if it has never had a message.
+    /// The queue of a session; `None` if it has had neither a message nor a connection.
     pub fn queue(&self, session: SessionId) -> Option<&Queue> {
         self.queues.by_id.get(&session.into())
     }
@@ -148,7 +194,8 @@ impl ShardState {
         let Some(session) = self.sessions.get(key).filter(|_| serves) else {
             return Outcome::Refused(Refusal::Superseded);
         };
-        if self.level >= Level::REPLICATED_QUEUES {
+        if self.has_queues() {
+            self.queues.commands = self.queues.commands.wrapping_add(1);
             self.queues.by_id.entry(session.id.into()).or_default().advance(progress);
             self.queues.finishes = self.queues.finishes.wrapping_add((!progress.finished.is_empty()).into());
         }

@@ -6,7 +6,8 @@
 use std::ops::Range;
 
 use super::append::Publish;
-use crate::queues::{Key, Message};
+use crate::ids::QueueId;
+use crate::queues::Key;
 
 /// Messages that one Raft entry may add to queues, but for the receivers of its last publish. That bounds the memory
 /// and the time of an entry, however many sessions its publishes match.
@@ -71,9 +72,9 @@ pub struct QueuedMessage<'a> {
 
 impl<'a> QueuedMessage<'a> {
     /// `None` if no shard has made this message.
-    pub fn decode(message: &'a Message) -> Option<Self> {
-        let delivery = Delivery { has_more_ids: message.tag & MORE_IDS != 0, ..Delivery::by(message.tag) };
-        let ((queued_at, topic), content) = postcard::take_from_bytes(&message.body).ok()?;
+    pub fn decode(tag: u64, body: &'a [u8]) -> Option<Self> {
+        let delivery = Delivery { has_more_ids: tag & MORE_IDS != 0, ..Delivery::by(tag) };
+        let ((queued_at, topic), content) = postcard::take_from_bytes(body).ok()?;
         Some(Self { delivery, queued_at, topic, content })
     }
 
@@ -115,6 +116,11 @@ impl Queued {
             self.publishes.push((body..self.bodies.len(), first..self.messages.len()));
         }
         self.messages.len() - first
+    }
+
+    /// The queues that got them. One may come several times.
+    pub fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.messages.chunk_by(|(one, _), (next, _)| one.queue == next.queue).map(|same| same[0].0.queue)
     }
 
     /// Each body, with the keys and tags of its messages, in the order of the publishes.

@@ -166,6 +166,7 @@ impl ShardState {
         let numbers = stored.numbers.into_iter().map(|number| number.min(stored.timers_set));
         state.unstarted = stored.unstarted.into_iter().zip(numbers).filter(waits).collect();
         state.count_all();
+        state.count_filters();
         state.note_all_homes();
         Ok(state)
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::durable::{Attached, Session};
 use super::events::{Events, Unpublished};
+use super::filters::{FilterCounts, QueuedFilters};
 use super::homes::Homeless;
 use super::queue::Queues;
 use super::subscribers::Subscribers;
@@ -44,6 +45,8 @@ pub struct ShardState {
     pub(super) queues: Queues,
     /// Their subscriptions, by topic. Derived from `sessions`.
     pub(super) subscribers: Subscribers,
+    /// The filters whose messages go into queues. Derived from `sessions`.
+    pub(super) filter_counts: FilterCounts,
     /// IDs of all sessions. Derived from `sessions`.
     pub(super) names: OrdSet<SessionId>,
     /// Sessions that no connection serves and whose home is gone. Derived from `sessions`.
@@ -186,6 +189,10 @@ pub struct ShardView {
     pub next_due: Option<u64>,
     /// Number of timers that were ever set. A tick repeats the number that was current when its clock was read.
     pub timers_set: u64,
+    /// The filters whose messages the shard queues. `None` until it has queues.
+    pub filters: Option<QueuedFilters>,
+    /// Counts the commands that have changed queues.
+    pub queue_commands: u64,
 }
 
 impl ShardView {
@@ -226,7 +233,12 @@ impl ShardState {
             Command::Forget { broker } => self.forget(broker, out),
             Command::TickAfter { by, millis, timers_set } => self.tick(by, millis, timers_set, out),
             Command::Level { to } => {
+                let had_queues = self.has_queues();
                 self.level = self.level.max(to);
+                if self.has_queues() && !had_queues {
+                    self.count_filters();
+                    self.homeless.clear();
+                }
                 Outcome::Done
             }
             Command::Copy { .. } => Outcome::Done,
@@ -253,6 +265,8 @@ impl ShardState {
             tallies: self.tallies.clone(),
             next_due: self.wanted_within(),
             timers_set: self.timers_set,
+            filters: self.queued_filters(),
+            queue_commands: self.queues.commands,
             wants_ticks: !self.buckets.is_empty() || self.sweep.is_some(),
         }
     }

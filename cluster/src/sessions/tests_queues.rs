@@ -125,7 +125,8 @@ impl Shard {
     fn subscribe(&mut self, client: &Client, filter: &str, options: Option<u64>) {
         let Client { key, on, nonce, epoch, .. } = client.clone();
         let changes = vec![(filter.into(), options)];
-        assert_eq!(self.propose(on, Proposal::Subscribe { key, nonce, epoch, changes }), Outcome::Done);
+        let outcome = self.propose(on, Proposal::Subscribe { key, nonce, epoch, changes });
+        assert!(matches!(outcome, Outcome::Done | Outcome::Subscribed { .. }), "{outcome:?}");
     }
 
     fn release(&mut self, client: &Client, leave: Leave) {
@@ -135,7 +136,15 @@ impl Shard {
 
     fn report(&mut self, client: &Client, finished: Positions, bytes: u64, stopped_at: Option<u64>) -> Outcome {
         let Client { key, on, nonce, epoch, .. } = client.clone();
-        self.propose(on, Proposal::Progress { key, nonce, epoch, progress: Progress { finished, bytes, stopped_at } })
+        self.propose(
+            on,
+            Proposal::Progress {
+                key,
+                nonce,
+                epoch,
+                progress: Progress { finished, bytes, stopped_at, ..Progress::default() },
+            },
+        )
     }
 
     /// Returns the number of the next publish.
@@ -153,7 +162,7 @@ impl Shard {
         let waiting =
             self.state().queue(client.session).into_iter().flat_map(|queue| queue.waiting().ranges().to_vec());
         let message = |position| &self.machine.observer().messages[&Key { queue: client.session.into(), position }];
-        waiting.flatten().map(|position| QueuedMessage::decode(message(position)).unwrap()).collect()
+        waiting.flatten().map(message).map(|it| QueuedMessage::decode(it.tag, &it.body).unwrap()).collect()
     }
 
     fn contents(&self, client: &Client) -> Vec<&str> {
@@ -241,6 +250,8 @@ fn no_local_named_receivers_and_other_brokers() {
 fn a_full_queue_drops_the_newest_until_messages_are_finished() {
     let mut shard = Shard::new();
     let client = shard.subscriber("c", &[("t", 1)]);
+    // Its connection has stopped, so the limits hold exactly.
+    shard.report(&client, Positions::default(), 0, Some(0));
     let limited = |first, contents: &[&'static str]| {
         let mut append = append(first, &Vec::from_iter(contents.iter().map(|content| publish("t", content))));
         append.runs[0].limits = QueueLimits { messages: 3, bytes: 8 };
@@ -368,4 +379,35 @@ proptest! {
             prop_assert_eq!((count(&retention.needed), count(&retention.kept)), (waiting, waiting));
         }
     }
+}
+
+#[test]
+fn the_filters_are_those_that_a_session_has_at_qos_1_or_2() {
+    let mut shard = Shard::at(Level::LATEST, 1);
+    let one = shard.subscriber("one", &[("a", 1), ("b", 0), ("$share/g/c", 1)]);
+    assert_eq!(shard.state().view().filters, None);
+    shard.apply(&Command::Level { to: Level::REPLICATED_QUEUES }.encode());
+    let mut seen = QueuedFilters::default();
+    let mut changes = |shard: &Shard| {
+        let now = shard.state().view().filters.unwrap();
+        assert_eq!(ShardState::restore(&shard.state().snapshot()).unwrap().view().filters.as_ref(), Some(&now));
+        let changes = now.changes_since(&seen).into_iter().map(|(_, filter, wanted)| (filter.to_string(), wanted));
+        (Vec::from_iter(changes), std::mem::replace(&mut seen, now).version < seen.version)
+    };
+    assert_eq!(changes(&shard).0, [("a".to_owned(), true)]);
+    let two = shard.subscriber("two", &[("a", 2), ("b", 1)]);
+    assert_eq!(changes(&shard), (vec![("b".to_owned(), true)], true));
+    shard.subscribe(&one, "a", Some(0));
+    assert_eq!(changes(&shard), (vec![], false));
+    shard.release(&two, Leave::default());
+    assert_eq!(changes(&shard), (vec![("a".to_owned(), false), ("b".to_owned(), false)], true));
+}
+
+#[test]
+fn a_served_queue_has_room_for_what_is_on_its_way() {
+    let mut shard = Shard::new();
+    shard.subscriber("c", &[("t", 1)]);
+    let mut append = append(0, &vec![publish("t", ""); SERVED_SLACK.messages as usize + 4]);
+    append.runs[0].limits.messages = 3;
+    assert!(matches!(shard.apply(&append.encode()), Outcome::Appended { dropped: 1, .. }));
 }

@@ -118,7 +118,8 @@ impl Worker {
             ClusterEvent::RetainedInStep
             | ClusterEvent::Claim(_)
             | ClusterEvent::Will { .. }
-            | ClusterEvent::Events(_) => {}
+            | ClusterEvent::Events(_)
+            | ClusterEvent::Feed(_) => {}
         }
     }
 

@@ -379,8 +379,14 @@ fn every_action_is_in_rest_and_in_the_document() {
 #[test]
 fn every_service_of_the_api_is_served() {
     let files = <prost_types::FileDescriptorSet as prost::Message>::decode(rookery_proto::DESCRIPTORS).unwrap().file;
-    let between_nodes =
-        ["rookery.control.", "rookery.forward.", "rookery.join.", "rookery.raft.", "rookery.ingest.v1.IngestPeers"];
+    let between_nodes = [
+        "rookery.control.",
+        "rookery.forward.",
+        "rookery.join.",
+        "rookery.queues.",
+        "rookery.raft.",
+        "rookery.ingest.v1.IngestPeers",
+    ];
     let served: Vec<_> = features::catalog().grpc.iter().map(|service| service.name).collect();
     for file in &files {
         for name in file.service.iter().map(|service| format!("{}.{}", file.package(), service.name())) {

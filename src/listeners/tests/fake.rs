@@ -171,6 +171,12 @@ impl View for Fake {
 }
 
 impl Services for Fake {
+    fn feeds(&self) -> Option<&rookery_cluster::feeds::Feeds> {
+        None
+    }
+
+    fn progress(&self, _: Nonce, _: Epoch, _: rookery_cluster::sessions::Progress) {}
+
     fn budgets(&self) -> &Arc<Budgets> {
         &self.budgets
     }

@@ -2,6 +2,7 @@
 //! judge them too.
 
 mod late_claims;
+mod queues;
 mod r01_leases;
 mod r02_renewal;
 mod r03_incarnations;

@@ -25,6 +25,8 @@ pub enum Skipped {
     Gone,
     /// Its tenant has reached a memory limit, and the message would have to be queued.
     MemoryLimit,
+    /// The client gets the message from its session's shard.
+    Fed,
 }
 
 impl Conn {
@@ -56,7 +58,10 @@ impl Clients {
     ) -> Result<Delivery, Skipped> {
         let Some(conn) = self.conn_mut(to.conn) else { return Err(Skipped::Gone) };
         let retain = message.retain && to.retain_as_published;
+        let is_queued = message.qos.min(to.qos) != QoS::AtMostOnce && message.share.is_none();
         let parked = match &mut conn.phase {
+            Phase::Active(client) if is_queued && client.session.feed().is_some() => return Err(Skipped::Fed),
+            Phase::Importing(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Active(client) => {
                 if limited && !conn.out.is_empty() {
                     return Err(Skipped::MemoryLimit);

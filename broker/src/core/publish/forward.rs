@@ -37,7 +37,7 @@ impl Core {
         now: Moment,
         source: Source,
         tenant: TenantIndex,
-        Plan { matches, members, replica_routes }: &Plan,
+        Plan { matches, members, replica_routes, .. }: &Plan,
         message: &Message<'_>,
         retained: Option<&Arc<Retained>>,
     ) -> u16 {
@@ -70,7 +70,7 @@ impl Core {
 
     /// Who waits until a message of `source` is accepted. `forwarded`: it goes to other workers or nodes.
     #[inline]
-    fn waiter_for(&mut self, now: Moment, source: Source, forwarded: bool) -> Option<Waiter> {
+    pub(super) fn waiter_for(&mut self, now: Moment, source: Source, forwarded: bool) -> Option<Waiter> {
         Some(match source {
             Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, forwarded) },
             Source::Held { conn, ack } => {

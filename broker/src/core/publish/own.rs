@@ -22,7 +22,7 @@ impl Core {
         let matches = self.tenants[tenant].matches(message.topic);
         let plan = self.plan(now, &origin, matches, message).ok()?;
         self.commit(now, &origin, &plan, message).ok()?;
-        Some(plan.routes().into_owned())
+        Some([&plan.routes(), plan.shards()].concat())
     }
 
     /// Publishes the reports of the messages that were dropped in this turn.

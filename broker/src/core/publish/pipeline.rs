@@ -47,8 +47,8 @@ pub(in crate::core) enum Source {
 /// What the pipeline needs to know of a message's publisher.
 #[derive(Debug)]
 pub(in crate::core) struct Origin {
-    source: Source,
-    tenant: TenantIndex,
+    pub(super) source: Source,
+    pub(super) tenant: TenantIndex,
     selection: Selection,
     /// Set if the message is to be retained.
     publisher: Option<Publisher>,
@@ -94,12 +94,19 @@ pub(in crate::core) struct Plan {
     pub(super) matches: Rc<Matches>,
     pub(super) members: Chosen,
     pub(super) replica_routes: Option<ReplicaRoutes>,
+    /// The routes to shards, unless they are those of `matches`.
+    other_shards: Option<Vec<RouteIndex>>,
 }
 
 impl Plan {
     /// The routes to subscribers.
     pub fn routes(&self) -> Cow<'_, [RouteIndex]> {
         self.members.with_routes(&self.matches.routes)
+    }
+
+    /// The routes to shards.
+    pub fn shards(&self) -> &[RouteIndex] {
+        self.other_shards.as_deref().unwrap_or(&self.matches.shards)
     }
 }
 
@@ -141,12 +148,14 @@ impl Core {
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
-        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain) };
+        let other_shards = self.other_shards(&matches, message.qos);
+        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), other_shards };
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
-        let mut all = routes.iter().chain(plan.replica_routes.iter().flat_map(ReplicaRoutes::routes)).copied();
+        let replicas = plan.replica_routes.iter().flat_map(ReplicaRoutes::routes);
+        let mut all = routes.iter().chain(plan.shards()).chain(replicas).copied();
         // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
         if message.will.is_none()
             && let Some(route) = all.clone().find(|&to| self.routes.is_crowded(to, broker, now))
@@ -185,7 +194,7 @@ impl Core {
         plan: &Plan,
         message: &mut Message<'_>,
     ) -> Result<Published, Ending> {
-        let (tenant, Plan { matches, members, replica_routes }) = (origin.tenant, plan);
+        let (tenant, Plan { matches, members, replica_routes, .. }) = (origin.tenant, plan);
         let retained =
             match replica_routes.as_ref().map(|to| self.retained(tenant, to, origin.publisher, message, origin.time)) {
                 None => None,
@@ -199,11 +208,15 @@ impl Core {
         let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
         self.deliver(now, tenant, &receivers, origin.session, message);
         self.deliver_to_members(now, tenant, members, message);
-        let waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
+        let mut waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
+        if !plan.shards().is_empty() {
+            waiting += self.append(now, origin, plan.shards(), message);
+        }
         if self.traces.are_on() {
             self.note_published(tenant, origin.traced.as_deref().unwrap_or_default(), message, matches);
         }
-        let nobody = matches.receivers.is_empty() && matches.routes.is_empty() && members.is_empty();
+        let nobody =
+            matches.receivers.is_empty() && matches.routes.is_empty() && plan.shards().is_empty() && members.is_empty();
         Ok(Published {
             reason: if nobody { ReasonCode::NO_MATCHING_SUBSCRIBERS } else { ReasonCode::SUCCESS },
             waiting,

@@ -7,6 +7,7 @@
 //! payload (2), above QoS 0 the number of its deduplication key (2), and the payload. Numbers are big-endian.
 
 use bytes::{BufMut, BytesMut};
+use rookery_cluster::sessions::{Publish, Receivers};
 
 use super::directions::Directions;
 use super::will_name;
@@ -98,6 +99,12 @@ impl Encoder {
             tracing::error!(%error, "a publish for other workers or nodes cannot be encoded and is lost");
         }
         result
+    }
+
+    /// Appends a publish for a shard.
+    pub fn put_queued(&mut self, message: &Message<'_>, to: Receivers<'_>) {
+        Publish::encode_head(&mut self.body, message.topic, message.qos as u8, to, message.content_bytes());
+        message.encode_content(&mut self.body);
     }
 
     fn put_name(&mut self, message: &Message<'_>) {

@@ -1,5 +1,5 @@
-//! Owns the routes from this worker to the node's other workers, to other nodes, and to this node's store of retained
-//! messages. Each route has queues, credit, and a list of waiters that are told when their messages are accepted. PURE.
+//! Owns the routes from this worker to the node's other workers, to other nodes, to shards, and to this node's store of
+//! retained messages. Each route has queues, credit, and a list of waiters that are told when their messages are accepted. PURE.
 
 pub mod directions;
 pub mod encoding;
@@ -19,7 +19,7 @@ use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::keys::RouteIndex;
+use super::keys::{RouteIndex, TO_SHARD};
 
 /// Why a message has to wait before it is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ impl Routes {
         if let Some(known) = self.find(holder) {
             return known;
         }
-        let index = self.all.len() as RouteIndex;
+        let index = self.all.len() as RouteIndex | if matches!(holder, Holder::Shard(_)) { TO_SHARD } else { 0 };
         self.all.push(Route::new(holder));
         self.by_holder.insert(holder, index);
         index
@@ -62,11 +62,11 @@ impl Routes {
     }
 
     fn at(&self, route: RouteIndex) -> &Route {
-        &self.all[usize::from(route)]
+        &self.all[usize::from(route & !TO_SHARD)]
     }
 
     fn at_mut(&mut self, route: RouteIndex) -> &mut Route {
-        &mut self.all[usize::from(route)]
+        &mut self.all[usize::from(route & !TO_SHARD)]
     }
 
     /// Whether publishers of `broker` must wait before they add to the route's queue (R10, R19). Publishers of other
@@ -87,8 +87,7 @@ impl Routes {
 
     /// The routes that are stuck.
     pub fn stuck(&self, now: Moment) -> Vec<RouteIndex> {
-        let all = self.all.iter().enumerate();
-        all.filter(|(_, route)| route.is_stuck(now)).map(|(index, _)| index as RouteIndex).collect()
+        self.by_holder.values().copied().filter(|route| self.is_stuck(*route, now)).collect()
     }
 
     /// Whether a batch may be sent to `holder`. After a refused batch it may not: a smaller one might be accepted and
@@ -148,8 +147,8 @@ impl Routes {
         self.at_mut(route).await_all(broker, waiter)
     }
 
-    /// As [`Routes::await_all`], on every route to another worker or node. Returns on how many routes `waiter` has to
-    /// wait.
+    /// As [`Routes::await_all`], on every route to another worker, a node or a shard. Returns on how many routes
+    /// `waiter` has to wait.
     pub fn await_all_everywhere(&mut self, broker: BrokerId, waiter: Waiter) -> usize {
         let others = self.all.iter_mut().filter(|route| route.holder() != Holder::Store);
         others.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()

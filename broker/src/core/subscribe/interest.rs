@@ -1,11 +1,22 @@
-//! Applies the interest of other workers and nodes.
+//! Applies the interest of other workers, nodes and shards.
 
-use rookery_cluster::handle::InterestChange;
+use rookery_cluster::handle::{Holder, InterestChange};
+use rookery_cluster::ids::GroupId;
 
 use super::{Core, Effect};
 
 impl Core {
     pub(in crate::core) fn on_interest(&mut self, token: u64, changes: &[InterestChange], out: &mut Vec<Effect>) {
+        self.apply_interest(changes);
+        self.confirm_interest(token, changes, out);
+    }
+
+    pub(in crate::core) fn on_shard_filters(&mut self, shard: GroupId, changes: &[InterestChange]) {
+        self.apply_interest(changes);
+        self.feeds.know(self.routes.to(Holder::Shard(shard)));
+    }
+
+    fn apply_interest(&mut self, changes: &[InterestChange]) {
         for change in changes {
             match change {
                 InterestChange::Add { holder, broker, filter } => {
@@ -31,7 +42,6 @@ impl Core {
                 }
             }
         }
-        self.confirm_interest(token, changes, out);
     }
 
     /// Clients may publish once this worker knows the interest of all live nodes, and the node is the home of all

@@ -12,6 +12,8 @@ pub struct Matches {
     pub receivers: Vec<Receiver>,
     /// Routes to other workers and nodes with subscribers.
     pub routes: Vec<RouteIndex>,
+    /// Routes to the shards that queue the messages of QoS 1 and 2 for some of their sessions.
+    pub shards: Vec<RouteIndex>,
     /// Shared subscriptions. One of their members is chosen for each message.
     pub groups: Vec<GroupId>,
 }
@@ -19,12 +21,15 @@ pub struct Matches {
 impl Matches {
     /// Whether nobody is subscribed.
     pub fn is_empty(&self) -> bool {
-        self.receivers.is_empty() && self.routes.is_empty() && self.groups.is_empty()
+        self.receivers.is_empty() && self.routes.is_empty() && self.shards.is_empty() && self.groups.is_empty()
     }
 
     /// Approximate size, bytes.
     pub(super) fn bytes(&self) -> usize {
-        size_of_val(&*self.receivers) + size_of_val(&*self.routes) + size_of_val(&*self.groups)
+        size_of_val(&*self.receivers)
+            + size_of_val(&*self.routes)
+            + size_of_val(&*self.shards)
+            + size_of_val(&*self.groups)
     }
 }
 

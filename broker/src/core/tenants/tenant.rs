@@ -16,7 +16,7 @@ use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
-use crate::core::keys::{ConnKey, RouteIndex};
+use crate::core::keys::{ConnKey, RouteIndex, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
 use crate::mqtt::session::allow::{EVENTS, is_below};
@@ -208,7 +208,8 @@ impl Tenant {
             }
             same
         });
-        Matches { receivers, routes, groups }
+        let shards = routes.split_off(routes.partition_point(|route| *route < TO_SHARD));
+        Matches { receivers, routes, shards, groups }
     }
 
     fn changed(&mut self) {

@@ -4,7 +4,7 @@
 use rookery_cluster::clock::Moment;
 
 use super::message::Kept;
-use super::{Ending, Message, OutBuffer, Session};
+use super::{Ending, Feed, Message, OutBuffer, Session};
 use crate::mqtt::codec::{PacketId, PublishHead, QoS, ReasonCode, publish_len};
 
 /// More bytes than a PUBLISH has besides its topic, forwarded properties, subscription identifiers and payload: the
@@ -166,7 +166,7 @@ impl Session {
                 entry.kept = Some(Box::new(kept));
             }
         }
-        Ok(())
+        self.pump_feed(now, out)
     }
 
     fn send_again(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
@@ -200,13 +200,13 @@ impl Session {
 
     /// Whether the message is too large for the client's present connection. It is then dropped as if it had been
     /// delivered (MQTT-3.1.2-25).
-    fn outgrown(&self, kept: &Kept) -> bool {
+    pub(super) fn outgrown(&self, kept: &Kept) -> bool {
         let rough = kept.message.size() + 5 * kept.ids.len() + PUBLISH_OVERHEAD;
         let message = Message::of_kept(kept, kept.message.expiry);
         rough > self.window.max_packet && self.too_large(&message, &head(&message, kept.qos, kept.retain, &kept.ids))
     }
 
-    fn write_kept(
+    pub(super) fn write_kept(
         &mut self,
         out: &mut OutBuffer,
         kept: &Kept,
@@ -233,12 +233,15 @@ impl Session {
         for at in 0..self.window.releasing.len() {
             self.write_pubrel(out, self.window.releasing[at], ReasonCode::SUCCESS);
         }
+        for id in self.feed().map(Feed::releasing).unwrap_or_default() {
+            self.write_pubrel(out, id, ReasonCode::SUCCESS);
+        }
         self.pump(now, out)
     }
 
     /// Bytes in the queue.
     pub fn queued_bytes(&self) -> usize {
-        self.window.queued_bytes
+        self.window.queued_bytes + self.feed().map_or(0, |feed| feed.waiting().1)
     }
 }
 

@@ -220,6 +220,11 @@ impl<'a> Message<'a> {
         self.topic.len() + self.properties.len() + self.payload.len()
     }
 
+    /// Lets its copies use the memory of `body`, of which its payload is a part.
+    pub(super) fn share_payload_with(&mut self, body: &Bytes) {
+        self.shared = Some(body.slice_ref(self.payload));
+    }
+
     fn shared_payload(&mut self) -> Bytes {
         self.shared.get_or_insert_with(|| Bytes::copy_from_slice(self.payload)).clone()
     }

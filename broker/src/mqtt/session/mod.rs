@@ -8,7 +8,10 @@ mod ack;
 mod alias;
 pub mod allow;
 pub mod connect;
+mod content;
 mod deliver;
+mod deliver_queued;
+mod feed;
 mod forbid;
 mod group;
 mod keepalive;
@@ -32,6 +35,8 @@ use rookery_cluster::ids::ClientId;
 
 pub use ack::{Owed, PendingAcks};
 pub use deliver::{Capacity, Delivery, Dropped};
+pub use deliver_queued::FedTerms;
+pub use feed::Feed;
 pub use group::GroupDelivery;
 pub use message::{DedupKey, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
@@ -138,12 +143,12 @@ impl Session {
 
     /// How many messages wait in its queue.
     pub fn queued(&self) -> usize {
-        self.window.queue.len()
+        self.window.queue.len() + self.feed().map_or(0, |feed| feed.waiting().0)
     }
 
     /// How many messages were sent and are not acknowledged in full.
     pub fn in_flight(&self) -> usize {
-        self.window.inflight.len() + self.window.releasing.len()
+        self.window.inflight.len() + self.window.releasing.len() + self.feed().map_or(0, Feed::in_flight)
     }
 
     /// Whether one and a half keep-alive intervals passed without a packet (MQTT 5 §3.1.2.10).

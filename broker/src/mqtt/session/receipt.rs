@@ -20,7 +20,9 @@ impl Session {
     /// The publish has QoS 2.
     pub fn on_puback(&mut self, now: Moment, out: &mut OutBuffer, packet_id: PacketId) -> Result<(), Ending> {
         match self.window.stage(packet_id) {
-            Some(Stage::Sent(QoS::ExactlyOnce)) => Err(contradiction("PUBACK for a QoS 2 publish")),
+            Some(Stage::Sent(QoS::ExactlyOnce) | Stage::Reporting(_)) => {
+                Err(contradiction("PUBACK for a QoS 2 publish"))
+            }
             Some(Stage::Releasing) => Err(contradiction("PUBACK in answer to PUBREL")),
             Some(Stage::Sent(_)) => {
                 self.window.acknowledge(packet_id);
@@ -48,6 +50,10 @@ impl Session {
         let (packet_id, refused) = (ack.packet_id, ack.reason.is_error());
         match self.window.stage(packet_id) {
             Some(Stage::Sent(QoS::ExactlyOnce)) => {
+                if let Some(feed) = self.window.feed_of(packet_id).filter(|_| !refused) {
+                    feed.receive(packet_id);
+                    return Ok(());
+                }
                 self.window.acknowledge(packet_id);
                 if refused {
                     return self.pump(now, out);
@@ -55,9 +61,10 @@ impl Session {
                 self.window.releasing.push_back(packet_id);
             }
             Some(Stage::Sent(_)) => return Err(contradiction("PUBREC for a QoS 1 publish")),
-            Some(Stage::Releasing) if refused => {
+            Some(Stage::Reporting(_) | Stage::Releasing) if refused => {
                 return Err(contradiction("PUBREC refuses a message that an earlier PUBREC accepted"));
             }
+            Some(Stage::Reporting(_)) => return Ok(()),
             Some(Stage::Releasing) => {}
             None if refused => return Ok(()),
             None => {
@@ -81,6 +88,7 @@ impl Session {
                 self.pump(now, out)
             }
             Some(Stage::Sent(_)) => Err(contradiction("PUBCOMP before PUBREC")),
+            Some(Stage::Reporting(_)) => Err(contradiction("PUBCOMP before PUBREL")),
             None => Ok(()),
         }
     }

@@ -3,9 +3,15 @@
 
 use std::collections::VecDeque;
 
+use rookery_cluster::sessions::SEND_WINDOW;
+
+use super::feed::{Feed, is_of_feed};
 use super::message::Kept;
 use super::{OutBuffer, Settings};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
+
+/// The first identifier that no [`Feed`] uses.
+const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as u16);
 
 /// A PUBLISH that the client has not acknowledged.
 #[derive(Debug)]
@@ -21,6 +27,8 @@ pub(super) struct Inflight {
 pub(super) enum Stage {
     /// PUBLISH was sent. The client must answer with PUBACK or PUBREC.
     Sent(QoS),
+    /// PUBREC came. PUBREL waits until the shard has stored the report of a [`Feed`] with this number.
+    Reporting(u64),
     /// PUBREL was sent. The client must answer with PUBCOMP.
     Releasing,
 }
@@ -49,6 +57,9 @@ pub(super) struct SendWindow {
     queue_messages: usize,
     queue_bytes: usize,
     pub outbound_bytes: usize,
+    /// Set if the session's queue is in its shard. The feed has the lower half of the identifiers. `inflight` and `queue`
+    /// then have only what comes past the shard, such as retained messages.
+    pub feed: Option<Box<Feed>>,
 }
 
 impl SendWindow {
@@ -67,6 +78,7 @@ impl SendWindow {
             queue_messages: 0,
             queue_bytes: 0,
             outbound_bytes: 0,
+            feed: None,
         };
         window.reconnect(connect, settings);
         window
@@ -83,6 +95,17 @@ impl SendWindow {
         self.outbound_bytes = settings.outbound_bytes;
     }
 
+    /// Must be called before anything is sent.
+    pub fn begin_feed(&mut self, feed: Feed) {
+        self.size = self.size.min(usize::from(u16::MAX / 2));
+        self.feed = Some(Box::new(feed));
+    }
+
+    /// The feed, if the identifier is one of its own.
+    pub fn feed_of(&mut self, id: PacketId) -> Option<&mut Feed> {
+        self.feed.as_deref_mut().filter(|_| is_of_feed(id))
+    }
+
     /// Whether the client accepts a SUBACK or UNSUBACK with this many reason codes (MQTT-3.1.2-24).
     pub fn takes_codes(&self, codes: usize) -> bool {
         let body = size_of::<u16>() + 1 + codes;
@@ -92,7 +115,8 @@ impl SendWindow {
 
     /// Whether one more PUBLISH may be sent.
     pub fn open(&self, out: &OutBuffer) -> bool {
-        self.sent + self.releasing.len() < self.size && out.len() < self.outbound_bytes
+        let fed = self.feed.as_deref().map_or(0, Feed::in_flight);
+        self.sent + self.releasing.len() + fed < self.size && out.len() < self.outbound_bytes
     }
 
     /// Whether a new message may be sent at once: no older one waits.
@@ -120,6 +144,9 @@ impl SendWindow {
 
     /// The stage of the delivery with this identifier; `None` if the identifier is free.
     pub fn stage(&self, id: PacketId) -> Option<Stage> {
+        if let Some(feed) = self.feed.as_ref().filter(|_| is_of_feed(id)) {
+            return feed.stage(id);
+        }
         if self.releasing.contains(&id) {
             return Some(Stage::Releasing);
         }
@@ -129,13 +156,19 @@ impl SendWindow {
 
     /// PUBCOMP came, so the identifier is free.
     pub fn released(&mut self, id: PacketId) {
-        if let Some(at) = self.releasing.iter().position(|releasing| *releasing == id) {
+        if let Some(feed) = self.feed_of(id) {
+            feed.finish(id);
+        } else if let Some(at) = self.releasing.iter().position(|releasing| *releasing == id) {
             self.releasing.remove(at);
         }
     }
 
     /// Removes the publish that `id` acknowledges.
     pub fn acknowledge(&mut self, id: PacketId) -> Option<Inflight> {
+        if let Some(feed) = self.feed_of(id) {
+            feed.finish(id);
+            return None;
+        }
         // Clients acknowledge in order (MQTT-4.6.0-2, MQTT-4.6.0-3), so it is usually the first.
         let at = self.inflight.iter().position(|entry| entry.id == id)?;
         self.sent -= usize::from(at < self.sent);
@@ -168,7 +201,10 @@ impl SendWindow {
     /// The next free identifier. Identifiers are used in a ring that is larger than the window, so the search ends. It
     /// compares with the identifiers in use only once for each stretch of free ones.
     fn take_id(&mut self) -> PacketId {
-        while self.clear == 0 {
+        while self.clear == 0 || self.feed.is_some() && is_of_feed(self.next) {
+            if self.feed.is_some() && is_of_feed(self.next) {
+                (self.next, self.clear) = (FIRST_BESIDE_FEED, 0);
+            }
             let ahead = |id: PacketId| distance(self.next, id);
             let used = self.inflight.iter().map(|entry| entry.id).chain(self.releasing.iter().copied());
             match used.map(ahead).min() {

@@ -109,7 +109,7 @@ impl Commands {
 
     /// Finishes messages of a queue.
     pub fn finish(&mut self, queue: u64, positions: Range<u64>) -> Bytes {
-        let progress = Progress { finished: [positions].into_iter().collect(), bytes: 0, stopped_at: None };
+        let progress = Progress { finished: [positions].into_iter().collect(), ..Progress::default() };
         self.numbered(Proposal::Progress { key: client(queue), nonce: Nonce(queue), epoch: Epoch(queue), progress })
     }
 }

@@ -100,6 +100,11 @@ impl Query {
                         }
                         Some(std::mem::take(found))
                     }
+                    Some(Outcome::Resumed { subscriptions, queue }) => {
+                        let (nonce, subscriptions) = (*nonce, [std::mem::take(found), subscriptions].concat());
+                        self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue });
+                        return;
+                    }
                     _ => None,
                 };
                 self.phase = Phase::Done(ClaimEvent::Recalled { nonce: *nonce, subscriptions });

@@ -236,6 +236,7 @@ impl Registry {
                 self.stats.releases_dropped += dropped(&answer);
                 Vec::new()
             }
+            Purpose::Progress(worker, nonce) => vec![reports::progressed(worker, nonce, &answer)],
             Purpose::Report => {
                 self.reporting -= 1;
                 self.stats.reports_dropped += dropped(&answer);

@@ -33,7 +33,10 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
         Proposal::Subscribe { key, changes, .. } => {
             key.client.len() + changes.iter().map(|(filter, _)| filter.len() + CHANGE_OVERHEAD).sum::<usize>()
         }
-        Proposal::Progress { key, progress, .. } => key.client.len() + progress.finished.ranges().len() * RANGE_BYTES,
+        Proposal::Progress { key, progress, .. } => {
+            let ranges = [&progress.finished, &progress.received, &progress.completed].map(|it| it.ranges().len());
+            key.client.len() + ranges.iter().sum::<usize>() * RANGE_BYTES
+        }
         Proposal::Recall { key, after, .. } | Proposal::Describe { key, after, .. } => {
             key.client.len() + after.as_ref().map_or(0, |after| after.len())
         }

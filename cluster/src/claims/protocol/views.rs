@@ -87,10 +87,10 @@ impl ShardViews {
     }
 }
 
-/// Whether only free client IDs were claimed, and perhaps others released. That is most of what happens, and the leader
-/// has nothing to do then. If nothing was claimed, the entry may be the first one of a new leader, which must look.
+/// Whether only queues changed or free client IDs were claimed, and perhaps others released. That is most of what
+/// happens, and the leader has nothing to do then. After neither, the entry may be the first one of a new leader, which must look.
 fn is_routine(before: &ShardView, now: &ShardView) -> bool {
-    now.epoch > before.epoch
+    (now.epoch > before.epoch || now.queue_commands != before.queue_commands)
         && !before.has_to_publish()
         && !now.has_to_publish()
         && before.incarnations.keys().eq(now.incarnations.keys())

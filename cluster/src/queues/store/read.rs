@@ -81,6 +81,14 @@ impl MessageStore {
         found.messages
     }
 
+    /// Whether a message that is not in memory is in a file, or should be. Otherwise it is finished, or yet to come.
+    pub fn expects_on_disk(&self, key: Key) -> bool {
+        let state = self.state.lock();
+        state.has_lost
+            || state.retention.needed.within(key..key.plus(1)).next().is_some()
+            || state.files.values().any(|file| file.directory.find(key).is_some())
+    }
+
     /// The messages of a queue from `from` on, up to the first one that is not there. Never skips one. Blocks.
     ///
     /// # Errors

@@ -54,6 +54,8 @@ pub enum Purpose {
     Abandon,
     /// To tell the shard that a watched connection has begun or ended.
     Report,
+    /// To tell the shard what this connection has done with its session's queue.
+    Progress(WorkerId, Nonce),
 }
 
 /// A pending claim that no connection waits for any more.

@@ -156,7 +156,14 @@ impl Registry {
             }
             // The claim may succeed with the epoch that this node knows now.
             Ok(Outcome::Outdated { .. }) => return self.outdated(now, by),
-            Ok(Outcome::Spent | Outcome::Moved { .. } | Outcome::Kept { .. } | Outcome::Appended { .. }) => {
+            Ok(
+                Outcome::Spent
+                | Outcome::Moved { .. }
+                | Outcome::Kept { .. }
+                | Outcome::Appended { .. }
+                | Outcome::Subscribed { .. }
+                | Outcome::Resumed { .. },
+            ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }
             Ok(Outcome::Gap { .. }) | Err(ProposeError::Unavailable | ProposeError::Unknown) => {

@@ -1,10 +1,10 @@
-//! Passes reports about watched connections on to their shards.
+//! Passes reports about connections on to their shards.
 
 use super::{Action, Connection, Purpose, Registry, Request};
-use crate::claims::protocol::stream::Urgency;
-use crate::handle::Report;
-use crate::ids::Nonce;
-use crate::sessions::Proposal;
+use crate::claims::protocol::stream::{Answer, Urgency};
+use crate::handle::{ClaimEvent, Report};
+use crate::ids::{Epoch, Nonce, WorkerId};
+use crate::sessions::{Outcome, Progress, Proposal};
 
 impl Registry {
     /// A worker reports about a watched connection, before it releases the claim. A broker's proposals keep their
@@ -23,8 +23,21 @@ impl Registry {
         })]
     }
 
+    /// A connection reports what it has done with its session's queue, also before it releases the claim.
+    pub fn progress(&mut self, nonce: Nonce, epoch: Epoch, progress: Progress) -> Vec<Action> {
+        let Some(Connection { key, by, worker, .. }) = self.connections.get(&nonce) else { return Vec::new() };
+        let (key, incarnation, purpose) = (key.clone(), by.incarnation, Purpose::Progress(*worker, nonce));
+        let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress };
+        vec![Action::Propose(Request { incarnation, key, proposal, urgency: Urgency::Now, purpose })]
+    }
+
     /// Whether the shards have answered all reports.
     pub fn has_reported(&self) -> bool {
         self.reporting == 0
     }
+}
+
+/// Passes on the answer to [`Registry::progress`].
+pub(super) fn progressed(worker: WorkerId, nonce: Nonce, answer: &Answer) -> Action {
+    Action::Post(worker, ClaimEvent::Progressed { nonce, stored: matches!(answer, Ok(Outcome::Done | Outcome::Spent)) })
 }

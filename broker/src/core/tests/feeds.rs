@@ -1,0 +1,59 @@
+//! Publishes for the queues in shards. The simulator has the way back.
+
+use rookery_cluster::handle::{FeedEvent, Receipt, Sharding};
+use rookery_cluster::ids::GroupId;
+
+use super::*;
+
+#[derive(Debug)]
+struct TwoShards;
+
+impl Sharding for TwoShards {
+    fn shards(&self) -> Vec<GroupId> {
+        vec![GroupId(1), GroupId(2)]
+    }
+
+    fn shard_of(&self, _: BrokerId, _: &str) -> GroupId {
+        GroupId(1)
+    }
+}
+
+impl World {
+    fn shard_wants(&mut self, shard: u32, filter: &str) {
+        let (shard, receipt) = (GroupId(shard), Arc::new(Receipt::new(1, Box::new(|| ()))));
+        let changes = [InterestChange::Add { holder: Holder::Shard(shard), broker: B, filter: filter.into() }].into();
+        self.step(Input::Feed(&FeedEvent::Filters { shard, changes, receipt }));
+    }
+
+    /// The shards that get a publish.
+    fn shards_of(&mut self, conn: ConnKey, topic: &str, packet_id: Option<u16>) -> Vec<u32> {
+        let shard =
+            |effect| if let Effect::Send { to: Holder::Shard(shard), .. } = effect { Some(shard.0) } else { None };
+        self.publish(conn, topic, packet_id).into_iter().chain(self.flush()).filter_map(shard).collect()
+    }
+}
+
+#[test]
+fn a_shard_gets_all_of_qos_1_until_its_filters_are_known_and_nothing_of_qos_0() {
+    let mut w = World::new();
+    w.core.use_shard_queues(Box::new(TwoShards));
+    let (conn, _) = w.connect(Version::V5, "p");
+    assert_eq!((w.shards_of(conn, "a", Some(1)), w.shards_of(conn, "a", None)), (vec![1, 2], vec![]));
+    w.shard_wants(1, "a");
+    assert_eq!((w.shards_of(conn, "a", Some(2)), w.shards_of(conn, "b", Some(3))), (vec![1, 2], vec![2]));
+    w.shard_wants(2, "+/c");
+    assert_eq!((w.shards_of(conn, "b", Some(4)), w.shards_of(conn, "b/c", Some(5))), (vec![], vec![2]));
+    assert_eq!(w.shards_of(conn, "a", None), [0; 0]);
+}
+
+#[test]
+fn puback_waits_for_every_shard() {
+    let mut w = World::new();
+    w.core.use_shard_queues(Box::new(TwoShards));
+    let (conn, _) = w.connect(Version::V5, "p");
+    w.shards_of(conn, "a", Some(1));
+    for (shard, acknowledgements) in [(2, 0), (1, 1)] {
+        w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(shard), through: 1, dropped: 0 }));
+        assert_eq!(w.sent(conn, Version::V5).len(), acknowledgements);
+    }
+}

@@ -1,0 +1,299 @@
+//! A connection's part of a queue that is in a shard: the messages that have arrived, those in flight to the client,
+//! and what the shard has yet to hear.
+//!
+//! The packet identifier of a message follows from its position, so every connection gives it the same one. An
+//! identifier is used again only when the shard has committed the end of its last use.
+
+use std::collections::VecDeque;
+
+use rookery_cluster::handle::{FeedOrder, QueueState};
+use rookery_cluster::ids::GroupId;
+use rookery_cluster::queues::Positions;
+use rookery_cluster::sessions::{Progress, SEND_WINDOW, SERVED_SLACK};
+
+use super::message::Kept;
+use super::window::Stage;
+use crate::mqtt::codec::{PacketId, QoS};
+
+/// The credit of a new connection, bytes. It grows up to [`MOST_CREDIT`] while the client takes all that arrives.
+const FIRST_CREDIT: u64 = 16 << 10;
+const MOST_CREDIT: u64 = 1 << 20;
+/// Most steps in a report, so that it fits into a command even if no two positions are adjacent. So many steps do not wait
+/// for the timed report, and neither do messages with [`REPORT_BYTES`].
+const REPORT_STEPS: usize = 1000;
+const REPORT_BYTES: u64 = SERVED_SLACK.bytes / 8;
+
+/// The state of one connection's feed.
+#[derive(Debug)]
+pub struct Feed {
+    shard: GroupId,
+    /// The positions to ask for, until the feed is opened.
+    wants: Positions,
+    /// Messages that have arrived and are not sent, and the credit that they take.
+    arrived: VecDeque<Arrived>,
+    arrived_cost: u64,
+    /// Its credit when nothing has arrived, and the part of that which the leader must be given back.
+    credit: u64,
+    freed: u64,
+    unfinished: VecDeque<Unfinished>,
+    /// This connection has sent nothing from this position on.
+    next: u64,
+    /// See [`QueueState::sent`].
+    sent_before: u64,
+    /// All messages before this position are finished, and the shard has committed that.
+    committed: u64,
+    /// What the shard was not told yet, and the bytes of those messages.
+    steps: Vec<(u64, Step)>,
+    step_bytes: u64,
+    /// Whether a PUBREL waits for one of these steps.
+    has_received: bool,
+    /// For each report in flight, what `committed` becomes with its answer.
+    reports: VecDeque<u64>,
+    /// The number of reports that are answered.
+    answered: u64,
+}
+
+/// A message from the shard.
+#[derive(Debug)]
+pub(super) struct Arrived {
+    pub position: u64,
+    /// What it counts in the queue, and the credit that it takes.
+    pub bytes: u32,
+    pub cost: u32,
+    /// `None` if it is damaged.
+    pub kept: Option<Kept>,
+    /// Whether the client's credential allows its topic.
+    pub is_allowed: bool,
+}
+
+#[derive(Debug)]
+struct Unfinished {
+    position: u64,
+    bytes: u32,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// A message of so many bytes was acknowledged or dropped.
+    Finished(u32),
+    /// The same, and its PUBREL must follow.
+    Received(u32),
+    /// PUBCOMP came.
+    Completed,
+}
+
+/// The packet identifier of the message at `position`.
+pub(super) fn packet_id(position: u64) -> PacketId {
+    PacketId::MIN.saturating_add((position % SEND_WINDOW) as u16)
+}
+
+/// Whether feeds use this identifier.
+pub(super) fn is_of_feed(id: PacketId) -> bool {
+    u64::from(id.get()) <= SEND_WINDOW
+}
+
+impl Feed {
+    pub(super) fn new(shard: GroupId, queue: QueueState) -> Self {
+        let QueueState { waiting: mut wants, next, sent, releasing } = queue;
+        wants.push(next..u64::MAX);
+        let first = |positions: &Positions| positions.ranges().first().map_or(u64::MAX, |range| range.start);
+        let releasing_at = |position| Unfinished { position, bytes: 0, stage: Stage::Releasing };
+        Self {
+            shard,
+            arrived: VecDeque::new(),
+            arrived_cost: 0,
+            credit: FIRST_CREDIT,
+            freed: 0,
+            unfinished: releasing.ranges().iter().cloned().flatten().map(releasing_at).collect(),
+            next: first(&wants),
+            sent_before: sent,
+            committed: first(&wants).min(first(&releasing)),
+            steps: Vec::new(),
+            step_bytes: 0,
+            has_received: false,
+            reports: VecDeque::new(),
+            answered: 0,
+            wants,
+        }
+    }
+
+    /// The shard that has the queue.
+    pub fn shard(&self) -> GroupId {
+        self.shard
+    }
+
+    /// The first order to the shard's leader.
+    pub fn open(&mut self) -> FeedOrder {
+        FeedOrder::Open { wants: std::mem::take(&mut self.wants), credit: self.credit as i64 }
+    }
+
+    /// Whether [`Feed::take_credit`] or [`Feed::take_report`] has something that cannot wait.
+    pub fn is_due(&self) -> bool {
+        self.freed >= self.credit / 2 || self.must_report()
+    }
+
+    /// Whether the shard has yet to be told of anything.
+    pub fn has_unreported(&self) -> bool {
+        !self.steps.is_empty()
+    }
+
+    /// More credit for the leader, once half of it is used up. `is_limited`: the broker has no memory to spare.
+    pub fn take_credit(&mut self, is_limited: bool) -> Option<FeedOrder> {
+        if self.freed < self.credit / 2 {
+            return None;
+        }
+        let (before, freed) = (self.credit, std::mem::take(&mut self.freed));
+        if is_limited {
+            self.credit = FIRST_CREDIT.max(before.saturating_sub(freed));
+        } else if self.arrived.is_empty() {
+            self.credit = MOST_CREDIT.min(4 * before);
+        }
+        let more = u32::try_from(freed + self.credit - before).unwrap_or(u32::MAX);
+        (more > 0).then_some(FeedOrder::Credit(more))
+    }
+
+    fn must_report(&self) -> bool {
+        let is_awaited = self.has_received || self.arrived.front().is_some_and(|next| !self.may_send(next.position));
+        self.steps.len() >= REPORT_STEPS
+            || self.step_bytes >= REPORT_BYTES
+            || is_awaited && self.has_unreported() && self.reports.is_empty()
+    }
+
+    /// The next report that is due. `timed`: also one that could wait, unless an earlier one is unanswered.
+    pub fn take_report(&mut self, timed: bool) -> Option<Progress> {
+        (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report())
+    }
+
+    /// The reports of a connection that ends.
+    pub fn last_reports(&mut self) -> Vec<Progress> {
+        let mut reports = Vec::new();
+        while self.steps.len() > REPORT_STEPS {
+            reports.push(self.report());
+        }
+        reports.push(Progress { stopped_at: Some(self.next), ..self.report() });
+        reports
+    }
+
+    fn report(&mut self) -> Progress {
+        let (mut finished, mut received, mut completed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        for (position, step) in self.steps.drain(..self.steps.len().min(REPORT_STEPS)) {
+            let one = || position..position + 1;
+            match step {
+                Step::Completed => completed.push(one()),
+                Step::Finished(size) | Step::Received(size) => {
+                    bytes += u64::from(size);
+                    finished.push(one());
+                    received.extend((step == Step::Received(size)).then(one));
+                }
+            }
+        }
+        (self.step_bytes, self.has_received) = (self.step_bytes - bytes, self.has_received && self.has_unreported());
+        let open = self.unfinished.iter().map(|it| it.position).chain(self.steps.iter().map(|(position, _)| *position));
+        self.reports.push_back(open.fold(self.arrived.front().map_or(self.next, |it| it.position), u64::min));
+        Progress {
+            finished: finished.into(),
+            bytes,
+            received: received.into(),
+            completed: completed.into(),
+            stopped_at: None,
+        }
+    }
+
+    /// The shard has stored the oldest unanswered report. Returns the identifiers whose PUBREL may leave now.
+    pub(super) fn on_stored(&mut self) -> Vec<PacketId> {
+        self.committed = self.reports.pop_front().unwrap_or(0).max(self.committed);
+        self.answered += 1;
+        let stored =
+            self.unfinished.iter_mut().filter(|it| matches!(it.stage, Stage::Reporting(n) if n <= self.answered));
+        let release = |it: &mut Unfinished| {
+            it.stage = Stage::Releasing;
+            packet_id(it.position)
+        };
+        stored.map(release).collect()
+    }
+
+    pub(super) fn arrive(&mut self, message: Arrived) {
+        self.arrived_cost += u64::from(message.cost);
+        self.arrived.push_back(message);
+    }
+
+    fn may_send(&self, position: u64) -> bool {
+        position < self.committed.saturating_add(SEND_WINDOW)
+    }
+
+    /// The next message to send, and whether it needs DUP. Then call [`Feed::sent`] or [`Feed::skip`].
+    pub(super) fn take_next(&mut self) -> Option<(Arrived, bool)> {
+        self.arrived.front().filter(|next| self.may_send(next.position))?;
+        let message = self.arrived.pop_front()?;
+        self.arrived_cost -= u64::from(message.cost);
+        (self.freed, self.next) = (self.freed + u64::from(message.cost), message.position + 1);
+        let dup = message.position < self.sent_before;
+        Some((message, dup))
+    }
+
+    pub(super) fn sent(&mut self, position: u64, bytes: u32, qos: QoS) {
+        self.unfinished.push_back(Unfinished { position, bytes, stage: Stage::Sent(qos) });
+    }
+
+    /// The message is not sent. `needs_release`: the client may have it at QoS 2 from an earlier connection, and would
+    /// take the next message with its identifier for a repetition.
+    pub(super) fn skip(&mut self, position: u64, bytes: u32, needs_release: bool) {
+        if needs_release {
+            self.sent(position, bytes, QoS::ExactlyOnce);
+            self.receive(packet_id(position));
+        } else {
+            self.step(position, Step::Finished(bytes));
+        }
+    }
+
+    fn step(&mut self, position: u64, step: Step) {
+        if let Step::Finished(bytes) | Step::Received(bytes) = step {
+            self.step_bytes += u64::from(bytes);
+        }
+        self.steps.push((position, step));
+    }
+
+    /// Clients acknowledge in order, so it is usually the first.
+    fn find(&self, id: PacketId) -> Option<usize> {
+        self.unfinished.iter().position(|it| packet_id(it.position) == id)
+    }
+
+    pub(super) fn stage(&self, id: PacketId) -> Option<Stage> {
+        self.find(id).map(|at| self.unfinished[at].stage)
+    }
+
+    /// PUBREC came.
+    pub(super) fn receive(&mut self, id: PacketId) {
+        let Some(at) = self.find(id) else { return };
+        let report = self.answered + (self.reports.len() + self.steps.len() / REPORT_STEPS) as u64 + 1;
+        (self.unfinished[at].stage, self.has_received) = (Stage::Reporting(report), true);
+        self.step(self.unfinished[at].position, Step::Received(self.unfinished[at].bytes));
+    }
+
+    /// PUBACK or PUBCOMP came, or a PUBREC that refuses the message.
+    pub(super) fn finish(&mut self, id: PacketId) {
+        let Some(Unfinished { position, bytes, stage }) = self.find(id).and_then(|at| self.unfinished.remove(at))
+        else {
+            return;
+        };
+        self.step(position, if stage == Stage::Releasing { Step::Completed } else { Step::Finished(bytes) });
+    }
+
+    /// The identifiers whose PUBREL waits for PUBCOMP.
+    pub(super) fn releasing(&self) -> Vec<PacketId> {
+        self.unfinished.iter().filter(|it| it.stage == Stage::Releasing).map(|it| packet_id(it.position)).collect()
+    }
+
+    pub(super) fn in_flight(&self) -> usize {
+        self.unfinished.len()
+    }
+
+    /// The number of messages that have arrived and are not sent, and about their bytes.
+    pub(super) fn waiting(&self) -> (usize, usize) {
+        (self.arrived.len(), self.arrived_cost as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests;

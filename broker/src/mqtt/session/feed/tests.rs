@@ -1,0 +1,197 @@
+//! A session with a feed, as its client and its shard see it.
+
+use std::ops::Range;
+
+use bytes::BytesMut;
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::Stretch;
+
+use super::*;
+use crate::mqtt::codec::{Ack, Connect, Forwardable, Packet, ReasonCode, Sender, Version, decode, split};
+use crate::mqtt::session::{Dropped, FedTerms, Message, OutBuffer, Session, Settings};
+
+const NOW: Moment = Moment(std::time::Duration::ZERO);
+
+#[derive(Debug, PartialEq, Eq)]
+enum Sent {
+    Publish { id: u16, dup: bool },
+    Pubrel(u16),
+}
+
+struct Client {
+    session: Session,
+    out: OutBuffer,
+}
+
+fn positions(ranges: impl IntoIterator<Item = Range<u64>>) -> Positions {
+    ranges.into_iter().collect()
+}
+
+fn id(id: u16) -> PacketId {
+    PacketId::new(id).unwrap()
+}
+
+impl Client {
+    fn new(queue: QueueState) -> Self {
+        let mut session = Session::new("c".into(), &Connect::new(Version::V5, "c"), &Settings::default(), NOW);
+        session.begin_feed(GroupId(1), queue);
+        let mut out = OutBuffer::default();
+        session.resume(NOW, &mut out).unwrap();
+        Self { session, out }
+    }
+
+    /// Messages to the topic `t` arrive, each of 3 bytes. Those at `forbidden` are not allowed.
+    fn arrive(&mut self, at: Range<u64>, qos: QoS, forbidden: &[u64]) {
+        let mut body = BytesMut::from(&b"\0\x01t"[..]);
+        Message::own("t", qos, Forwardable::stored(&[]), b"x").encode_content(&mut body);
+        let stretch = Stretch { first: at.start, messages: vec![(qos as u64, body.freeze()); at.clone().count()] };
+        let mut allowed = at.map(|position| !forbidden.contains(&position));
+        let damaged =
+            self.session.take_fed(NOW, &stretch, |_| FedTerms { is_allowed: allowed.next().unwrap(), ids: None });
+        assert_eq!(damaged, 0);
+        self.session.pump(NOW, &mut self.out).unwrap();
+    }
+
+    fn sent(&mut self) -> Vec<Sent> {
+        let (bytes, mut sent) = (self.out.take(), Vec::new());
+        let mut rest = &bytes[..];
+        while let Some(frame) = split(rest, usize::MAX).unwrap() {
+            sent.push(match decode(Some(Version::V5), Sender::Server, frame.first_byte, frame.body(rest)).unwrap() {
+                Packet::Publish(publish) => Sent::Publish { id: publish.packet_id.unwrap().get(), dup: publish.dup },
+                Packet::Pubrel(ack) => Sent::Pubrel(ack.packet_id.get()),
+                other => panic!("{other:?}"),
+            });
+            rest = &rest[frame.total..];
+        }
+        sent
+    }
+
+    fn puback(&mut self, packet_id: u16) {
+        self.session.on_puback(NOW, &mut self.out, id(packet_id)).unwrap();
+    }
+
+    fn feed(&mut self) -> &mut Feed {
+        self.session.feed_mut().unwrap()
+    }
+
+    fn stored(&mut self) {
+        self.session.on_progress_stored(NOW, &mut self.out).unwrap();
+    }
+}
+
+#[test]
+fn a_resumed_queue_releases_first_and_marks_what_may_have_been_sent() {
+    let queue = QueueState { waiting: positions([5..6, 7..9]), next: 9, sent: 8, releasing: positions([3..4, 6..7]) };
+    let mut client = Client::new(queue);
+    assert_eq!(client.feed().open(), FeedOrder::Open { wants: positions([5..6, 7..u64::MAX]), credit: 16 << 10 });
+    client.arrive(5..6, QoS::AtLeastOnce, &[]);
+    client.arrive(7..9, QoS::AtLeastOnce, &[]);
+    let publish = |id, dup| Sent::Publish { id, dup };
+    assert_eq!(
+        client.sent(),
+        [Sent::Pubrel(4), Sent::Pubrel(7), publish(6, true), publish(8, true), publish(9, false)]
+    );
+    client.session.on_pubcomp(NOW, &mut client.out, id(4)).unwrap();
+    [9, 6].into_iter().for_each(|packet_id| client.puback(packet_id));
+    assert_eq!(client.feed().take_report(false), None, "it can wait");
+    let (finished, completed) = (positions([5..6, 8..9]), positions(Some(3..4)));
+    assert_eq!(
+        client.feed().last_reports(),
+        [Progress { finished, bytes: 6, completed, stopped_at: Some(9), ..Progress::default() }]
+    );
+}
+
+#[test]
+fn an_identifier_is_used_again_only_when_the_end_of_its_last_use_is_stored() {
+    let mut client = Client::new(QueueState::default());
+    client.arrive(0..SEND_WINDOW + 1, QoS::AtLeastOnce, &[]);
+    let mut sent = 0;
+    loop {
+        let ids =
+            client.sent().into_iter().map(|it| if let Sent::Publish { id, .. } = it { id } else { panic!("{it:?}") });
+        let ids: Vec<u16> = ids.collect();
+        if ids.is_empty() {
+            break;
+        }
+        sent += ids.len() as u64;
+        ids.into_iter().filter(|id| *id != 1).for_each(|id| client.puback(id));
+        while client.feed().take_report(true).is_some() {
+            client.stored();
+        }
+    }
+    assert_eq!(sent, SEND_WINDOW);
+    client.puback(1);
+    assert!(client.feed().take_report(false).is_some(), "a message waits for this report");
+    assert_eq!(client.sent(), []);
+    client.stored();
+    assert_eq!(client.sent(), [Sent::Publish { id: 1, dup: false }]);
+}
+
+#[test]
+fn each_pubrel_waits_for_the_report_that_has_its_pubrec() {
+    let mut client = Client::new(QueueState::default());
+    client.arrive(0..2, QoS::ExactlyOnce, &[]);
+    client.sent();
+    let pubrec = |client: &mut Client, packet_id| {
+        client.session.on_pubrec(NOW, &mut client.out, &Ack::new(id(packet_id), ReasonCode::SUCCESS)).unwrap();
+    };
+    pubrec(&mut client, 1);
+    assert_eq!(client.feed().take_report(false).unwrap().received, positions(Some(0..1)));
+    [2, 1].into_iter().for_each(|packet_id| pubrec(&mut client, packet_id));
+    assert_eq!((client.sent(), client.feed().take_report(false)), (vec![], None));
+    client.stored();
+    assert_eq!(client.sent(), [Sent::Pubrel(1)]);
+    assert!(client.session.on_pubcomp(NOW, &mut client.out, id(2)).is_err());
+    assert_eq!(client.feed().take_report(false).unwrap().received, positions(Some(1..2)));
+    client.stored();
+    assert_eq!(client.sent(), [Sent::Pubrel(2)]);
+}
+
+#[test]
+fn a_forbidden_message_is_dropped_and_released_if_the_client_may_have_it() {
+    let mut client =
+        Client::new(QueueState { waiting: positions(Some(0..3)), next: 3, sent: 1, ..QueueState::default() });
+    client.arrive(0..3, QoS::ExactlyOnce, &[0, 1]);
+    assert_eq!(client.sent(), [Sent::Publish { id: 3, dup: false }]);
+    assert_eq!(Vec::from_iter(client.session.take_unsent().iter().map(|it| it.why)), [Dropped::Forbidden; 2]);
+    let report = client.feed().take_report(false).unwrap();
+    assert_eq!((report.finished, report.received), (positions(Some(0..2)), positions(Some(0..1))));
+    client.stored();
+    assert_eq!(client.sent(), [Sent::Pubrel(1)]);
+}
+
+#[test]
+fn credit_returns_and_grows_only_as_messages_are_sent() {
+    let mut client = Client::new(QueueState::default());
+    client.arrive(0..1024, QoS::AtLeastOnce, &[]);
+    let cost = Stretch::cost_of(&[0; 5]);
+    assert_eq!(client.feed().take_credit(false), Some(FeedOrder::Credit((1024 * cost + 3 * FIRST_CREDIT) as u32)));
+    client.arrive(1024..3000, QoS::AtLeastOnce, &[]);
+    assert_eq!(
+        (client.feed().take_credit(false), client.session.queued()),
+        (None, 1976),
+        "the client's window is full"
+    );
+}
+
+#[test]
+fn credit_shrinks_while_the_broker_lacks_memory() {
+    let mut client = Client::new(QueueState::default());
+    client.feed().credit = 3 * FIRST_CREDIT;
+    client.arrive(0..1024, QoS::AtLeastOnce, &[]);
+    let more = 1024 * Stretch::cost_of(&[0; 5]) - 2 * FIRST_CREDIT;
+    assert_eq!(client.feed().take_credit(true), Some(FeedOrder::Credit(more as u32)));
+}
+
+#[test]
+fn messages_beside_the_feed_have_the_other_identifiers() {
+    let mut client = Client::new(QueueState::default());
+    for _ in 0..40_000 {
+        let mut message = Message::own("t", QoS::AtLeastOnce, Forwardable::stored(&[]), b"x");
+        client.session.deliver(NOW, &mut client.out, &mut message, QoS::AtLeastOnce, true, &[]);
+        let [Sent::Publish { id, .. }] = client.sent()[..] else { panic!("one message") };
+        assert!(u64::from(id) > SEND_WINDOW);
+        client.puback(id);
+    }
+    assert!(!client.feed().has_unreported());
+}

@@ -1,0 +1,154 @@
+//! PURE. A node's end of its link to one shard. It outlives the link, so that the next one goes on where this one was.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use super::wire::{Cursor, FRAME_BYTES, Request};
+use crate::handle::{FeedOrder, Holder, InterestChange, Reader, Stretch};
+use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
+use crate::sessions::FilterChange;
+
+#[derive(Debug, Default)]
+pub(super) struct Following {
+    readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
+    link: Option<Linked>,
+    /// The version of the filters that all workers have.
+    seen: Option<u64>,
+    /// The same of all nodes, as the leader has told it.
+    seen_by: BTreeMap<Incarnation, u64>,
+    /// The highest version that a SUBACK waits for, and the highest one that all live nodes have.
+    awaited: Option<u64>,
+    everywhere: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Linked {
+    requests: VecDeque<Request>,
+    /// The parts of a version that is not complete yet.
+    changes: Vec<FilterChange>,
+    has_filters: bool,
+}
+
+/// The leader has sent other messages than those that were next.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct OutOfOrder;
+
+impl Following {
+    /// A link begins. Its leader knows nothing of this node.
+    pub(super) fn begin_link(&mut self) {
+        let open = |(reader, (_, Cursor { wants, credit })): (&Reader, &(_, Cursor))| {
+            Request::Feed(*reader, FeedOrder::Open { wants: wants.clone(), credit: *credit })
+        };
+        let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Await(self.awaits())]);
+        let requests = about_filters.chain(self.readers.iter().map(open)).collect();
+        self.link = Some(Linked { requests, ..Linked::default() });
+    }
+
+    pub(super) fn end_link(&mut self) {
+        self.link = None;
+    }
+
+    fn request(&mut self, request: Request) {
+        if let Some(link) = &mut self.link {
+            link.requests.push_back(request);
+        }
+    }
+
+    pub(super) fn has_requests(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| !link.requests.is_empty())
+    }
+
+    /// The requests for one message.
+    pub(super) fn take_requests(&mut self) -> Vec<Request> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes < FRAME_BYTES
+            && let Some(request) = self.link.as_mut().and_then(|link| link.requests.pop_front())
+        {
+            bytes += request.bytes();
+            taken.push(request);
+        }
+        taken
+    }
+
+    pub(super) fn order(&mut self, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
+        match &order {
+            FeedOrder::Open { wants, credit } => {
+                self.readers.insert(reader, (to, Cursor { wants: wants.clone(), credit: *credit }));
+            }
+            FeedOrder::Credit(more) => {
+                self.readers.entry(reader).and_modify(|(_, cursor)| cursor.credit += i64::from(*more));
+            }
+            FeedOrder::Close => _ = self.readers.remove(&reader),
+        }
+        self.request(Request::Feed(reader, order));
+    }
+
+    /// Sorts messages by the workers of their readers. Those of closed readers are left out.
+    pub(super) fn on_messages(
+        &mut self,
+        messages: Vec<(Reader, Stretch)>,
+        by_worker: &mut BTreeMap<WorkerId, Vec<(Nonce, Stretch)>>,
+    ) -> Result<(), OutOfOrder> {
+        for (reader, stretch) in messages {
+            let Some(((worker, nonce), cursor)) = self.readers.get_mut(&reader) else { continue };
+            if !cursor.advance(&stretch) {
+                return Err(OutOfOrder);
+            }
+            by_worker.entry(*worker).or_default().push((*nonce, stretch));
+        }
+        Ok(())
+    }
+
+    /// Takes a part of a version's changes. After the last one, returns what the workers must apply.
+    pub(super) fn on_filters(
+        &mut self,
+        shard: GroupId,
+        changes: Vec<FilterChange>,
+        is_last: bool,
+    ) -> Option<Arc<[InterestChange]>> {
+        let (link, holder) = (self.link.as_mut()?, Holder::Shard(shard));
+        link.changes.extend(changes);
+        if !is_last {
+            return None;
+        }
+        let replace = (!std::mem::replace(&mut link.has_filters, true)).then_some(InterestChange::Replace { holder });
+        let changes = std::mem::take(&mut link.changes).into_iter().map(|(broker, filter, wanted)| match wanted {
+            true => InterestChange::Add { holder, broker, filter },
+            false => InterestChange::Remove { holder, broker, filter },
+        });
+        Some(replace.into_iter().chain(changes).collect())
+    }
+
+    /// All workers have applied this version.
+    pub(super) fn on_applied(&mut self, version: u64) {
+        self.seen = self.seen.max(Some(version));
+        self.request(Request::Seen(version));
+    }
+
+    pub(super) fn on_seen(&mut self, seen_by: Vec<(Incarnation, u64)>) {
+        self.seen_by = seen_by.into_iter().collect();
+    }
+
+    /// Whether a SUBACK waits for nodes.
+    pub(super) fn awaits(&self) -> bool {
+        self.awaited > self.everywhere
+    }
+
+    pub(super) fn await_version(&mut self, version: u64) {
+        let awaited = self.awaits();
+        self.awaited = self.awaited.max(Some(version));
+        if self.awaits() && !awaited {
+            self.request(Request::Await(true));
+        }
+    }
+
+    /// The highest version that all of `live` have, or had at an earlier call.
+    pub(super) fn everywhere(&mut self, live: &[Incarnation]) -> Option<u64> {
+        let awaited = self.awaits();
+        self.everywhere = self.everywhere.max(live.iter().map(|node| self.seen_by.get(node).copied()).min().flatten());
+        if awaited && !self.awaits() {
+            self.request(Request::Await(false));
+        }
+        self.everywhere
+    }
+}

@@ -1,0 +1,163 @@
+//! Keeps a link to the leader of one shard, and passes on to the workers what comes over it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream, StreamExt};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use super::following::{Following, OutOfOrder};
+use super::source::until_status;
+use super::wire::{Reply, Request};
+use super::{FeedsConfig, service};
+use crate::backoff::Backoff;
+use crate::handle::{FeedEvent, FeedOrder, Reader, Receipt};
+use crate::ids::{GroupId, NodeId, Nonce, WorkerId};
+
+/// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(400));
+
+pub(super) struct Link {
+    shard: GroupId,
+    config: Arc<FeedsConfig>,
+    state: Mutex<State>,
+    /// See [`Following::everywhere`].
+    everywhere: watch::Sender<Option<u64>>,
+}
+
+#[derive(Default)]
+struct State {
+    following: Following,
+    /// Wakes the stream of requests of the current link. Each link has its own.
+    requested: Arc<Notify>,
+}
+
+impl Link {
+    pub(super) fn new(shard: GroupId, config: Arc<FeedsConfig>) -> Self {
+        Self { shard, config, state: Mutex::default(), everywhere: watch::Sender::new(None) }
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Following) -> T) -> T {
+        let mut state = self.state.lock();
+        let result = change(&mut state.following);
+        if state.following.has_requests() {
+            state.requested.notify_one();
+        }
+        result
+    }
+
+    pub(super) fn order(&self, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
+        self.change(|following| following.order(to, reader, order));
+    }
+
+    pub(super) async fn await_filters(&self, version: u64) {
+        self.change(|following| following.await_version(version));
+        // The sender lives as long as `self`.
+        let _ = self.everywhere.subscribe().wait_for(|everywhere| *everywhere >= Some(version)).await;
+    }
+
+    /// The live nodes may have changed, or the versions that they have.
+    pub(super) fn update_barrier(&self) {
+        if self.state.lock().following.awaits() {
+            let mut live = self.config.meta.live();
+            live.push(self.config.own);
+            self.change(|following| self.everywhere.send_replace(following.everywhere(&live)));
+        }
+    }
+
+    /// Runs for ever.
+    pub(super) async fn run(self: Arc<Self>) {
+        let (FeedsConfig { consensus, meta, own, .. }, mut failures) = (&*self.config, 0_u32);
+        let backoff = BACKOFF.with_jitter(own.node.0 ^ u64::from(self.shard.0) << 32);
+        loop {
+            let (status, replicas) = (consensus.status(self.shard), meta.replicas(self.shard));
+            // A node without a replica may not know the leader, or know a former one.
+            let guess = || replicas.get(failures as usize % replicas.len().max(1)).copied();
+            let leader = status.leader.filter(|_| status.replica || failures == 0).or_else(guess);
+            let mut has_worked = false;
+            if let Some(leader) = leader {
+                let is_other = |now: Option<NodeId>| now.is_some_and(|now| now != leader) && now != status.leader;
+                tokio::select! {
+                    () = self.follow(leader, &mut has_worked) => {}
+                    () = until_status(consensus, self.shard, |now| is_other(now.leader)) => has_worked = true,
+                }
+                self.end_link();
+            }
+            failures = if has_worked { 0 } else { failures.wrapping_add(1) };
+            sleep(backoff.after(failures)).await;
+        }
+    }
+
+    /// Returns when the link has ended.
+    async fn follow(self: &Arc<Self>, leader: NodeId, has_worked: &mut bool) {
+        let (FeedsConfig { own, consensus, sources, peers, .. }, requests) = (&*self.config, self.begin_link());
+        let replies = match leader == own.node {
+            true => sources.serve(consensus.clone(), self.shard, *own, requests).await,
+            false => service::call(peers, leader, self.shard, *own, requests).await,
+        };
+        let Some(mut replies) = replies else { return };
+        while let Some(reply) = replies.next().await {
+            if self.take(reply).is_err() {
+                *has_worked = false;
+                return tracing::error!(shard = %self.shard, %leader, "queued messages came out of order: please report this");
+            }
+            *has_worked = true;
+        }
+    }
+
+    fn begin_link(self: &Arc<Self>) -> BoxStream<'static, Vec<Request>> {
+        let mut state = self.state.lock();
+        state.following.begin_link();
+        let next = async |(link, requested): (Arc<Self>, Arc<Notify>)| {
+            loop {
+                match link.requests_for(&requested)? {
+                    requests if requests.is_empty() => requested.notified().await,
+                    requests => return Some((requests, (link, requested))),
+                }
+            }
+        };
+        stream::unfold((self.clone(), state.requested.clone()), next).boxed()
+    }
+
+    /// `None` if the link that `requested` belongs to has ended. Its connection may go on asking for a while.
+    fn requests_for(&self, requested: &Arc<Notify>) -> Option<Vec<Request>> {
+        let mut state = self.state.lock();
+        Arc::ptr_eq(&state.requested, requested).then(|| state.following.take_requests())
+    }
+
+    fn end_link(&self) {
+        let mut state = self.state.lock();
+        state.following.end_link();
+        std::mem::take(&mut state.requested).notify_one();
+    }
+
+    fn take(self: &Arc<Self>, reply: Reply) -> Result<(), OutOfOrder> {
+        let (shard, workers) = (self.shard, self.config.workers.len());
+        match reply {
+            Reply::Messages(messages) => {
+                let mut by_worker = BTreeMap::new();
+                let result = self.state.lock().following.on_messages(messages, &mut by_worker);
+                by_worker.into_iter().for_each(|(worker, its)| self.config.post(worker, FeedEvent::Messages(its)));
+                return result;
+            }
+            Reply::Filters { changes, version } => {
+                let changes = self.state.lock().following.on_filters(shard, changes, version.is_some());
+                let Some((changes, version)) = changes.zip(version) else { return Ok(()) };
+                // A mailbox that nobody reads any more must not keep the link.
+                let link = Arc::downgrade(self);
+                let applied = move || _ = link.upgrade().map(|link| link.change(|it| it.on_applied(version)));
+                let event =
+                    FeedEvent::Filters { shard, changes, receipt: Receipt::new(workers, Box::new(applied)).into() };
+                (0..workers as u16).for_each(|worker| self.config.post(WorkerId(worker), event.clone()));
+            }
+            Reply::Seen(seen_by) => {
+                self.state.lock().following.on_seen(seen_by);
+                self.update_barrier();
+            }
+        }
+        Ok(())
+    }
+}

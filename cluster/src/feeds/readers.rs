@@ -1,0 +1,220 @@
+//! PURE. The leader's end of the links of one shard: who reads which queue, and who has which version of the filters.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::wire::{Cursor, FRAME_BYTES, Reply, Request};
+use crate::handle::{FeedOrder, Reader, Stretch};
+use crate::ids::{Epoch, Incarnation, QueueId};
+use crate::queues::{Amount, Key};
+use crate::sessions::{FilterChange, QueuedFilters};
+
+/// Versions of the filters that a node may not have applied. Further changes are collected into one version.
+const VERSIONS_IN_FLIGHT: usize = 4;
+/// Bytes that one reader gets before the next one has its turn.
+const TURN_BYTES: usize = 64 << 10;
+
+/// Numbers the links of a shard.
+pub(super) type LinkId = u64;
+
+#[derive(Debug, Default)]
+pub(super) struct Readers {
+    /// `None` until the shard has queues.
+    filters: Option<QueuedFilters>,
+    by_queue: BTreeMap<QueueId, Reading>,
+    links: BTreeMap<LinkId, Follower>,
+    /// The links that have something new to send. Without duplicates.
+    pub(super) woken: Vec<LinkId>,
+}
+
+#[derive(Debug)]
+struct Reading {
+    epoch: Epoch,
+    link: LinkId,
+    cursor: Cursor,
+    /// Whether it is in its link's `ready`.
+    is_ready: bool,
+}
+
+/// The node at the other end of a link.
+#[derive(Debug)]
+struct Follower {
+    node: Incarnation,
+    /// The queues that may have messages for it, in the order of their turns.
+    ready: VecDeque<QueueId>,
+    /// The last version that it was sent, and those that it has not confirmed.
+    sent: Option<QueuedFilters>,
+    unseen: VecDeque<u64>,
+    seen: Option<u64>,
+    /// Whether it wants to know what the others have seen, and whether there is news of that.
+    awaits: bool,
+    has_news: bool,
+}
+
+/// What to read for a reader.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    pub(super) reader: Reader,
+    pub(super) from: Key,
+    pub(super) most: Amount,
+}
+
+fn wake(woken: &mut Vec<LinkId>, link: LinkId) {
+    if !woken.contains(&link) {
+        woken.push(link);
+    }
+}
+
+impl Readers {
+    pub(super) fn begin_link(&mut self, link: LinkId, node: Incarnation) {
+        let (ready, sent, unseen, seen, awaits, has_news) = Default::default();
+        self.links.insert(link, Follower { node, ready, sent, unseen, seen, awaits, has_news });
+    }
+
+    /// False if the link must end.
+    pub(super) fn has_link(&self, link: LinkId) -> bool {
+        self.links.contains_key(&link)
+    }
+
+    pub(super) fn end_link(&mut self, link: LinkId) {
+        self.links.remove(&link);
+        self.by_queue.retain(|_, reading| reading.link != link);
+    }
+
+    pub(super) fn set_filters(&mut self, filters: Option<&QueuedFilters>) {
+        if self.filters.as_ref().map(|it| it.version) != filters.map(|it| it.version) {
+            self.filters = filters.cloned();
+            self.woken = self.links.keys().copied().collect();
+        }
+    }
+
+    pub(super) fn has_readers(&self) -> bool {
+        !self.by_queue.is_empty()
+    }
+
+    /// The queue may have messages that its reader has not got.
+    pub(super) fn touch(&mut self, queue: QueueId) {
+        if let Some(reading) = self.by_queue.get_mut(&queue).filter(|it| !it.is_ready && it.cursor.credit > 0)
+            && let Some(follower) = self.links.get_mut(&reading.link)
+        {
+            reading.is_ready = true;
+            follower.ready.push_back(queue);
+            wake(&mut self.woken, reading.link);
+        }
+    }
+
+    pub(super) fn on_request(&mut self, link: LinkId, request: Request) {
+        let Some(follower) = self.links.get_mut(&link) else { return };
+        match request {
+            Request::Feed(reader, order) => self.on_order(link, reader, order),
+            Request::Await(awaits) => (follower.awaits, follower.has_news) = (awaits, awaits),
+            Request::Seen(version) => {
+                follower.seen = follower.seen.max(Some(version));
+                follower.unseen.retain(|unseen| *unseen > version);
+                for (link, other) in self.links.iter_mut().filter(|(_, other)| other.awaits) {
+                    other.has_news = true;
+                    wake(&mut self.woken, *link);
+                }
+            }
+        }
+    }
+
+    fn on_order(&mut self, link: LinkId, reader: Reader, order: FeedOrder) {
+        let Reader { queue, epoch } = reader;
+        match order {
+            FeedOrder::Open { wants, credit } => {
+                let other = self.by_queue.get(&queue).map(|other| (other.epoch, other.link));
+                if other.is_some_and(|(later, _)| later > epoch) {
+                    return;
+                }
+                // A node has two links, and either may be the one that it has given up. It replaces one that ends.
+                if let Some((_, displaced)) = other.filter(|other| other.0 == epoch && other.1 != link) {
+                    self.links.remove(&displaced);
+                    wake(&mut self.woken, displaced);
+                }
+                self.by_queue.insert(queue, Reading { epoch, link, cursor: Cursor { wants, credit }, is_ready: false });
+            }
+            FeedOrder::Credit(more) => {
+                let Some(reading) = self.reading(link, reader) else { return };
+                reading.cursor.credit = reading.cursor.credit.saturating_add(more.into());
+            }
+            FeedOrder::Close if self.reading(link, reader).is_some() => _ = self.by_queue.remove(&queue),
+            FeedOrder::Close => {}
+        }
+        self.touch(queue);
+    }
+
+    fn reading(&mut self, link: LinkId, reader: Reader) -> Option<&mut Reading> {
+        self.by_queue.get_mut(&reader.queue).filter(|it| (it.epoch, it.link) == (reader.epoch, link))
+    }
+
+    /// The filters to send next, after those that the link has.
+    pub(super) fn next_filters(&mut self, link: LinkId) -> Option<(QueuedFilters, QueuedFilters)> {
+        let (follower, now) = (self.links.get_mut(&link)?, self.filters.as_ref()?);
+        if follower.unseen.len() >= VERSIONS_IN_FLIGHT
+            || follower.sent.as_ref().is_some_and(|it| it.version == now.version)
+        {
+            return None;
+        }
+        follower.unseen.push_back(now.version);
+        Some((follower.sent.replace(now.clone()).unwrap_or_default(), now.clone()))
+    }
+
+    /// What the nodes have seen, if the link wants to know and does not yet.
+    pub(super) fn next_seen(&mut self, link: LinkId) -> Option<Reply> {
+        std::mem::take(&mut self.links.get_mut(&link)?.has_news).then(|| {
+            // Later links come last, and count.
+            Reply::Seen(self.links.values().filter_map(|it| Some((it.node, it.seen?))).collect())
+        })
+    }
+
+    /// The next reader of a link that may have messages. Call [`Readers::sent`] before its next turn.
+    pub(super) fn next_turn(&mut self, link: LinkId) -> Option<Turn> {
+        loop {
+            let queue = self.links.get_mut(&link)?.ready.pop_front()?;
+            let Some(reading) = self.by_queue.get_mut(&queue).filter(|it| it.link == link && it.is_ready) else {
+                continue;
+            };
+            reading.is_ready = false;
+            let Some(next) = reading.cursor.next().filter(|_| reading.cursor.credit > 0) else { continue };
+            let bytes = TURN_BYTES.min(usize::try_from(reading.cursor.credit).unwrap_or(usize::MAX));
+            let messages = (next.end - next.start).min((bytes as u64).div_ceil(Stretch::cost_of(&[]))) as usize;
+            let (reader, from) = (Reader { queue, epoch: reading.epoch }, Key { queue, position: next.start });
+            return Some(Turn { reader, from, most: Amount { messages, bytes } });
+        }
+    }
+
+    /// Moves a reader past its messages. False if they must not be sent, because it has been replaced.
+    pub(super) fn sent(&mut self, link: LinkId, reader: Reader, stretch: &Stretch) -> bool {
+        self.reading(link, reader).is_some_and(|reading| reading.cursor.advance(stretch))
+    }
+}
+
+/// The replies that bring a node from one version of the filters to a later one.
+pub(super) fn filter_replies(earlier: &QueuedFilters, now: &QueuedFilters) -> Vec<Reply> {
+    let (mut replies, mut changes, mut bytes) = (Vec::new(), Vec::<FilterChange>::new(), 0);
+    for change in now.changes_since(earlier) {
+        bytes += change.1.len() + 24;
+        changes.push(change);
+        if bytes >= FRAME_BYTES {
+            replies.push(Reply::Filters { changes: std::mem::take(&mut changes), version: None });
+            bytes = 0;
+        }
+    }
+    replies.push(Reply::Filters { changes, version: Some(now.version) });
+    replies
+}
+
+/// The replies that carry these messages. Each has at most [`FRAME_BYTES`] and one turn.
+pub(super) fn message_replies(messages: Vec<(Reader, Stretch)>) -> Vec<Reply> {
+    let (mut replies, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (reader, stretch) in messages {
+        bytes += stretch.cost() as usize;
+        open.push((reader, stretch));
+        if bytes >= FRAME_BYTES {
+            replies.push(Reply::Messages(std::mem::take(&mut open)));
+            bytes = 0;
+        }
+    }
+    replies.extend((!open.is_empty()).then_some(Reply::Messages(open)));
+    replies
+}

@@ -1,0 +1,93 @@
+//! Links between two nodes, as gRPC calls.
+
+use std::future::ready;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use rookery_proto::queues::feeds_client::FeedsClient;
+use rookery_proto::queues::feeds_server::{Feeds, FeedsServer};
+use rookery_proto::queues::{FollowReply, FollowRequest};
+use serde::Serialize;
+use tokio::time::timeout;
+use tonic::service::RoutesBuilder;
+use tonic::{Response, Status, Streaming};
+
+use super::Sources;
+use super::wire::{Reply, Request};
+use crate::consensus::SharedConsensus;
+use crate::ids::{GroupId, Incarnation, IncarnationNumber, NodeId};
+use crate::limits::MAX_GRPC_MESSAGE_BYTES;
+use crate::net::{PeerIdentity, Purpose, SharedPeers};
+
+/// How long a leader may take to accept a link.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// Adds the service through which other nodes follow the shards that this node leads.
+pub fn add_service_to(routes: &mut RoutesBuilder, sources: Sources, consensus: SharedConsensus) {
+    routes.add_service(
+        FeedsServer::new(Service { sources, consensus }).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES),
+    );
+}
+
+/// Opens a link to `leader`. `None` if it does not answer, or does not lead the shard.
+pub(super) async fn call(
+    peers: &SharedPeers,
+    leader: NodeId,
+    shard: GroupId,
+    own: Incarnation,
+    requests: BoxStream<'static, Vec<Request>>,
+) -> Option<BoxStream<'static, Reply>> {
+    let channel = peers.channel(leader, Purpose::Shards)?;
+    let mut client = FeedsClient::new(channel).max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES);
+    let first = FollowRequest { group: shard.0, incarnation: own.number.0, requests: Bytes::new() };
+    let rest = requests.map(|requests| FollowRequest { requests: encode(&requests), ..FollowRequest::default() });
+    let requests = Outgoing(stream::once(ready(first)).chain(rest).boxed());
+    let replies = timeout(ANSWER_WITHIN, client.follow(requests)).await.ok()?.ok()?.into_inner();
+    Some(replies.scan((), |(), reply| ready(reply.ok().and_then(|it| postcard::from_bytes(&it.reply).ok()))).boxed())
+}
+
+/// With the bare box, the compiler cannot prove that the call is `Send`.
+struct Outgoing(BoxStream<'static, FollowRequest>);
+
+impl Stream for Outgoing {
+    type Item = FollowRequest;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<FollowRequest>> {
+        self.0.poll_next_unpin(cx)
+    }
+}
+
+fn encode(value: &impl Serialize) -> Bytes {
+    // Writing to a vector cannot fail.
+    postcard::to_extend(value, Vec::new()).unwrap_or_default().into()
+}
+
+struct Service {
+    sources: Sources,
+    consensus: SharedConsensus,
+}
+
+#[tonic::async_trait]
+impl Feeds for Service {
+    type FollowStream = BoxStream<'static, Result<FollowReply, Status>>;
+
+    async fn follow(
+        &self,
+        call: tonic::Request<Streaming<FollowRequest>>,
+    ) -> Result<Response<Self::FollowStream>, Status> {
+        let Some(&PeerIdentity(node)) = call.extensions().get() else {
+            return Err(Status::permission_denied("only nodes of the cluster may call this"));
+        };
+        let mut requests = call.into_inner();
+        let first = requests.message().await?.ok_or_else(|| Status::invalid_argument("no shard was named"))?;
+        let (shard, node) = (GroupId(first.group), Incarnation { node, number: IncarnationNumber(first.incarnation) });
+        let requests =
+            requests.scan((), |(), it| ready(it.ok().and_then(|it| postcard::from_bytes(&it.requests).ok())));
+        let replies = self.sources.serve(self.consensus.clone(), shard, node, requests.boxed()).await;
+        let replies = replies.ok_or_else(|| Status::unavailable(format!("this node does not lead group {shard}")))?;
+        Ok(Response::new(replies.map(|reply| Ok(FollowReply { reply: encode(&reply) })).boxed()))
+    }
+}

@@ -1,0 +1,161 @@
+//! The pure parts. The simulator has the drivers.
+
+use std::collections::BTreeMap;
+
+use bytes::{Bytes, BytesMut};
+
+use super::appends::{Answered, AppendStream};
+use super::following::{Following, OutOfOrder};
+use super::readers::{Readers, message_replies};
+use super::wire::{Reply, Request};
+use crate::handle::{FeedOrder, Reader, Run, Stretch};
+use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
+use crate::sessions::{Append, Outcome, Publish, QueueLimits, Receivers};
+
+const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
+const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(7) };
+const LIMITS: QueueLimits = QueueLimits { messages: 300, bytes: 1 << 40 };
+const READER: Reader = Reader { queue: QueueId(4), epoch: Epoch(9) };
+
+fn run(topics: &[&str]) -> Vec<Run> {
+    let mut body = BytesMut::new();
+    for topic in topics {
+        Publish::encode_head(&mut body, topic, 1, Receivers::Subscribers { publisher: None }, 200);
+        body.extend_from_slice(&[7; 200]);
+    }
+    vec![Run { broker: BrokerId(u128::MAX), count: topics.len() as u32, body: body.freeze(), retained: Vec::new() }]
+}
+
+/// The number of a command's first publish, and the topics of all.
+fn publishes(command: &[u8]) -> (u64, String) {
+    let append = Append::decode(command).unwrap().unwrap();
+    assert_eq!(
+        (append.encode(), append.incarnation, append.runs[0].limits),
+        (Bytes::copy_from_slice(command), B, LIMITS)
+    );
+    (append.first, append.runs.iter().flat_map(|run| &run.publishes).map(|publish| publish.topic).collect())
+}
+
+fn appended(next: u64) -> Outcome {
+    Outcome::Appended { next, dropped: 0 }
+}
+
+#[test]
+fn after_a_failure_everything_uncommitted_is_proposed_again() {
+    let mut stream = AppendStream::new(B, WorkerId(300));
+    let mut commands = Vec::new();
+    for (seq, topics) in (1..).zip([&["a", "b"][..], &["c"], &["d"]]) {
+        stream.push(seq, run(topics));
+        commands.push(stream.next(|_| LIMITS).unwrap());
+    }
+    assert_eq!(publishes(&commands[1].1), (2, "c".to_owned()));
+    assert_eq!(stream.answered(commands[0].0, Some(&appended(2))), Answered { through: Some(1), pause: None });
+    assert!(stream.answered(commands[1].0, None).pause.is_some() && !stream.is_due());
+    assert_eq!(stream.answered(commands[2].0, Some(&appended(2))), Answered::default(), "it is of the last round");
+    stream.resume();
+    let (again, command) = stream.next(|_| LIMITS).unwrap();
+    assert_eq!(publishes(&command), (2, "cd".to_owned()));
+    assert_eq!(stream.answered(again, Some(&appended(4))).through, Some(3));
+    assert!(!stream.is_due());
+}
+
+#[test]
+fn a_batch_that_the_shard_took_in_part_is_not_accepted_and_goes_on_at_once() {
+    let mut stream = AppendStream::new(B, WorkerId(0));
+    stream.push(1, run(&["a", "b"]));
+    let (first, _) = stream.next(|_| LIMITS).unwrap();
+    assert_eq!(stream.answered(first, Some(&appended(1))), Answered::default());
+    let (second, command) = stream.next(|_| LIMITS).unwrap();
+    assert_eq!(publishes(&command), (0, "ab".to_owned()));
+    assert_eq!(stream.answered(second, Some(&appended(2))).through, Some(1));
+}
+
+fn open(from: u64, credit: i64) -> FeedOrder {
+    FeedOrder::Open { wants: Some(from..u64::MAX).into_iter().collect(), credit }
+}
+
+/// Messages that cost 40 each.
+fn stretch(first: u64, count: usize) -> Stretch {
+    Stretch { first, messages: vec![(1, Bytes::from_static(&[0; 8])); count] }
+}
+
+#[test]
+fn the_next_link_goes_on_where_the_last_one_was() {
+    let (mut following, mut by_worker) = (Following::default(), BTreeMap::new());
+    following.order((WorkerId(1), Nonce(2)), READER, open(5, 100));
+    following.begin_link();
+    assert_eq!(following.on_messages(vec![(READER, stretch(5, 2))], &mut by_worker), Ok(()));
+    for first in [6, 8] {
+        assert_eq!(following.on_messages(vec![(READER, stretch(first, 2))], &mut by_worker), Err(OutOfOrder));
+    }
+    assert_eq!(by_worker, BTreeMap::from([(WorkerId(1), vec![(Nonce(2), stretch(5, 2))])]));
+    following.end_link();
+    following.order((WorkerId(1), Nonce(2)), READER, FeedOrder::Credit(50));
+    following.on_applied(3);
+    following.begin_link();
+    assert_eq!(
+        following.take_requests(),
+        [Request::Seen(3), Request::Await(false), Request::Feed(READER, open(7, 70))]
+    );
+}
+
+#[test]
+fn a_barrier_waits_for_each_live_incarnation() {
+    let mut following = Following::default();
+    following.await_version(5);
+    let later = Incarnation { number: IncarnationNumber(8), ..B };
+    following.on_seen(vec![(A, 5), (B, 6)]);
+    assert_eq!((following.everywhere(&[A, later]), following.awaits()), (None, true));
+    following.on_seen(vec![(A, 5), (later, 4)]);
+    assert_eq!((following.everywhere(&[A, later]), following.awaits()), (Some(4), true));
+    assert_eq!((following.everywhere(&[A]), following.awaits()), (Some(5), false));
+}
+
+#[test]
+fn a_reader_has_turns_while_it_has_credit_and_until_a_later_one_comes() {
+    let mut readers = Readers::default();
+    [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
+    readers.on_request(1, Request::Feed(READER, open(5, 70)));
+    assert_eq!(readers.next_turn(1).map(|turn| (turn.from.position, turn.most.bytes)), Some((5, 70)));
+    assert!(readers.sent(1, READER, &stretch(5, 2)));
+    readers.touch(READER.queue);
+    assert!(readers.next_turn(1).is_none());
+    readers.on_request(1, Request::Feed(READER, FeedOrder::Credit(20)));
+    assert_eq!(readers.next_turn(1).map(|turn| (turn.from.position, turn.most.bytes)), Some((7, 10)));
+
+    let later = Reader { epoch: Epoch(10), ..READER };
+    readers.on_request(2, Request::Feed(later, open(6, 70)));
+    assert!(!readers.sent(1, READER, &stretch(7, 1)));
+    for late in [open(5, 70), FeedOrder::Close] {
+        readers.on_request(1, Request::Feed(READER, late));
+    }
+    assert!(readers.next_turn(1).is_none());
+    assert_eq!(readers.next_turn(2).map(|turn| (turn.reader, turn.from.position)), Some((later, 6)));
+}
+
+#[test]
+fn only_links_that_wait_hear_what_the_others_have_seen() {
+    let mut readers = Readers::default();
+    [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
+    readers.on_request(1, Request::Await(true));
+    readers.on_request(2, Request::Seen(4));
+    assert_eq!([1, 1, 2].map(|link| readers.next_seen(link)), [Some(Reply::Seen(vec![(B, 4)])), None, None]);
+}
+
+#[test]
+fn a_link_ends_when_another_one_takes_its_reader() {
+    let mut readers = Readers::default();
+    for link in [1, 2] {
+        readers.begin_link(link, A);
+        readers.on_request(link, Request::Feed(READER, open(5, 70)));
+    }
+    assert_eq!([1, 2].map(|link| readers.has_link(link)), [false, true]);
+}
+
+#[test]
+fn large_messages_do_not_share_a_reply() {
+    let large = Stretch { first: 0, messages: vec![(1, vec![0; 1 << 20].into())] };
+    let all = [stretch(0, 1), large.clone(), large, stretch(0, 1), stretch(0, 1)].map(|it| (READER, it));
+    let turns = |reply| if let Reply::Messages(turns) = reply { turns.len() } else { 0 };
+    assert_eq!(Vec::from_iter(message_replies(all.into()).into_iter().map(turns)), [2, 1, 2]);
+}

@@ -1,0 +1,85 @@
+//! Between workers and the queues in shards.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{InterestChange, Receipt};
+use crate::ids::{BrokerId, Epoch, GroupId, Nonce, QueueId};
+use crate::queues::Positions;
+
+/// What the driver of feeds tells a worker.
+#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
+#[derive(Clone, Debug)]
+pub enum FeedEvent {
+    /// The filters of a shard. The first event has all of them. The worker applies them, and calls [`Receipt::done`].
+    Filters { shard: GroupId, changes: Arc<[InterestChange]>, receipt: Arc<Receipt> },
+    /// The shard has committed this worker's batches up to `through`. Full queues have `dropped` some of the messages.
+    Appended { shard: GroupId, through: u64, dropped: u64 },
+    /// Messages for the worker's connections. Each connection gets the positions that it wants once, and in order.
+    Messages(Vec<(Nonce, Stretch)>),
+}
+
+/// Consecutive messages of one queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stretch {
+    /// The position of the first one.
+    pub first: u64,
+    /// Their tags and bodies, see `sessions::QueuedMessage`.
+    pub messages: Vec<(u64, Bytes)>,
+}
+
+impl Stretch {
+    /// The credit that a message with this body takes.
+    pub fn cost_of(body: &[u8]) -> u64 {
+        body.len() as u64 + 32
+    }
+
+    /// The credit that all its messages take.
+    pub fn cost(&self) -> u64 {
+        self.messages.iter().map(|(_, body)| Self::cost_of(body)).sum()
+    }
+}
+
+/// A connection that reads its session's queue. Of two readers of one queue, that with the later epoch counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Reader {
+    /// The queue.
+    pub queue: QueueId,
+    /// The epoch of the connection's claim.
+    pub epoch: Epoch,
+}
+
+/// What a reader asks for. Messages come while it has credit; the last one may exceed that.
+#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FeedOrder {
+    /// It `wants` these positions, and has so much `credit`.
+    Open { wants: Positions, credit: i64 },
+    /// It has so much more credit.
+    Credit(u32),
+    /// Its connection has ended.
+    Close,
+}
+
+/// A session's queue, as the connection that resumes the session finds it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueState {
+    /// The positions of its messages.
+    pub waiting: Positions,
+    /// The position of the next message.
+    pub next: u64,
+    /// Earlier connections may have sent the messages before this position, so these need DUP.
+    pub sent: u64,
+    /// The positions of the QoS 2 messages that the client has received, and whose PUBCOMP is missing.
+    pub releasing: Positions,
+}
+
+/// Says which shard has a client's session.
+pub trait Sharding: std::fmt::Debug {
+    /// All shards.
+    fn shards(&self) -> Vec<GroupId>;
+    /// The shard of a client.
+    fn shard_of(&self, broker: BrokerId, client: &str) -> GroupId;
+}
