@@ -112,6 +112,10 @@ impl Host for SimulatedHost {
 
     fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError> {
         let (data, disk, parts) = (&config.node.data_dir, self.disk.clone(), self.parts.clone());
+        // A real process has ended by now. The simulator ends this one only after the current step.
+        if let Some(why) = &parts.lock().fatal {
+            return Err(LogOpenError::Io { path: data.clone(), source: io::Error::other(why.clone()) });
+        }
         let fatal = FatalHook::new(move |why| parts.lock().fatal = Some(why.to_owned()));
         let (folder, path) = (data.join("metadata"), data.join("metadata/sled/db"));
         let journal = Journal::open(&*disk, &path).map_err(|source| LogOpenError::Io { path, source })?;
