@@ -135,7 +135,7 @@ impl Core {
         std::mem::take(&mut self.feeds.due).into_iter().for_each(|key| self.tell_shard(key, false, out));
     }
 
-    /// Sends all other reports together, so that they share commits.
+    /// Once a second, sends the reports that could wait. Sending them together saves commits.
     pub(super) fn tick_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);

@@ -52,7 +52,7 @@ pub(crate) struct Replica {
 /// Where a replica stands.
 pub(crate) enum Standing {
     Leads,
-    /// That node and its term, if it knows one.
+    /// The leader and its term, if the replica knows the leader.
     Follows(Option<(NodeId, u64)>),
     /// And why.
     Stopped(String),
@@ -125,7 +125,7 @@ impl Replica {
         self.raft.metrics().wait_until(knows).await.is_ok() && self.raft.trigger().purge_log(upto).await.is_ok()
     }
 
-    /// Copies from `leader` what a snapshot needs: the one that it has sent, or else the saved one. A snapshot may be
+    /// Copies from `leader` the messages that `snapshot` needs; with `None`, those of the saved snapshot. A snapshot may be
     /// installed only afterwards. Otherwise this replica would confirm entries whose messages it does not have.
     pub(crate) async fn fetch_files(&self, snapshot: Option<Bytes>, leader: NodeId) -> io::Result<()> {
         let Some(files) = self.files.clone() else { return Ok(()) };

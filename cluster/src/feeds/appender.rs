@@ -1,4 +1,4 @@
-//! Proposes the publishes of all workers. One task sends them at common moments, so that they share entries and syncs.
+//! Proposes the publishes of all workers. One task sends them together, which saves Raft entries and syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! PURE. A node's end of its link to one shard. It outlives the link, so that the next one goes on where this one was.
+//! PURE. A node's end of its link to one shard. When the link breaks, the next link resumes from this state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -41,12 +41,14 @@ struct Follower {
     node: Incarnation,
     /// The queues that may have messages for it, in the order of their turns.
     ready: VecDeque<QueueId>,
-    /// The last version that it was sent, and those that it has not confirmed.
+    /// The filters that were last sent to the node.
     sent: Option<QueuedFilters>,
+    /// Versions that were sent, and that the node has not confirmed.
     unseen: VecDeque<u64>,
     seen: Option<u64>,
-    /// Whether it wants to know what the others have seen, and whether there is news of that.
+    /// Whether a SUBACK at the node waits until all nodes have confirmed a version.
     awaits: bool,
+    /// Whether the node must be sent the confirmed versions of all nodes.
     has_news: bool,
 }
 
@@ -126,7 +128,7 @@ impl Readers {
                 if other.is_some_and(|(later, _)| later > epoch) {
                     return;
                 }
-                // A node has two links, and either may be the one that it has given up. It replaces one that ends.
+                // Either of the node's two links may be stale. End the displaced one; if it was in use, the node links again.
                 if let Some((_, displaced)) = other.filter(|other| other.0 == epoch && other.1 != link) {
                     self.links.remove(&displaced);
                     wake(&mut self.woken, displaced);

@@ -132,7 +132,7 @@ impl Forward {
         self.inner.interest_seen(worker, token);
     }
 
-    /// Waits until every live peer has sent its interest. So each of them knows that this incarnation is live.
+    /// Waits until every live peer has sent its interest. A peer sends it only to incarnations that it knows to be live.
     pub async fn heard_from_all(self) {
         // The sender lives as long as `self`.
         let _ = self.inner.complete.subscribe().wait_for(|complete| *complete).await;

@@ -34,7 +34,7 @@ pub struct StoresConfig {
     pub upkeep: Upkeep,
     /// Reads the retention from a shard's snapshot.
     pub retention_of: fn(&[u8]) -> io::Result<Retention>,
-    /// The other replicas of a shard. `None` if this node is not meant to have one, so that it copies nothing.
+    /// The other replicas of a shard. `None` if the shard is not placed on this node; then nothing is copied.
     pub other_replicas: Box<dyn Fn(GroupId) -> Option<Vec<NodeId>> + Send + Sync>,
 }
 

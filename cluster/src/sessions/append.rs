@@ -18,7 +18,7 @@ use crate::queues::Key;
 /// The first byte. That of a [`Command`](super::Command) is 1.
 const VERSION: u8 = 2;
 
-/// The command. It borrows from its encoding, because it is the only one that is large.
+/// The command. It can be large, so it borrows its topics and contents from the encoded bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Append<'a> {
     /// The node and its incarnation.

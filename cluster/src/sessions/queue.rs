@@ -65,7 +65,7 @@ enum Connection {
 pub struct Progress {
     /// The positions of the messages that it has finished since its last report.
     pub finished: Positions,
-    /// Their bytes, so that the shard need not read them.
+    /// The total size of those messages. The shard subtracts it without reading the store.
     pub bytes: u64,
     /// Those among them that the client has answered with PUBREC. Their PUBREL leaves once this report is committed.
     pub received: Positions,
@@ -202,7 +202,7 @@ impl ShardState {
         Outcome::Done
     }
 
-    /// Which messages this state needs, and which it has finished.
+    /// Tells the message store which messages it must keep, and which it may delete.
     pub(super) fn retention(&self) -> Retention {
         let keys = |queue, positions: &Range<u64>| {
             Key { queue, position: positions.start }..Key { queue, position: positions.end }
