@@ -96,8 +96,8 @@ fn one_directory_opens_once() {
     open(&dir.0);
 }
 
-/// A closed log with 200 rows, a vote, a purge point and a truncation.
-fn sample(dir: &Path) -> (LogState, Vec<(LogIndex, Bytes)>) {
+/// A closed log with 200 rows, a vote, a truncation and a purge point. Returns its content before and after the purge.
+fn sample(dir: &Path) -> [(LogState, Vec<(LogIndex, Bytes)>); 2] {
     let log = open(dir);
     append(&log, 0..250, &"a".repeat(100)).unwrap();
     wait(|d| log.truncate_after(Some(LogIndex(149)), d)).unwrap();
@@ -105,10 +105,11 @@ fn sample(dir: &Path) -> (LogState, Vec<(LogIndex, Bytes)>) {
     for i in 150..200 {
         append(&log, i..i + 1, "b").unwrap();
     }
+    let unpurged = (log.state(), all(&log));
     wait(|d| log.purge(LogIndex(9), Bytes::from_static(b"p"), d)).unwrap();
-    let found = (log.state(), all(&log));
+    let purged = (log.state(), all(&log));
     log.close();
-    found
+    [unpurged, purged]
 }
 
 #[test]
@@ -127,12 +128,8 @@ fn a_flipped_byte_is_refused_or_harmless_never_a_shorter_log() {
         bytes[at] ^= 0x10;
         fs::write(&file, bytes).unwrap();
         match try_open(&copy.0) {
-            Ok(log) => {
-                // The committed index is a hint, which may be lost.
-                let mut state = log.state();
-                state.committed = state.committed.or(expected.0.committed);
-                assert_eq!((state, all(&log)), expected, "flipped at {at}");
-            }
+            // Damage to the last write undoes the purge. The log then has more entries than it needs, and lacks none.
+            Ok(log) => assert!(expected.contains(&(log.state(), all(&log))), "flipped at {at}: {:?}", log.state()),
             Err(LogOpenError::Damaged { .. } | LogOpenError::BehindItself { .. }) => refused += 1,
             Err(e) => panic!("flipped at {at}: {e}"),
         }
@@ -223,7 +220,7 @@ fn other_rows_than_the_promised_ones_are_damage() {
 #[test]
 fn compaction_keeps_the_log_and_survives_being_cut_short() {
     let dir = TempDir::new("compact");
-    let expected = sample(&dir.0);
+    let [_, expected] = sample(&dir.0);
     let eager = || SledLogConfig { compact_above_bytes: 0, ..SledLogConfig::default() };
     let log = open(&dir.0);
     for round in 0..300 {
