@@ -93,6 +93,13 @@ pub enum Mail {
     Copy { from: CopyCursor, answer: CopyAnswer },
     /// Answers an administrator.
     Clients { asked: Arc<ClientsAsked>, answer: ClientsAnswer },
+    /// Ends a session that is in its shard, and has no connection.
+    Evict {
+        /// The client.
+        client: rookery_cluster::handle::ClientKey,
+        /// Gets the outcome.
+        answer: ClientsAnswer,
+    },
     /// The shard has made the worker the home of an entrusted session since `epoch`, or has refused (`None`).
     Home { session: KeptSession, epoch: Option<Epoch> },
     /// See [`super::core::Input::AwaitHomes`].

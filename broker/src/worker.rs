@@ -2,6 +2,7 @@
 //! core's effects.
 
 mod clients;
+mod feeds;
 mod handover;
 mod loops;
 mod mail;
@@ -244,16 +245,10 @@ impl Shared {
                 self.config.mailboxes[usize::from(to.0)].post(mail);
             }
             Effect::Send { to: Holder::Peer(peer), batch } => self.send(peer, batch),
-            Effect::Send { to: Holder::Shard(shard), batch } => {
-                if let Some(feeds) = services.feeds() {
-                    feeds.append(worker, shard, batch.seq, batch.runs);
-                }
-            }
-            Effect::Feed { shard, nonce, reader, order } => {
-                if let Some(feeds) = services.feeds() {
-                    feeds.order(shard, (worker, nonce), reader, order);
-                }
-            }
+            Effect::Send { to: Holder::Shard(_) | Holder::FullQueues(_), .. }
+            | Effect::Feed { .. }
+            | Effect::Borrow { .. }
+            | Effect::ReadDropped { .. } => self.tell_feeds(effect),
             Effect::Progress { nonce, epoch, progress } => services.progress(nonce, epoch, *progress),
             Effect::Send { to: Holder::Store, batch } => self.keep_batch(Vec::new(), batch),
             Effect::ReadRetained { conn, broker, filter, after, most } => {

@@ -33,6 +33,8 @@ pub trait Disk: Send + Sync + 'static {
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
     /// Whether the file exists.
     fn exists(&self, path: &Path) -> io::Result<bool>;
+    /// The free bytes of the disk that has `dir`, and its size.
+    fn space(&self, dir: &Path) -> io::Result<(u64, u64)>;
     /// Takes the lock file at `path` (made if missing) until the guard is dropped or the process ends.
     /// `WouldBlock` if another holds it.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>>;

@@ -5,7 +5,9 @@ mod claim_events;
 mod clients;
 mod events;
 mod feeds;
+mod loans;
 mod pushes;
+mod queue_reports;
 mod trace;
 
 use std::sync::Arc;
@@ -17,12 +19,14 @@ use serde::{Deserialize, Serialize};
 pub use self::claim_events::{ClaimEvent, ClaimRefusal};
 pub use self::clients::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession,
-    Seek, SeenClient, SeenConnection,
+    Seek, SeenClient, SeenConnection, shown_subscriptions,
 };
 pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
-pub use self::feeds::{FeedEvent, FeedOrder, QueueState, Reader, Sharding, Stretch};
+pub use self::feeds::{FeedEvent, FeedOrder, OpenPublishes, QueueState, Reader, Refusals, Sharding, Stretch};
+pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit, Membership};
 pub use self::pushes::{PushProgress, SeenPush};
-pub use self::trace::{TraceWanted, TracedStep};
+pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
+pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, GroupId, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
 use crate::retained::{Record, Stamp, Time};
@@ -103,6 +107,8 @@ pub enum Holder {
     Store,
     /// The queues of this shard. They take only messages of QoS 1 and 2.
     Shard(GroupId),
+    /// The full queues of this shard. Messages of QoS 1 and 2 for them are refused.
+    FullQueues(GroupId),
 }
 
 /// One change of interest.
@@ -311,6 +317,8 @@ pub struct SubscriptionChanges {
     pub token: u64,
     /// Filters with the options of the subscription, or `None` to unsubscribe.
     pub changes: Vec<(Arc<str>, Option<u64>)>,
+    /// The shared queues that the session joins or leaves afterwards, by their whole filters.
+    pub shares: Vec<(Arc<str>, Membership)>,
 }
 
 /// A session that a worker keeps while its client is disconnected.

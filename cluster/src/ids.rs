@@ -171,6 +171,16 @@ impl fmt::Display for Incarnation {
         write!(f, "{}.{}", self.node, self.number)
     }
 }
+
+/// Identifies a session in the whole cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SessionName {
+    /// Its shard.
+    pub shard: GroupId,
+    /// Its ID there.
+    pub id: SessionId,
+}
+
 /// What a will is known by wherever it arrives: the connection that left it. Epochs of a shard are given once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WillName {

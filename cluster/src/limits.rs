@@ -3,6 +3,20 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
+/// What happens to a message for a queue that has reached a limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WhenFull {
+    /// It is dropped.
+    #[default]
+    DropNewest,
+    /// The queue's oldest messages are dropped to make room.
+    DropOldest,
+    /// Its publisher is refused.
+    Refuse,
+}
+
 // ---- sizes --------------------------------------------------------------------------------------------
 
 /// Largest MQTT packet that any broker may allow, bytes. A tenant's own limit is at most this.
@@ -168,6 +182,12 @@ pub const SESSIONS: u32 = 1_000_000;
 /// Most bytes of the filters of these sessions, even if the broker's own limit is higher. Further subscriptions are
 /// refused (SUBACK 0x97).
 pub const SESSION_FILTER_BYTES: u64 = 1 << 30;
+/// Bytes of the messages that a broker may have in its queues, unless it has a limit of its own. A message counts once
+/// for each queue, so this allows a thousand broadcasts to 100,000 absent clients.
+pub const QUEUED_BYTES: u64 = 16 << 30;
+/// Free bytes of a disk below which messages for queues are refused; at most a quarter of the disk. The rest is for the
+/// messages in flight, for acknowledgements and claims, and for rewriting files.
+pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// Revoked credentials of one broker.
 pub const MAX_REVOCATIONS: usize = 10_000;
 

@@ -1,7 +1,7 @@
 //! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
 //! node keeps nothing between two calls, and any other node can continue the backup.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::{Handover, SessionCopies};
+use rookery_cluster::feeds::{Feeds, MessagesCursor};
 use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::{self, Entry, IngestEntry, Level, Metadata, State};
@@ -40,6 +41,8 @@ enum Stage {
     Shard(GroupId, sessions::Cursor),
     /// Sessions that this node keeps, from the end of its last answer on; then the sessions of the following nodes.
     Queues(NodeId, Vec<u8>),
+    /// Instead, if shards have the queues: messages of this shard, then of the shards after it.
+    Messages(GroupId, MessagesCursor),
 }
 
 /// Items of a backup, and where the next part begins. `None`: this was the last part.
@@ -53,6 +56,8 @@ pub struct Backups {
     pub workers: Vec<Arc<Mailbox>>,
     pub retained: Store,
     pub consensus: SharedConsensus,
+    /// Set once this node serves, if shards have the queues.
+    pub feeds: Arc<OnceLock<Feeds>>,
     pub sealer: Sealer,
     pub rng: SharedRng,
 }
@@ -97,6 +102,7 @@ impl Backups {
             }
             Stage::Shard(group, from) => self.shard(&state, group, from).await?,
             Stage::Queues(node, after) => self.queues(&state, node, after).await?,
+            Stage::Messages(group, from) => self.messages(&state, group, from).await?,
         };
         let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
         let live = state.live_set();
@@ -112,9 +118,21 @@ impl Backups {
         let next = match next {
             Some(from) => Stage::Shard(group, from),
             None if group.0 < state.shards() => Stage::Shard(GroupId(group.0 + 1), sessions::Cursor::START),
+            None if state.level() >= Level::REPLICATED_QUEUES => Stage::Messages(GroupId(1), MessagesCursor::default()),
             None => Stage::Queues(NodeId(0), Vec::new()),
         };
         Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
+    }
+
+    async fn messages(&self, state: &State, group: GroupId, from: MessagesCursor) -> Result<Found, String> {
+        let feeds = self.feeds.get().ok_or("this node does not serve yet: try again later, or through another node")?;
+        let (entries, next) = feeds.copy_messages(group, from).await?;
+        let next_shard =
+            (group.0 < state.shards()).then(|| Stage::Messages(GroupId(group.0 + 1), MessagesCursor::default()));
+        Ok((
+            entries.into_iter().map(Item::Session).collect(),
+            next.map(|from| Stage::Messages(group, from)).or(next_shard),
+        ))
     }
 
     async fn queues(&self, state: &State, asked: NodeId, after: Vec<u8>) -> Result<Found, String> {

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use rookery_cluster::backup::{About, BackupError, Item, Writer};
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::disk::{SharedDisk, SystemDisk};
+use rookery_cluster::feeds::{MessagesCursor, copy_messages};
 use rookery_cluster::ids::{BrokerId, ClusterId, GroupId, LogIndex};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::metadata::{self, State};
+use rookery_cluster::queues::{Budget, MessageStore};
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::saved::Saved;
 use rookery_cluster::sessions::{self, Effect, Machine, Observer, Part, ShardView};
@@ -151,13 +153,15 @@ struct Old<'a> {
     sealer: Sealer,
 }
 
-/// Ignores the changes of a shard that is only read.
-struct Unwatched;
+/// Gives the store of a shard that is only read the messages of its log.
+struct Replayed(Arc<MessageStore>);
 
-impl Observer for Unwatched {
+impl Observer for Replayed {
     fn applied(&mut self, _: LogIndex, _: ShardView, _: Vec<Effect>) {}
 
-    fn queued(&mut self, _: &sessions::Queued) {}
+    fn queued(&mut self, queued: &sessions::Queued, _: &sessions::ShardState) {
+        self.0.add_all(queued.by_body());
+    }
 
     fn finished(&mut self) {}
 }
@@ -229,11 +233,20 @@ impl Old<'_> {
             next = after;
         }
         for group in here {
-            let mut machine = Machine::new(Unwatched, 0);
+            let (disk, folder) = (self.stores.disk.clone(), self.data.join("queues"));
+            let store = Arc::new(MessageStore::open(disk, &folder, *group, Budget::new(usize::MAX / 4))?);
+            let mut machine = Machine::new(Replayed(store.clone()), 0);
             replay(&self.stores.snapshots, *group, &*self.stores.shards.group(*group), &mut machine)?;
             let mut next = Some(sessions::Cursor::START);
             while let Some(cursor) = next {
                 let Part { entries, next: after } = machine.state().copy(cursor);
+                entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
+                next = after;
+            }
+            let mut next = Some(MessagesCursor::default());
+            while let Some(cursor) = next {
+                let part = copy_messages(&store, |from| machine.state().next_span(from), cursor);
+                let (entries, after) = part.map_err(io::Error::other)?;
                 entries.into_iter().try_for_each(|entry| writer.put(&Item::Session(entry).encode()))?;
                 next = after;
             }

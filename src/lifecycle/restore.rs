@@ -23,6 +23,7 @@ use rookery_cluster::ids::{
     BrokerId, ClientId, ClusterId, GroupId, Incarnation, IncarnationNumber, NodeId, RequestId, WorkerId,
 };
 use rookery_cluster::join::NodeFiles;
+use rookery_cluster::level::Level;
 use rookery_cluster::metadata::{CommandBody, Entry, Metadata, Outcome};
 use rookery_cluster::pki::ClusterCa;
 use rookery_cluster::retained::store::{Store, StoreConfig, Write};
@@ -131,6 +132,9 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
             Item::Queue(session) => contents.queued += session.state.len() as u64,
             Item::Authority { .. } => contents.has_authority = true,
+            Item::Session(BackupEntry::Messages { messages, .. }) => {
+                contents.queued += messages.iter().map(|message| message.body.len() as u64).sum::<u64>();
+            }
             Item::Metadata(_) | Item::Session(_) => {}
         }
     }
@@ -290,12 +294,10 @@ pub(super) async fn complete(
                 }
             }
             Item::Session(kept) => {
-                let (BackupEntry::Session { key, .. }
-                | BackupEntry::Filters { key, .. }
-                | BackupEntry::Will { key, .. }) = &kept;
+                let key = kept.key();
                 let group = metadata.view().group_of_client(key.broker, &key.client);
                 if let Some(some) = sessions.entry(group).or_default().add(kept) {
-                    restore_sessions(groups, group, some).await?;
+                    restore_sessions(groups, metadata, group, some).await?;
                 }
             }
             Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
@@ -306,7 +308,7 @@ pub(super) async fn complete(
     }
     for (group, mut packer) in sessions {
         if let Some(some) = packer.rest() {
-            restore_sessions(groups, group, some).await?;
+            restore_sessions(groups, metadata, group, some).await?;
         }
     }
     Ok(())
@@ -319,9 +321,26 @@ async fn restore_metadata(metadata: &Metadata, request: RequestId, entries: Vec<
     }
 }
 
-async fn restore_sessions(groups: &Groups, group: GroupId, entries: Vec<BackupEntry>) -> Result<(), NodeError> {
+async fn restore_sessions(
+    groups: &Groups,
+    metadata: &Metadata,
+    group: GroupId,
+    entries: Vec<BackupEntry>,
+) -> Result<(), NodeError> {
+    let to = metadata.view().level();
+    let needs_queues = |entry: &BackupEntry| matches!(entry, BackupEntry::Shared { .. } | BackupEntry::Messages { .. });
+    if entries.iter().any(needs_queues) {
+        if to < Level::REPLICATED_QUEUES {
+            return Err(NodeError::Founding("the backup has queues that only a later release can restore".to_owned()));
+        }
+        propose_to_shard(groups, group, &Command::Level { to }).await?;
+    }
     let home = Home { incarnation: ON_DISK, worker: WorkerId(0) };
-    let command = Command::Restore { home, entries }.encode();
+    propose_to_shard(groups, group, &Command::Restore { home, entries }).await
+}
+
+async fn propose_to_shard(groups: &Groups, group: GroupId, command: &Command) -> Result<(), NodeError> {
+    let command = command.encode();
     let mut tries = 1;
     loop {
         match groups.propose(group, command.clone()).await {

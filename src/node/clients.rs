@@ -41,6 +41,15 @@ pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option
     if let ClientsAsked::Hub(order) = asked {
         return services.features.hubs.answer(order).await;
     }
+    let in_shards = services.feeds.get().map(|feeds| feeds.clients(&asked)).unwrap_or_default();
+    if let ClientsAsked::Kick { client, session: true } = &asked
+        && in_shards.iter().any(|found| found.kicked.session == KickedSession::Kept)
+    {
+        let (reply, replied) = oneshot::channel();
+        let answer = Box::new(|found| drop(reply.send(found)));
+        services.mailboxes().first()?.post(Mail::Evict { client: client.clone(), answer });
+        return tokio::time::timeout(EVICTION, replied).await.ok()?.ok();
+    }
     let (limit, most, asked) = (limit(&asked), most(&asked), Arc::new(asked));
     let workers = services.mailboxes().iter().map(|mailbox| {
         let (reply, replied) = oneshot::channel();
@@ -48,7 +57,7 @@ pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option
         replied
     });
     let found = tokio::time::timeout(limit, join_all(workers)).await.ok()?;
-    let found = found.into_iter().collect::<Result<Vec<_>, _>>().ok()?;
+    let found = found.into_iter().chain(in_shards.into_iter().map(Ok)).collect::<Result<Vec<_>, _>>().ok()?;
     Some(ClientsFound::join(found, most, PAST_CONNECTIONS))
 }
 

@@ -15,10 +15,10 @@ use rookery_cluster::leases::driver::LeaseStatus;
 use rookery_cluster::metadata::{Lease, Level, State};
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::retained::store::Store;
-use rookery_cluster::sessions::QueueLimits;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
+use super::queues::QueueHost;
 use super::{End, Node, follow, homes};
 use crate::client_tls::ClientCertificates;
 use crate::config::Config;
@@ -141,15 +141,14 @@ impl Node {
 
     /// Lets the workers use the queues in the shards.
     fn feeds(&self, own: Incarnation, view: &State, workers: Vec<SharedWorkerPort>) -> Feeds {
-        let metadata = self.metadata.clone();
-        let limits = move |broker| {
-            let view = metadata.view();
-            let limits = view.broker(broker).map(|broker| &broker.settings.limits);
-            limits
-                .map(|it| QueueLimits { messages: it.queue_messages.into(), bytes: it.queue_bytes })
-                .unwrap_or_default()
+        let host = QueueHost {
+            metadata: self.metadata.clone(),
+            retained: self.stores.retained.clone(),
+            services: Arc::downgrade(&self.services),
+            disk: self.stores.disk.clone(),
+            data: self.config.node.data_dir.clone(),
         };
-        let feeds = Feeds::new(FeedsConfig {
+        let config = FeedsConfig {
             own,
             shards: view.shard_groups().collect(),
             workers,
@@ -158,8 +157,9 @@ impl Node {
             peers: self.peers.clone(),
             clock: self.clock.clone(),
             sources: self.sessions.sources(),
-            limits: Box::new(limits),
-        });
+            host: Box::new(host),
+        };
+        let feeds = Feeds::new(config, self.shard_threads.handle());
         self.sessions.attach_feeds(feeds.clone());
         self.services.feeds.get_or_init(|| feeds).clone()
     }

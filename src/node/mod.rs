@@ -22,6 +22,7 @@ mod local;
 mod monitoring;
 mod moves;
 mod peer_port;
+mod queues;
 mod services;
 mod start;
 mod stop;

@@ -70,7 +70,7 @@ pub struct NodeServices {
     store: Store,
     forward: OnceLock<Forward>,
     /// Set if shards have the queues of sessions.
-    pub(super) feeds: OnceLock<Feeds>,
+    pub(super) feeds: Arc<OnceLock<Feeds>>,
     /// The incarnation under which the workers serve.
     incarnation: OnceLock<Incarnation>,
     /// The metadata index up to which the workers know of changes.
@@ -121,7 +121,7 @@ impl NodeServices {
             mailboxes,
             store,
             forward: OnceLock::new(),
-            feeds: OnceLock::new(),
+            feeds: Arc::default(),
             incarnation: OnceLock::new(),
             told: watch::Sender::new(LogIndex(0)),
         })

@@ -213,6 +213,7 @@ impl Node {
                 handover,
                 workers: mailboxes,
                 retained: stores.retained.clone(),
+                feeds: services.feeds.clone(),
                 consensus: consensus.clone(),
                 sealer: sealer.clone(),
                 rng: rng.clone(),

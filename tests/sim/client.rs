@@ -92,7 +92,7 @@ pub struct Connection {
 /// The client's side of a session.
 #[derive(Default)]
 pub struct Session {
-    last_id: u16,
+    pub last_id: u16,
     /// Unfinished publishes, the oldest first. The message is `None` after the PUBREC.
     pub unfinished: Vec<(PacketId, Option<(Message, Publish)>)>,
     /// Messages of QoS 2 that wait for their PUBREL.

@@ -63,7 +63,7 @@ impl World {
         let mut known: KnownFile =
             toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
         if std::env::var_os(crate::QUEUES.0).is_some() {
-            known.violation.iter_mut().for_each(|it| it.breaks.retain(|(promise, _)| *promise != Promise::P5));
+            known.violation.retain(|it| !["queues-in-memory", "qos2-state-in-memory"].contains(&it.name.as_str()));
         }
         let (verdict, mut failures) = self.verdict(&known.violation, &[]);
         let (history, mut counts) = (self.history.borrow(), BTreeMap::new());

@@ -100,9 +100,7 @@ fn random_runs_with_queues_in_shards() {
     if plays_own_seed() {
         return;
     }
-    // Shared subscriptions do not use these queues.
-    let fits = |workloads: &[&str]| workloads.contains(&"queue") && !workloads.contains(&"shared");
-    let seeds = (number("SIM_FIRST").unwrap_or(0)..).filter(|seed| fits(&Plan::of(*seed).workloads));
+    let seeds = (number("SIM_FIRST").unwrap_or(0)..).filter(|seed| Plan::of(*seed).workloads.contains(&"queue"));
     let seeds = number("SIM_SEED")
         .map_or_else(|| seeds.take(number("SIM_SEEDS").unwrap_or(3) as usize).collect(), |one| vec![one]);
     let mut failed = Vec::new();

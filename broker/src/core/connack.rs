@@ -30,6 +30,7 @@ impl Core {
             return self.fault(key, Fault::End(ending), out);
         }
         self.open_feed(key, out);
+        self.begin_borrowing(key, out);
         self.drop_unsent(key);
         self.continue_reads(key);
         self.clients.resume(key);
@@ -41,6 +42,6 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return };
         let filters = client.take_filters();
         // No packet waits for the shard's answer, so any identifier will do.
-        self.persist(key, PacketId::MIN, filters, out);
+        self.persist(key, PacketId::MIN, filters, &[], out);
     }
 }

@@ -131,7 +131,7 @@ impl Core {
                 self.on_persisted(nonce, token, Err(ReasonCode::QUOTA_EXCEEDED), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
-            ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, queue, out),
+            ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),
             ClaimEvent::Progressed { nonce, stored } => self.on_progressed(now, nonce, stored, out),
             ClaimEvent::Discard { broker, client, session } => self.end_session(broker, &client, Some(session), out),
             ClaimEvent::Refused { nonce, why, .. } => self.claim_refused(nonce, why, out),

@@ -35,7 +35,8 @@ impl Core {
                     Ok(Delivery::Dropped(why)) => ("dropped", DropReason::Subscriber(*why).label()),
                     Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
                     Err(Skipped::Gone) => ("dropped", "the client has left"),
-                    Err(Skipped::Fed) => ("queued", "in the shard of its session"),
+                    // Its shard says what becomes of the message.
+                    Err(Skipped::Fed) => continue,
                 };
                 self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
             }

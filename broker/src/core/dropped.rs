@@ -179,7 +179,7 @@ impl Core {
         }
     }
 
-    fn report_drop(&mut self, tenant: TenantIndex, reason: &str, missed: Missed<'_>, message: &Message<'_>) {
+    pub(super) fn report_drop(&mut self, tenant: TenantIndex, reason: &str, missed: Missed<'_>, message: &Message<'_>) {
         // A report about a dropped report might be dropped as well.
         if !self.tenants[tenant].wants_dropped() || is_below(DROPPED, message.topic) {
             return;

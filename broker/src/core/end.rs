@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use rookery_cluster::handle::{Keep, Leave};
 
 pub(super) use self::claims::HeldClaims;
+use self::claims::Releasing;
 pub(super) use self::kick::Evictions;
 use super::clients::{Client, Importing, Progress, Remains, Stage};
 use super::history::{Cause, Past};
@@ -159,14 +160,18 @@ impl Core {
         self.remember(key, &client, farewell.cause);
         self.report_disconnected(key, &client, farewell.cause, out);
         let leave = self.leave(&client, farewell);
-        Self::close_feed(&mut client, leave.keep.is_some(), out);
-        let release = release(&client, leave, after);
         let owner = (client.broker(), client.id().clone());
-        out.extend(if farewell.fire_will && client.may_be_owed(self.clock) || self.held.has_of(&owner) {
-            self.hold_claim(owner, client.nonce(), release)
-        } else {
-            Some(release)
-        });
+        if client.session().feed().is_some() {
+            // Nobody has these QoS 2 publishes, and the client repeats them.
+            self.held.withdraw(&owner, |conn, ack| conn == key && client.session_mut().withdraw(ack));
+        }
+        self.end_borrowing(&mut client, out);
+        let report = self.close_feed(&mut client, leave.keep.is_some(), out);
+        let awaits_all =
+            farewell.fire_will && client.may_be_owed(self.clock) || self.held.has_of(&owner) || report.is_some();
+        let shards = if leave.keep.is_some() { client.session_mut().owing_shards().to_vec() } else { Vec::new() };
+        let (nonce, release) = (client.nonce(), release(&client, leave, after));
+        self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, shards }, out);
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.give_connection(client.broker());

@@ -2,19 +2,21 @@
 //! such a session only through its shard, and this worker keeps nothing of it once its connection has ended.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{FeedOrder, Holder, QueueState, Reader, Sharding};
-use rookery_cluster::ids::ClientId;
-use rookery_cluster::sessions::Receivers;
+use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::handle::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding};
+use rookery_cluster::ids::{BrokerId, ClientId, GroupId};
+use rookery_cluster::limits::PUBLISH_TIMEOUT;
+use rookery_cluster::sessions::{Addressed, Progress, Receivers};
 
 use super::clients::Client;
 use super::dropped::Missed;
 use super::keys::{RouteIndex, TenantIndex};
 use super::{ConnKey, Core, DropReason, Effect};
 use crate::mqtt::codec::QoS;
-use crate::mqtt::session::Message;
+use crate::mqtt::session::{Marks, Message};
 
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
 /// the QoS 1 messages of this time come again.
@@ -31,6 +33,9 @@ pub(super) struct Feeds {
     due: BTreeSet<ConnKey>,
     unreported: BTreeSet<ConnKey>,
     next_report: Moment,
+    /// When this worker began to wait for the shards' filters.
+    began: Option<Moment>,
+    refusals: Arc<Refusals>,
 }
 
 impl Feeds {
@@ -44,6 +49,32 @@ impl Feeds {
 
     pub fn unknown_shards(&self) -> &[RouteIndex] {
         &self.unknown
+    }
+
+    /// Whether publishers have waited for the shards' filters for as long as they do.
+    pub fn has_waited_too_long(&self, now: Moment) -> bool {
+        self.began.is_some_and(|began| now.since(began) >= PUBLISH_TIMEOUT)
+    }
+
+    pub fn shards(&self) -> Vec<GroupId> {
+        self.sharding.as_ref().map(|sharding| sharding.shards()).unwrap_or_default()
+    }
+
+    /// The shard of a client or of a shared subscription. `None` unless shards have the queues.
+    pub fn shard_of(&self, broker: BrokerId, name: &str) -> Option<GroupId> {
+        self.sharding.as_ref().map(|sharding| sharding.shard_of(broker, name))
+    }
+
+    pub fn time(&self) -> Option<UnixMillis> {
+        self.sharding.as_ref()?.time()
+    }
+
+    pub fn refusals(&self) -> &Refusals {
+        &self.refusals
+    }
+
+    pub fn refuse(&mut self, refusals: Arc<Refusals>) {
+        self.refusals = refusals;
     }
 
     /// The filters of the shard at the end of `route` have come.
@@ -82,49 +113,48 @@ impl Core {
         }
     }
 
-    /// The client's connection has ended. `is_kept`: its session goes on, so the shard must know what was done.
-    pub(super) fn close_feed(client: &mut Client, is_kept: bool, out: &mut Vec<Effect>) {
+    /// The client's connection has ended. `is_kept`: its session goes on, so the shard must know what was done. Returns a
+    /// further report, which holds once all have accepted the client's publishes.
+    pub(super) fn close_feed(&self, client: &mut Client, is_kept: bool, out: &mut Vec<Effect>) -> Option<Effect> {
         out.extend(order(client, FeedOrder::Close));
-        let (nonce, epoch) = (client.nonce(), client.epoch());
-        if let Some(feed) = client.session_mut().feed_mut().filter(|_| is_kept) {
-            out.extend(feed.last_reports().into_iter().map(|it| Effect::Progress {
-                nonce,
-                epoch,
-                progress: it.into(),
-            }));
-        }
+        let (nonce, epoch, at) = (client.nonce(), client.epoch(), self.calendar.at(self.clock));
+        let (session, report) =
+            (client.session(), |progress: Progress| Effect::Progress { nonce, epoch, progress: progress.into() });
+        let feed = session.feed().filter(|_| is_kept)?;
+        // The log of an ingest is no route, so nobody waits for it here.
+        let [now, later] =
+            [false, client.admitted().ingest().is_none()].map(|it| feed.stop(at, session.open_publishes(it)));
+        let later = (later != now).then(|| report(Progress { stop: Some(later), ..Progress::default() }));
+        out.extend(client.session_mut().feed_mut()?.last_reports(now).into_iter().map(report));
+        later
     }
 
-    /// Queues a message for those of the named clients that are connected here and get it from their shards.
+    /// Queues a message for those of the named clients that get it from their shards, or are not connected here.
     pub(super) fn append_for(&mut self, tenant: TenantIndex, to: &[(ClientId, QoS)], message: &Message<'_>) {
         let (now, broker) = (self.clock, self.tenants[tenant].broker());
         for (client, qos) in to.iter().filter(|(_, qos)| message.qos.min(*qos) != QoS::AtMostOnce) {
-            let served =
-                self.clients.serving_or_parked(&(broker, client.clone())).and_then(|key| self.clients.client(key));
-            let Some((shard, id)) = served.and_then(|it| Some((it.session().feed()?.shard(), it.durable()?.id))) else {
-                continue;
-            };
-            let (route, to) = (
-                self.routes.to(Holder::Shard(shard)),
-                Receivers::Session { client, id: Some(id), options: *qos as u64 },
-            );
+            let served = self.clients.serving(&(broker, client.clone())).and_then(|key| self.clients.served(key));
+            let is_direct = served.is_some_and(|served| served.session().feed().is_none());
+            let Some(shard) = self.feeds.shard_of(broker, client).filter(|_| !is_direct) else { continue };
+            let route = self.routes.to(Holder::Shard(shard));
+            let to = Receivers::Session { client, options: *qos as u64, reason: Addressed::Private };
             if self.routes.is_crowded(route, broker, now) || self.routes.is_stuck(route, now) {
                 self.drop_message(tenant, DropReason::DestinationStuck, Missed::By(client), message);
             } else {
-                self.routes.append(route, broker, |body| body.put_queued(message, to));
+                self.routes.append(route, broker, |body| body.put_queued(message, Marks::default(), to));
             }
         }
     }
 
-    /// The connection's feed may have something for its shard.
+    /// The connection may have something for a shard.
     pub(super) fn note_feed(&mut self, key: ConnKey) {
         if self.feeds.are_on()
-            && let Some(feed) = self.clients.served(key).and_then(|client| client.session().feed())
+            && let Some(session) = self.clients.served(key).map(Client::session)
         {
-            if feed.is_due() {
+            if session.are_loans_due() || session.feed().is_some_and(|feed| feed.is_due()) {
                 self.feeds.due.insert(key);
             }
-            if feed.has_unreported() {
+            if session.feed().is_some_and(|feed| feed.has_unreported()) {
                 self.feeds.unreported.insert(key);
             }
         }
@@ -137,6 +167,7 @@ impl Core {
 
     /// Once a second, sends the reports that could wait. Sending them together saves commits.
     pub(super) fn tick_feeds(&mut self, now: Moment, out: &mut Vec<Effect>) {
+        self.feeds.began.get_or_insert(now);
         if now >= self.feeds.next_report {
             self.feeds.next_report = now.next(REPORT_EVERY);
             std::mem::take(&mut self.feeds.unreported).into_iter().for_each(|key| self.tell_shard(key, true, out));
@@ -144,6 +175,7 @@ impl Core {
     }
 
     fn tell_shard(&mut self, key: ConnKey, timed: bool, out: &mut Vec<Effect>) {
+        self.settle_loans(key, out);
         let Some(client) = self.clients.active(key) else { return };
         let (nonce, epoch) = (client.nonce(), client.epoch());
         let is_limited = self.tenants[client.tenant()].memory_limit().is_some();

@@ -1,13 +1,33 @@
-//! Handles what shards send for the connections that read their queues: messages, and answers to reports.
+//! Handles what shards send: messages for the connections that read their queues, answers to reports, and what has become
+//! of messages that no client got.
+
+use std::collections::BTreeSet;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Stretch;
-use rookery_cluster::ids::Nonce;
-use rookery_cluster::sessions::QueuedMessage;
+use rookery_cluster::handle::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
+use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
+use rookery_cluster::sessions::{Delivery, QueuedMessage};
 
-use super::{ConnKey, Core, DropReason, Effect};
+use super::dropped::Missed;
+use super::keys::TenantIndex;
+use super::tenants::is_shared;
+use super::{ConnKey, Core, DropReason, Dropped, Effect};
 use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::{Ending, FedTerms};
+use crate::mqtt::session::{Dequeued, Ending, FedTerms, Reading};
+
+/// `None` if the message was not dropped.
+fn reason(fate: Fate) -> Option<DropReason> {
+    Some(match fate {
+        Fate::Queued => return None,
+        Fate::QueueFull => DropReason::Subscriber(Dropped::QueueFull),
+        Fate::Displaced => DropReason::Displaced,
+        Fate::BrokerFull => DropReason::QueuesFull,
+        Fate::Expired => DropReason::Subscriber(Dropped::Expired),
+        Fate::SessionEnded => DropReason::Subscriber(Dropped::SessionEnded),
+        Fate::NoMember => DropReason::NoShareMember,
+        Fate::MemberEnded => DropReason::ShareUnfinished,
+    })
+}
 
 impl Core {
     /// Messages have come for the connection `nonce`.
@@ -17,13 +37,14 @@ impl Core {
         let Some((client, output)) = self.clients.connected(key) else { return };
         let (index, acl) = (client.tenant(), client.admitted().acl.clone());
         let tenant = &mut self.tenants[index];
-        let terms = |message: &QueuedMessage<'_>| {
+        let terms = |topic: &str, delivery: Delivery| {
             let mut all_ids =
-                || tenant.matches(message.topic).receivers.iter().find(|it| it.conn == key).map(|it| it.ids.clone());
-            let ids = if message.delivery.has_more_ids { all_ids() } else { None };
-            FedTerms { is_allowed: acl.may_receive(message.topic), ids }
+                || tenant.matches(topic).receivers.iter().find(|it| it.conn == key).map(|it| it.ids.clone());
+            let ids = if delivery.has_more_ids { all_ids() } else { None };
+            FedTerms { is_allowed: acl.may_receive(topic), ids }
         };
-        let damaged = client.session_mut().take_fed(now, stretch, terms);
+        let reading = Reading { now, time: self.feeds.time(), reads_retained: client.reads_retained() };
+        let damaged = client.session_mut().take_fed(reading, stretch, terms);
         let pumped = client.session_mut().pump(now, output);
         let delivered = stretch.messages.len() as u64 - damaged;
         self.stats.publishes_delivered += delivered;
@@ -31,7 +52,30 @@ impl Core {
         if damaged > 0 {
             self.count_dropped(index, DropReason::Corrupt, damaged);
         }
+        if self.traces.are_on() {
+            let read =
+                stretch.messages.iter().filter_map(|(_, body)| Dequeued::of(&QueuedMessage::decode(body)?, None));
+            for Dequeued { message, marks, .. } in read {
+                self.note_delivery(index, key, (message.topic, marks.traced.unwrap_or(0)), "sent", "from its queue");
+            }
+        }
         self.after_feeding(key, pumped, out);
+    }
+
+    /// Messages of shared queues have come.
+    pub(super) fn on_loans(&mut self, now: Moment, loans: &[(Borrower, Loan)], out: &mut Vec<Effect>) {
+        let mut keys = BTreeSet::new();
+        for (Borrower { nonce, number }, loan) in loans {
+            // The client may be gone by now.
+            let Some(key) = self.clients.by_claim(*nonce) else { continue };
+            self.take_loan(now, key, *number, loan);
+            keys.insert(key);
+        }
+        for key in keys {
+            let Some((client, output)) = self.clients.connected(key) else { continue };
+            let pumped = client.session_mut().pump(now, output);
+            self.after_feeding(key, pumped, out);
+        }
     }
 
     /// The shard has answered a report of the connection `nonce`.
@@ -55,5 +99,44 @@ impl Core {
         self.clients.mark_dirty(key);
         self.continue_reads(key);
         self.note_feed(key);
+    }
+
+    /// Counts, reports and traces messages of a shard that this node leads.
+    pub(super) fn on_reports(
+        &mut self,
+        (shard, broker): (GroupId, BrokerId),
+        all: &QueueReports,
+        out: &mut Vec<Effect>,
+    ) {
+        let tenant = self.tenants.of(broker);
+        for (why, count) in all.counts.iter().filter_map(|(fate, count)| Some((reason(*fate)?, *count))) {
+            if why != DropReason::Subscriber(Dropped::SessionEnded) {
+                self.count_dropped(tenant, why, count);
+            }
+        }
+        let (wants_dropped, mut stored) = (self.tenants[tenant].wants_dropped(), Vec::new());
+        self.stats.drops_unreported += if wants_dropped { all.omitted } else { 0 };
+        for report in all.reports.iter().filter(|_| wants_dropped || self.traces.are_on()).collect::<Vec<_>>() {
+            match &report.messages {
+                ReportedMessages::Body(body) => self.report_queued(tenant, report, body),
+                ReportedMessages::Stored(..) => stored.push(report.clone()),
+            }
+        }
+        out.extend((!stored.is_empty()).then_some(Effect::ReadDropped { shard, broker, reports: stored }));
+        self.tenants.drop_idle(tenant);
+    }
+
+    fn report_queued(&mut self, tenant: TenantIndex, QueueReport { owner, fate, .. }: &QueueReport, body: &[u8]) {
+        let Some(Dequeued { message, marks, .. }) = QueuedMessage::decode(body).and_then(|it| Dequeued::of(&it, None))
+        else {
+            return;
+        };
+        let why = reason(*fate).map(DropReason::label);
+        if self.traces.are_on() {
+            let (step, detail) = why.map_or(("queued", "in its shard"), |why| ("dropped", why));
+            self.note_step(tenant, owner, (message.topic, marks.traced.unwrap_or(0)), step, detail);
+        }
+        let missed = if is_shared(owner) { Missed::BySome } else { Missed::By(owner) };
+        why.into_iter().for_each(|why| self.report_drop(tenant, why, missed, &message));
     }
 }

@@ -155,6 +155,7 @@ impl Core {
                     self.end(key, why, out);
                 } else {
                     client.session_mut().settle(ack, why.reason, 0, now);
+                    self.release_if_refused(key, ack);
                 }
                 self.clients.send_due_acks(key);
             }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use rookery_cluster::handle::{
-    ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder, FiringWill, Holder, Home,
-    InterestChange, KeptSession, Kicked, Leave, Reader, Report, Run, SessionAsked, SessionOffer, SubscriptionChanges,
+    BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
+    FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, QueueReport, Reader, Report, Run,
+    SessionAsked, SessionOffer, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
@@ -93,6 +94,8 @@ pub enum Input<'a> {
     /// An administrator disconnects a client. With `session`, its session ends too, whether it is connected or not.
     /// Answered by [`Effect::Kicked`].
     Kick { ticket: u64, client: &'a ClientKey, session: bool },
+    /// The same with `session`, for a client that is away and whose session is in its shard.
+    Evict { ticket: u64, client: &'a ClientKey },
     /// The on-publish hook's answers to [`Effect::AskHook`], by token.
     Hooked(Vec<(u64, Verdict)>),
     /// The answer to [`Effect::Ingest`].
@@ -141,7 +144,11 @@ pub enum Effect {
     Recall { broker: BrokerId, client: ClientId, nonce: Nonce },
     /// Pass on an order of the connection `nonce`, which reads its session's queue; answered by [`Input::Feed`].
     Feed { shard: GroupId, nonce: Nonce, reader: Reader, order: FeedOrder },
-    /// Tell the shard what that connection has done; answered by [`ClaimEvent::Progressed`].
+    /// Pass on an order of a member of a shared subscription; answered by [`Input::Feed`].
+    Borrow { shard: GroupId, borrower: Borrower, order: Box<BorrowOrder> },
+    /// Read the messages of these reports from the shard's store; answered by [`Input::Feed`].
+    ReadDropped { shard: GroupId, broker: BrokerId, reports: Vec<QueueReport> },
+    /// Tell the shard what a connection has done; answered by [`ClaimEvent::Progressed`].
     Progress { nonce: Nonce, epoch: Epoch, progress: Box<Progress> },
     /// Ask the shards which of these sessions, all kept here, have ended; answered by [`ClaimEvent::Discard`] for each.
     FindEnded(Vec<KeptSession>),

@@ -15,5 +15,8 @@ pub type RouteIndex = u16;
 /// Marks the routes to shards, so that the index of subscriptions need not store what a route leads to.
 pub const TO_SHARD: RouteIndex = 1 << 15;
 
+/// Marks the routes that stand for a shard's full queues. Nothing is sent on them.
+pub const TO_FULL_QUEUES: RouteIndex = 1 << 14;
+
 /// A tenant's index in the worker's table.
 pub type TenantIndex = usize;

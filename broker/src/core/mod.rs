@@ -16,6 +16,7 @@
 //! [`connect`] and [`publish`], and change the state through the owners' methods.
 
 mod backup;
+mod borrow;
 mod buffers;
 mod clients;
 mod connack;
@@ -27,6 +28,7 @@ mod end;
 mod events;
 mod feed;
 mod from_shard;
+mod handshake;
 mod history;
 mod hook;
 mod ingest;
@@ -237,7 +239,12 @@ impl Core {
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),
             Input::Feed(FeedEvent::Filters { shard, changes, .. }) => self.on_shard_filters(*shard, changes),
-            Input::Feed(&FeedEvent::Appended { shard, through, dropped }) => self.on_appended(shard, through, dropped),
+            Input::Feed(&FeedEvent::Appended { shard, through }) => self.on_accepted(Holder::Shard(shard), through),
+            Input::Feed(FeedEvent::Loans(loans)) => self.on_loans(now, loans, out),
+            Input::Feed(FeedEvent::Refusals(refusals)) => self.feeds.refuse(refusals.clone()),
+            Input::Feed(FeedEvent::Reports { shard, broker, reports, .. }) => {
+                self.on_reports((*shard, *broker), reports, out)
+            }
             Input::Feed(FeedEvent::Messages(all)) => all.iter().for_each(|(to, its)| self.on_fed(now, *to, its, out)),
             Input::Accepted { from, through } => self.on_accepted(from, through),
             Input::Credit { to } => self.on_credit(now, to, out),
@@ -275,7 +282,8 @@ impl Core {
             Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page),
             Input::InterestComplete => self.on_interest_complete(true, self.awaits_homes),
             Input::AwaitHomes(awaits) => self.on_interest_complete(false, awaits),
-            Input::Kick { ticket, client, session } => self.on_kick(ticket, client, session, out),
+            Input::Kick { ticket, client, session } => self.on_kick(ticket, client, (session, false), out),
+            Input::Evict { ticket, client } => self.on_kick(ticket, client, (true, true), out),
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
             Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),

@@ -225,7 +225,6 @@ impl Core {
         let Some(key) = self.clients.by_claim(nonce) else { return };
         let Some(importing) = self.clients.importing(key).filter(|it| it.stage() == Stage::Recalling) else { return };
         self.feeds.begin(importing.client_mut(), queue);
-        importing.client_mut().session_mut().forget_received();
         self.advertise(key, subscriptions, out);
     }
 

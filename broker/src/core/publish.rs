@@ -104,7 +104,8 @@ impl Core {
             message.properties = Forwardable::stored(passed_on);
         }
         let from = (Source::Client(key), tenant);
-        let origin = Origin::client(from, client.id(), settings.shared_strategy, &message, self.traces.are_on());
+        let mut origin = Origin::client(from, client.id(), settings.shared_strategy, &message, self.traces.are_on());
+        origin.packet_id = publish.packet_id;
         // The packet may stop here and be handled again later: all changes so far would be the same then.
         let plan = match self.plan(now, &origin, matches, &message) {
             Ok(plan) => plan,
@@ -115,6 +116,7 @@ impl Core {
                 return Ok(Taken::NotYet);
             }
             Err(Obstacle::Stuck) => return self.refuse_publish(now, key, &publish, topic, STUCK),
+            Err(Obstacle::Refused(why)) => return self.refuse_publish(now, key, &publish, topic, why),
         };
         if metered
             && let Some(client) = self.clients.active(key)
@@ -173,7 +175,9 @@ impl Core {
             return Ok(Taken::Yes);
         }
         let Some(packet_id) = publish.packet_id.filter(|_| can_refuse(client, why)) else { return Err(why.into()) };
+        let ack = client.session().acks.next_number();
         client.session_mut().acks.push(packet_id, publish.qos, why.reason, 0, now);
+        self.release_if_refused(key, ack);
         *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1;
         self.clients.send_due_acks(key);
         Ok(Taken::Yes)

@@ -170,7 +170,7 @@ impl Core {
             Packet::Pubcomp(ack) => session.on_pubcomp(now, output, ack.packet_id)?,
             Packet::Pubrel(ack) => {
                 let reason = session.on_pubrel(ack.packet_id)?;
-                self.clients.send_pubcomp(key, ack.packet_id, reason);
+                self.complete(key, ack.packet_id, reason);
                 return Ok(());
             }
             Packet::Subscribe(subscribe) => return self.on_subscribe(key, subscribe, out),

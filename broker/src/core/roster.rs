@@ -1,14 +1,11 @@
 //! Lists and describes this worker's clients for administrators.
 
-use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection};
+use rookery_cluster::handle::{
+    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection, shown_subscriptions,
+};
 
 use super::history::CONNECTIONS_PER_CLIENT;
 use super::{ConnKey, Core};
-
-/// Most subscriptions in the description of a client.
-const SUBSCRIPTIONS: usize = 1000;
-/// Most bytes of their filters; the last one may exceed it.
-const FILTER_BYTES: usize = 1 << 20;
 
 impl Core {
     /// A page of this worker's clients, connected or not.
@@ -42,14 +39,7 @@ impl Core {
             version: session.version.name().to_owned(),
             keep_alive: session.keep_alive(),
         });
-        let mut bytes = 0;
-        let mut subscriptions = if in_full { self.subscriptions(key, client) } else { Vec::new() };
-        subscriptions.truncate(SUBSCRIPTIONS);
-        subscriptions.retain(|(filter, _)| {
-            let fits = bytes < FILTER_BYTES;
-            bytes += filter.len();
-            fits
-        });
+        let subscriptions = if in_full { shown_subscriptions(self.subscriptions(key, client)) } else { Vec::new() };
         Some(SeenClient {
             key: (client.broker(), client.id().clone()),
             node: self.incarnation.node,

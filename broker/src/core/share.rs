@@ -69,6 +69,16 @@ impl Chosen {
         self.assigned.is_empty()
     }
 
+    /// The groups that have a member for the message.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.assigned.iter().map(|assigned| assigned.group)
+    }
+
+    /// See `sessions::Matching::share_key`.
+    pub fn share_key(&self) -> u32 {
+        if self.selection.choice.key == 0 { 0 } else { self.selection.choice.key as u32 | 1 }
+    }
+
     /// Whether the route was chosen for a group.
     pub fn are_at(&self, route: RouteIndex) -> bool {
         self.assigned.iter().any(|assigned| assigned.route() == Some(route))
@@ -142,7 +152,7 @@ impl Selection {
 }
 
 impl Core {
-    /// Chooses a member for each group that has any.
+    /// Chooses a member for each group that has any, unless the group's queue gets the message.
     #[inline]
     pub(super) fn choose_members(
         &mut self,
@@ -154,7 +164,10 @@ impl Core {
         if groups.is_empty() {
             return Chosen { assigned: Vec::new(), selection };
         }
-        let assigned = groups.iter().filter_map(|&group| self.choose_member(now, tenant, group, selection));
+        let assigned = groups.iter().filter_map(|&group| {
+            let is_queued = selection.qos != QoS::AtMostOnce && self.tenants[tenant].group_at(group)?.queue.is_some();
+            if is_queued { None } else { self.choose_member(now, tenant, group, selection) }
+        });
         Chosen { assigned: assigned.collect(), selection }
     }
 
@@ -224,8 +237,8 @@ impl Core {
         let (locality, names) = match self.routes.holder(route) {
             Holder::Worker(worker) => (Locality::Node, [self.node_name(), worker_name(worker), 0]),
             Holder::Peer(node) => (Locality::Cluster, [mix(node.0) | 1, 0, 0]),
-            // Neither has members.
-            Holder::Store | Holder::Shard(_) => (Locality::Cluster, [0; 3]),
+            // None of them has members.
+            Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) => (Locality::Cluster, [0; 3]),
         };
         Candidate { who: Target::Route(route), locality, readiness, load: 0, names }
     }

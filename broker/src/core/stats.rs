@@ -35,6 +35,10 @@ pub enum DropReason {
     HookFailed,
     /// Too many messages waited for the broker's on-publish hook.
     HookBehind,
+    /// It was the oldest message of a full queue.
+    Displaced,
+    /// The broker's queues together hold as much as they may.
+    QueuesFull,
 }
 
 impl DropReason {
@@ -61,6 +65,8 @@ impl DropReason {
             Self::HookDropped => "hook_dropped",
             Self::HookFailed => "hook_failed",
             Self::HookBehind => "hook_behind",
+            Self::Displaced => "displaced",
+            Self::QueuesFull => "queues_full",
         }
     }
 }

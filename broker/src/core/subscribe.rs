@@ -92,7 +92,7 @@ impl Core {
         }
         let granted = subscribe.filters.iter().zip(&answer.reasons).filter(|(_, reason)| !reason.is_error());
         let filters: Vec<Arc<str>> = granted.map(|(wanted, _)| wanted.filter.as_str().into()).collect();
-        answer.waiting += usize::from(self.persist(key, packet_id, filters, out));
+        answer.waiting += usize::from(self.persist(key, packet_id, filters, &answer.reads, out));
         self.answer_if_due(key, answer);
     }
 
@@ -121,7 +121,9 @@ impl Core {
         let qos = wanted.qos.min(client.settings().qos());
         let options = Options { qos, no_local: wanted.no_local, retain_as_published: wanted.retain_as_published, id };
         let filter: Arc<str> = wanted.filter.as_str().into();
-        Ok((ReasonCode::granted(qos), self.add_subscription(key, &filter, options, out)))
+        let barrier = self.add_subscription(key, &filter, options, out);
+        self.borrow_for(key, &filter, out);
+        Ok((ReasonCode::granted(qos), barrier))
     }
 
     /// Adds a subscription on this worker. Returns the barrier that must end first if some workers or nodes do not know
@@ -239,7 +241,7 @@ impl Core {
             unsubscribe.filters.iter().map(|filter| self.unsubscribe_one(key, filter, out)).collect();
         let gone = unsubscribe.filters.iter().zip(&reasons).filter(|(_, reason)| **reason == ReasonCode::SUCCESS);
         let filters = gone.map(|(filter, _)| filter.as_str().into()).collect();
-        let waiting = usize::from(self.persist(key, packet_id, filters, out));
+        let waiting = usize::from(self.persist(key, packet_id, filters, &[], out));
         self.answer_if_due(key, Answer { packet_id, unsubscribe: true, reasons, reads: Vec::new(), seen: 0, waiting });
         Ok(())
     }
@@ -252,7 +254,8 @@ impl Core {
         if let Some(counted) = client.uncount_for(&filter) {
             self.tenants.give_subscriber(client.broker(), counted);
         }
-        self.withdraw(key, tenant, filter, out);
+        self.withdraw(key, tenant, filter.clone(), out);
+        self.borrow_for(key, &filter, out);
         ReasonCode::SUCCESS
     }
 
@@ -290,6 +293,6 @@ impl Core {
             self.redeliver(tenant, strategy, left);
         }
         // No packet waits for the shard's answer, so any identifier will do.
-        self.persist(key, PacketId::MIN, forbidden, out);
+        self.persist(key, PacketId::MIN, forbidden, &[], out);
     }
 }

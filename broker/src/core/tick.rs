@@ -38,7 +38,7 @@ impl Core {
         self.retain_again(now);
         self.tenants.repay();
         self.clients.resume_paced(now);
-        for route in self.routes.stuck(now) {
+        for route in [&self.routes.stuck(now), self.feeds.unknown_shards()].concat() {
             // Reads from the route's publishers again, and refuses their publishes (R10): QoS 0 is dropped, QoS 1 and 2
             // end the connection.
             self.unblock(route);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClientsFound, Holder, TraceWanted, TracedStep};
+use rookery_cluster::handle::{
+    ClientsFound, Holder, TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness,
+};
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::topics::matches;
 
 use super::keys::TenantIndex;
 use super::tenants::Matches;
@@ -15,16 +15,10 @@ use super::{ConnKey, Core};
 use crate::mqtt::codec::{PacketId, QoS};
 use crate::mqtt::session::Message;
 
-/// Traces of one broker at one time. A further one ends the oldest.
-const TRACES_OF_BROKER: usize = 4;
 /// Steps of one trace that are kept until they are asked for, as far as the broker has memory for them.
 const STEPS: usize = 1000;
 /// Members of one shared subscription that are shown.
 const MEMBERS: usize = 20;
-/// A trace ends when nobody has asked for its steps for this long.
-const ABANDONED: Duration = Duration::from_secs(15);
-/// Bytes of a text; longer ones are cut.
-const TEXT: usize = 256;
 
 #[derive(Debug)]
 struct Trace {
@@ -48,22 +42,6 @@ impl Traces {
     }
 }
 
-impl Trace {
-    fn wants(&self, client: &str, topic: &str) -> bool {
-        self.wanted.client.as_ref().is_none_or(|wanted| **wanted == *client)
-            && self.wanted.filter.as_ref().is_none_or(|filter| matches(filter, topic))
-    }
-}
-
-/// The text, cut to [`TEXT`] bytes.
-pub(super) fn cut(text: &str) -> String {
-    if text.len() <= TEXT {
-        return text.to_owned();
-    }
-    let end = (0..=TEXT).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
-    format!("{}…", &text[..end])
-}
-
 impl Core {
     /// Begins or continues a trace, and returns its steps since the last call.
     pub fn trace(&mut self, now: Moment, wanted: &TraceWanted) -> ClientsFound {
@@ -85,7 +63,7 @@ impl Core {
     /// Ends the traces for which nobody asks any more.
     pub(super) fn end_abandoned_traces(&mut self, now: Moment) {
         self.traces.0.retain(|broker, all| {
-            let abandoned = all.extract_if(.., |trace| now.since(trace.asked) >= ABANDONED);
+            let abandoned = all.extract_if(.., |trace| now.since(trace.asked) >= TRACE_ABANDONED);
             self.tenants.book(*broker, abandoned.map(|trace| trace.bytes).sum(), 0);
             !all.is_empty()
         });
@@ -103,9 +81,9 @@ impl Core {
     ) {
         let broker = self.tenants[tenant].broker();
         let Some(all) = self.traces.0.get_mut(&broker) else { return };
-        let bytes =
-            size_of::<TracedStep>() + [client, topic, detail].map(|text| text.len().min(TEXT)).iter().sum::<usize>();
-        for trace in all.iter_mut().filter(|trace| trace.wants(client, topic)) {
+        let bytes = size_of::<TracedStep>()
+            + [client, topic, detail].map(|text| text.len().min(TRACED_TEXT)).iter().sum::<usize>();
+        for trace in all.iter_mut().filter(|trace| trace.wanted.wants(client, topic)) {
             if trace.steps.len() >= STEPS || !self.tenants.may_keep(broker, bytes) {
                 trace.missed += 1;
                 continue;
@@ -163,7 +141,7 @@ impl Core {
             let _ = match self.routes.holder(*route) {
                 Holder::Worker(worker) => write!(detail, ", some at worker {worker} of this node"),
                 Holder::Peer(node) => write!(detail, ", some at node {node}"),
-                Holder::Store | Holder::Shard(_) => Ok(()),
+                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) => Ok(()),
             };
         }
         if groups > 0 {
@@ -215,11 +193,6 @@ impl Core {
     fn readiness(&self, key: ConnKey, qos: QoS) -> String {
         let connected = self.clients.served(key).is_some();
         let waiting = self.clients.client(key).map_or(0, |client| client.session().queued());
-        let state = match (connected, qos) {
-            (true, _) => "connected",
-            (false, QoS::AtMostOnce) => "not connected, so it would miss the message",
-            (false, _) => "not connected; the message would wait",
-        };
-        format!("QoS {}, {state}, {waiting} messages wait for it", qos as u8)
+        readiness(connected, qos as u8, waiting as u64)
     }
 }

@@ -2,12 +2,11 @@
 //! connection's beginning and end. Each part is a JSON object, and `events` joins the parts.
 
 use bytes::Bytes;
-use rookery_cluster::handle::Report;
+use rookery_cluster::handle::{Report, cut};
 use serde_json::{Value, json};
 
 use super::clients::Client;
 use super::history::Cause;
-use super::trace::cut;
 use super::{Admitted, ConnKey, Core, Effect};
 use crate::mqtt::codec::{Connect, ReasonCode};
 use crate::mqtt::session::connect;

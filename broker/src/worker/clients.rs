@@ -1,6 +1,6 @@
 //! Answers questions of administrators about this worker's clients.
 
-use rookery_cluster::handle::{ClientsAsked, ClientsFound, Kicked};
+use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound, Kicked};
 
 use super::super::core::Input;
 use super::super::mailbox::ClientsAnswer;
@@ -22,6 +22,13 @@ impl Shared {
             }
         };
         answer(found);
+    }
+
+    /// Ends a session that is in its shard, and has no connection.
+    pub(super) fn evict(&self, client: &ClientKey, answer: ClientsAnswer) {
+        let ticket = self.ticket();
+        self.kicks.borrow_mut().insert(ticket, answer);
+        self.step(Input::Evict { ticket, client });
     }
 
     /// The core has disconnected a client, or has not.

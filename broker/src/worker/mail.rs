@@ -57,6 +57,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
                 answer(sessions, next);
             }
             Mail::Clients { asked, answer } => shared.clients(&asked, answer),
+            Mail::Evict { client, answer } => shared.evict(&client, answer),
             Mail::Home { session, epoch } => shared.step(Input::Home { session: &session, epoch }),
             Mail::AwaitHomes(awaits) => shared.step(Input::AwaitHomes(awaits)),
             Mail::Drain { broker, to, answer } => shared.drain(broker, to, answer),

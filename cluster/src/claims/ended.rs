@@ -39,8 +39,8 @@ impl Claims {
         }
     }
 
-    /// Asks any replica. It may be behind, but a session that has ended for one replica has ended.
-    async fn ask_ended(&self, group: GroupId, names: Vec<SessionId>) -> Option<Vec<SessionId>> {
+    /// Those of these sessions that have ended. Asks any replica. It may be behind, but a session that has ended for one replica has ended.
+    pub async fn ask_ended(&self, group: GroupId, names: Vec<SessionId>) -> Option<Vec<SessionId>> {
         if let Some(ended) = self.ended_here(group, &names) {
             return Some(ended);
         }

@@ -6,10 +6,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::protocol::views::{ShardUpdate, ShardViews};
-use crate::feeds::{Source, Sources};
-use crate::ids::{Epoch, GroupId, LogIndex};
+use crate::feeds::{Replica, Sources};
+use crate::ids::{Epoch, GroupId};
 use crate::queues::MessageStore;
-use crate::sessions::{Effect, Homeless, Machine, Observer, Queued, ShardView};
+use crate::sessions::{Homeless, ShardView};
 
 /// The shards of which this node has a replica. Cheap to clone. Created before Raft starts, because the replicas report
 /// to it.
@@ -24,10 +24,18 @@ struct Shared {
 }
 
 impl LocalShards {
-    /// Creates an empty replica of `group`, to be run by Raft. See [`Machine::new`] for `seed`.
-    pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Machine<ReplicaObserver> {
-        let source = self.0.sources.add(group, messages.clone());
-        Machine::new(ReplicaObserver { shards: self.clone(), group, messages, source }, seed)
+    /// Creates an empty replica of `group`, to be run by Raft. See [`Sources::add`] for `seed`.
+    pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Replica {
+        // The sources keep the replica, so it must not keep them.
+        let shared = Arc::downgrade(&self.0);
+        let on_applied = move |view, effects| {
+            if let Some(shared) = shared.upgrade()
+                && shared.views.lock().applied(group, view, effects)
+            {
+                shared.updated.notify_one();
+            }
+        };
+        self.0.sources.add(group, messages, seed, Box::new(on_applied))
     }
 
     /// The replicas, as sources of filters and messages.
@@ -74,37 +82,5 @@ impl LocalShards {
     /// See [`ShardViews::updates`].
     pub(super) fn updates(&self) -> Vec<ShardUpdate> {
         self.0.views.lock().updates()
-    }
-}
-
-/// Reports what one replica applies.
-pub struct ReplicaObserver {
-    shards: LocalShards,
-    group: GroupId,
-    messages: Arc<MessageStore>,
-    source: Arc<Source>,
-}
-
-impl Observer for ReplicaObserver {
-    fn applied(&mut self, _index: LogIndex, view: ShardView, effects: Vec<Effect>) {
-        self.source.set_filters(view.filters.as_ref());
-        let updated = self.shards.0.views.lock().applied(self.group, view, effects);
-        if updated {
-            self.shards.0.updated.notify_one();
-        }
-    }
-
-    fn queued(&mut self, queued: &Queued) {
-        let mut appender = self.messages.appender();
-        for (body, messages) in queued.by_body() {
-            let body = appender.body(body);
-            messages.iter().for_each(|&(key, tag)| appender.add(key, tag, body));
-        }
-        drop(appender);
-        self.source.queued(queued);
-    }
-
-    fn finished(&mut self) {
-        self.messages.note_finished();
     }
 }

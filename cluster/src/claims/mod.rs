@@ -33,7 +33,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 pub use self::homes::Rehomed;
-pub use self::local_shards::{LocalShards, ReplicaObserver};
+pub use self::local_shards::LocalShards;
 use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;
 use self::protocol::registry::{self, Action, Bounds, Purpose, Registry, Request};

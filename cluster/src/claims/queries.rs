@@ -13,6 +13,8 @@ use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal};
 
 /// How long a proposal may take.
 const ANSWER_WITHIN: Duration = CLAIM_TIMEOUT;
+/// Pause before a shard is asked again that has no queues yet.
+const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 impl Claims {
     /// Stores changes of a session's subscriptions in its shard. Answered by [`ClaimEvent::Persisted`] or
@@ -32,10 +34,8 @@ impl Claims {
         loop {
             match query.step() {
                 Step::Propose(proposal) => {
-                    let outcome = match self.propose_and_wait(&query.key, query.by, proposal).await {
-                        Ok(Outcome::Subscribed { version }) => self.await_filters(&query.key, version).await,
-                        outcome => outcome.ok(),
-                    };
+                    let key = if let Proposal::Share { key, .. } = &proposal { key } else { &query.key };
+                    let outcome = self.ask(key, query.by, &proposal).await;
                     query.answered(outcome);
                 }
                 Step::Answer(worker, event) => {
@@ -43,6 +43,23 @@ impl Claims {
                         self.0.filters_refused.fetch_add(1, Ordering::Relaxed);
                     }
                     return self.post(worker, event);
+                }
+            }
+        }
+    }
+
+    /// The outcome of a proposal to the shard of `key`, once this node and the others have acted on it. `None` if that takes too long.
+    async fn ask(&self, key: &ClaimKey, by: Claimant, proposal: &Proposal) -> Option<Outcome> {
+        let until = self.0.clock.now() + ANSWER_WITHIN;
+        loop {
+            match self.propose_and_wait(key, by, proposal.clone()).await.ok()? {
+                Outcome::NoQueuesYet if self.0.clock.now() < until => tokio::time::sleep(ASK_AGAIN).await,
+                Outcome::Subscribed { version } => return self.await_filters(key, version).await,
+                outcome => {
+                    if let (Outcome::Resumed { ended, .. }, Some(feeds)) = (&outcome, self.0.feeds.get()) {
+                        feeds.note_ended(ended);
+                    }
+                    return Some(outcome);
                 }
             }
         }

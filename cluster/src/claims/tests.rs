@@ -317,7 +317,15 @@ async fn sessions_above_the_limit_of_a_broker_are_refused() {
     assert_eq!(one.sessions.stats().own.sessions_refused, 2);
     // The limit of filter bytes is 1 GiB, so it is not reached here.
     let (nonce, changes) = (Nonce(1), vec![("t".into(), Some(1))]);
-    one.sessions.persist(SubscriptionChanges { broker: BROKER, client: "c".into(), epoch, nonce, token: 7, changes });
+    one.sessions.persist(SubscriptionChanges {
+        broker: BROKER,
+        client: "c".into(),
+        epoch,
+        nonce,
+        token: 7,
+        changes,
+        shares: Vec::new(),
+    });
     assert_eq!(one.next().await, ClaimEvent::Persisted { nonce: Nonce(1), token: 7, stored: true });
 }
 

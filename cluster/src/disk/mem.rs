@@ -321,6 +321,11 @@ impl Disk for MemDisk {
         Ok(self.state.lock().names.contains_key(path))
     }
 
+    fn space(&self, _dir: &Path) -> io::Result<(u64, u64)> {
+        let state = self.state.lock();
+        Ok(state.capacity.map_or((u64::MAX, u64::MAX), |size| (size.saturating_sub(state.used()), size)))
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {
         let state = &mut *self.state.lock();
         if !state.locks.insert(path.to_path_buf()) {

@@ -17,8 +17,7 @@ const DIR_MODE: u32 = 0o700;
 
 /// Bytes that this process may still write to the disk of `folder`, quotas aside.
 pub fn free_bytes(folder: &Path) -> io::Result<u64> {
-    let disk = rustix::fs::statvfs(folder)?;
-    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    SystemDisk.space(folder).map(|(free, _)| free)
 }
 
 impl Disk for SystemDisk {
@@ -63,6 +62,11 @@ impl Disk for SystemDisk {
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
         path.try_exists()
+    }
+
+    fn space(&self, dir: &Path) -> io::Result<(u64, u64)> {
+        let disk = rustix::fs::statvfs(dir)?;
+        Ok((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DiskLock>> {

@@ -10,11 +10,12 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::FeedsConfig;
-use super::appends::{Answered, AppendStream, Proposed};
+use super::appends::{Answered, AppendStream, Ended, Proposed};
+use super::pressure::Pressure;
 use crate::claims::protocol::flush::Flushes;
 use crate::consensus::BoxFuture;
 use crate::handle::{FeedEvent, Run};
-use crate::ids::{GroupId, WorkerId};
+use crate::ids::{GroupId, Incarnation, WorkerId};
 use crate::sessions::Outcome;
 
 type StreamKey = (WorkerId, GroupId);
@@ -22,6 +23,7 @@ type Waiting = FuturesUnordered<BoxFuture<'static, Event>>;
 
 pub(super) struct Appender {
     config: Arc<FeedsConfig>,
+    pressure: Arc<Mutex<Pressure>>,
     state: Mutex<State>,
     /// A flush has become necessary.
     flush_due: Notify,
@@ -33,6 +35,7 @@ struct State {
     flushes: Flushes<StreamKey>,
     /// The streams in `flushes`.
     due: BTreeSet<StreamKey>,
+    ended: Ended,
 }
 
 enum Event {
@@ -42,17 +45,22 @@ enum Event {
 }
 
 impl Appender {
-    pub(super) fn new(config: Arc<FeedsConfig>) -> Self {
-        Self { config, state: Mutex::default(), flush_due: Notify::new() }
+    pub(super) fn new(config: Arc<FeedsConfig>, pressure: Arc<Mutex<Pressure>>) -> Self {
+        Self { config, pressure, state: Mutex::default(), flush_due: Notify::new() }
     }
 
     pub(super) fn push(&self, key: StreamKey, seq: u64, runs: Vec<Run>) {
         self.change(key, |stream| stream.push(seq, runs));
     }
 
+    pub(super) fn note_ended(&self, ended: &[Incarnation]) {
+        let mut state = self.state.lock();
+        ended.iter().for_each(|incarnation| state.ended.add(*incarnation));
+    }
+
     /// Changes a stream, and has the next flush look at it if it has something to propose.
     fn change<T>(&self, key: StreamKey, change: impl FnOnce(&mut AppendStream) -> T) -> T {
-        let State { streams, flushes, due } = &mut *self.state.lock();
+        let State { streams, flushes, due, .. } = &mut *self.state.lock();
         let stream = streams.entry(key).or_insert_with(|| AppendStream::new(self.config.own, key.0));
         let result = change(stream);
         if stream.is_due() && due.insert(key) && flushes.add(key) {
@@ -86,9 +94,8 @@ impl Appender {
             Event::Resume(key) => self.change(key, AppendStream::resume),
             Event::Answer(key @ (worker, shard), command, outcome) => {
                 let Answered { through, pause } = self.change(key, |it| it.answered(command, outcome.as_ref()));
-                let dropped = if let Some(Outcome::Appended { dropped, .. }) = outcome { dropped } else { 0 };
-                if through.is_some() || dropped > 0 {
-                    self.config.post(worker, FeedEvent::Appended { shard, through: through.unwrap_or(0), dropped });
+                if let Some(through) = through {
+                    self.config.post(worker, FeedEvent::Appended { shard, through });
                 }
                 if let Some(pause) = pause {
                     waiting.push(sleep(pause).map(move |()| Event::Resume(key)).boxed());
@@ -103,8 +110,14 @@ impl Appender {
             state.due.clear();
             state.flushes.due(self.config.clock.now())
         };
+        let FeedsConfig { host, clock, .. } = &*self.config;
+        let at = host.time().unwrap_or_else(|| clock.wall());
+        let terms = |broker| (host.limits(broker).each, self.pressure.lock().fill(broker));
         for key in due {
-            let next = || self.state.lock().streams.get_mut(&key)?.next(&self.config.limits);
+            let next = || {
+                let State { streams, ended, .. } = &mut *self.state.lock();
+                streams.get_mut(&key)?.next((at, ended), terms)
+            };
             while let Some((command, bytes)) = next() {
                 let consensus = self.config.consensus.clone();
                 let mut proposed = async move {

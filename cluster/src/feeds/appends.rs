@@ -3,21 +3,22 @@
 //! Several commands are in flight. The shard takes only the next publish, so after any failure everything that is not
 //! committed is simply proposed again, in a new *round*.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::backoff::Backoff;
+use crate::clock::UnixMillis;
 use crate::handle::Run;
-use crate::ids::{BrokerId, Incarnation, WorkerId};
+use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::limits::FORWARD_BATCH_BYTES;
-use crate::sessions::{Append, Outcome, QueueLimits};
+use crate::sessions::{Append, AppendHead, BrokerFill, Outcome, QueueLimits};
 
 /// Commands of one round that may be unanswered. Further batches wait, and share a command.
 const IN_FLIGHT: usize = 48;
 /// What a command needs for a run besides its body, at most.
-const RUN_BYTES: usize = 48;
+const RUN_BYTES: usize = 64;
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 #[derive(Debug)]
@@ -34,6 +35,24 @@ pub(super) struct AppendStream {
     /// Rounds in a row that have committed nothing.
     failures: u32,
     is_paused: bool,
+    /// The version of [`Ended`] that the shard has.
+    has_ended: u64,
+}
+
+/// The last incarnation of each node that has ended, as far as the resumed sessions of this node depend on it.
+#[derive(Debug, Default)]
+pub(super) struct Ended {
+    last: BTreeMap<NodeId, IncarnationNumber>,
+    version: u64,
+}
+
+impl Ended {
+    pub(super) fn add(&mut self, Incarnation { node, number }: Incarnation) {
+        if self.last.get(&node).is_none_or(|last| *last < number) {
+            self.last.insert(node, number);
+            self.version += 1;
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -50,6 +69,7 @@ pub(super) struct Proposed {
     round: u64,
     /// The number after that of its last publish.
     end: u64,
+    has_ended: u64,
 }
 
 /// What follows from an answer.
@@ -63,8 +83,19 @@ pub(super) struct Answered {
 
 impl AppendStream {
     pub(super) fn new(incarnation: Incarnation, worker: WorkerId) -> Self {
-        let (batches, proposed, end, committed, round, in_flight, failures, is_paused) = Default::default();
-        Self { from: (incarnation, worker), batches, proposed, end, committed, round, in_flight, failures, is_paused }
+        let (batches, proposed, end, committed, round, in_flight, failures, is_paused, has_ended) = Default::default();
+        Self {
+            from: (incarnation, worker),
+            batches,
+            proposed,
+            end,
+            committed,
+            round,
+            in_flight,
+            failures,
+            is_paused,
+            has_ended,
+        }
     }
 
     pub(super) fn push(&mut self, seq: u64, runs: Vec<Run>) {
@@ -79,7 +110,11 @@ impl AppendStream {
     }
 
     /// The next command to propose.
-    pub(super) fn next(&mut self, limits: impl Fn(BrokerId) -> QueueLimits) -> Option<(Proposed, Bytes)> {
+    pub(super) fn next(
+        &mut self,
+        (at, ended): (UnixMillis, &Ended),
+        terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill),
+    ) -> Option<(Proposed, Bytes)> {
         if !self.is_due() {
             return None;
         }
@@ -93,14 +128,19 @@ impl AppendStream {
         }
         self.in_flight += 1;
         let runs: Vec<&Run> = self.batches.range(from..self.proposed).flat_map(|batch| &batch.runs).collect();
-        let command = Append::join(self.from, self.batches[from].numbers.start, &runs, limits);
-        Some((Proposed { round: self.round, end: self.batches[self.proposed - 1].numbers.end }, command))
+        let ((incarnation, worker), first) = (self.from, self.batches[from].numbers.start);
+        let news = ended.last.iter().filter(|_| self.has_ended < ended.version);
+        let news = news.map(|(node, number)| Incarnation { node: *node, number: *number }).collect();
+        let command = Append::join(&AppendHead { incarnation, worker, first, at, ended: news }, &runs, terms);
+        let end = self.batches[self.proposed - 1].numbers.end;
+        Some((Proposed { round: self.round, end, has_ended: ended.version }, command))
     }
 
     /// Takes the outcome of a command. `None` if it is unknown.
     pub(super) fn answered(&mut self, command: Proposed, outcome: Option<&Outcome>) -> Answered {
         let (before, mut answered) = (self.committed, Answered::default());
-        if let Some(Outcome::Appended { next, .. }) = outcome {
+        if let Some(Outcome::Appended { next }) = outcome {
+            self.has_ended = self.has_ended.max(command.has_ended);
             self.committed = self.committed.max(*next);
         }
         let done = self.batches.partition_point(|batch| batch.numbers.end <= self.committed);

@@ -4,14 +4,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::wire::{Cursor, FRAME_BYTES, Request};
-use crate::handle::{FeedOrder, Holder, InterestChange, Reader, Stretch};
+use crate::handle::{
+    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Reader, Stretch,
+};
 use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
-use crate::sessions::FilterChange;
+use crate::sessions::{Demand, FilterChange};
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
     readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
+    borrowers: BTreeMap<Borrower, Borrowing>,
     link: Option<Linked>,
+    is_disk_full: bool,
     /// The version of the filters that all workers have.
     seen: Option<u64>,
     /// The same of all nodes, as the leader has told it.
@@ -19,6 +23,15 @@ pub(super) struct Following {
     /// The highest version that a SUBACK waits for, and the highest one that all live nodes have.
     awaited: Option<u64>,
     everywhere: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Borrowing {
+    worker: WorkerId,
+    terms: BorrowTerms,
+    credit: LoanCredit,
+    /// What it has finished while there was no link. Its credit bounds that.
+    finished: Vec<Lent>,
 }
 
 #[derive(Debug, Default)]
@@ -40,7 +53,13 @@ impl Following {
             Request::Feed(*reader, FeedOrder::Open { wants: wants.clone(), credit: *credit })
         };
         let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Await(self.awaits())]);
-        let requests = about_filters.chain(self.readers.iter().map(open)).collect();
+        let mut requests: VecDeque<_> = about_filters.chain(self.readers.iter().map(open)).collect();
+        requests.extend(self.is_disk_full.then_some(Request::DiskFull(true)));
+        for (borrower, Borrowing { terms, credit, finished, .. }) in &mut self.borrowers {
+            let open = BorrowOrder::Open { terms: terms.clone(), credit: *credit };
+            let finish = BorrowOrder::Finish { finished: std::mem::take(finished), credit: LoanCredit::default() };
+            requests.extend([open, finish].map(|order| Request::Borrow(*borrower, order)));
+        }
         self.link = Some(Linked { requests, ..Linked::default() });
     }
 
@@ -83,6 +102,42 @@ impl Following {
         self.request(Request::Feed(reader, order));
     }
 
+    pub(super) fn borrow(&mut self, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
+        match &order {
+            BorrowOrder::Open { terms, credit } => {
+                self.borrowers.insert(
+                    borrower,
+                    Borrowing { worker, terms: terms.clone(), credit: *credit, finished: Vec::new() },
+                );
+            }
+            BorrowOrder::Finish { finished, credit } => {
+                let Some(borrowing) = self.borrowers.get_mut(&borrower) else { return };
+                borrowing.credit.give(*credit);
+                borrowing.finished.extend(finished.iter().filter(|_| self.link.is_none()));
+            }
+            BorrowOrder::Close { .. } => _ = self.borrowers.remove(&borrower),
+        }
+        self.request(Request::Borrow(borrower, order));
+    }
+
+    /// Sorts loans by the workers of their borrowers. Those of closed borrowers are left out.
+    pub(super) fn on_loans(&mut self, loans: Vec<(Borrower, Loan)>) -> BTreeMap<WorkerId, Vec<(Borrower, Loan)>> {
+        let mut by_worker = BTreeMap::<_, Vec<_>>::new();
+        for (borrower, loan) in loans {
+            if let Some(borrowing) = self.borrowers.get_mut(&borrower) {
+                borrowing.credit.take(LoanCredit::of(&loan.body));
+                by_worker.entry(borrowing.worker).or_default().push((borrower, loan));
+            }
+        }
+        by_worker
+    }
+
+    pub(super) fn set_disk_full(&mut self, is_full: bool) {
+        if std::mem::replace(&mut self.is_disk_full, is_full) != is_full {
+            self.request(Request::DiskFull(is_full));
+        }
+    }
+
     /// Sorts messages by the workers of their readers. Those of closed readers are left out.
     pub(super) fn on_messages(
         &mut self,
@@ -106,17 +161,19 @@ impl Following {
         changes: Vec<FilterChange>,
         is_last: bool,
     ) -> Option<Arc<[InterestChange]>> {
-        let (link, holder) = (self.link.as_mut()?, Holder::Shard(shard));
+        let link = self.link.as_mut()?;
         link.changes.extend(changes);
         if !is_last {
             return None;
         }
-        let replace = (!std::mem::replace(&mut link.has_filters, true)).then_some(InterestChange::Replace { holder });
-        let changes = std::mem::take(&mut link.changes).into_iter().map(|(broker, filter, wanted)| match wanted {
-            true => InterestChange::Add { holder, broker, filter },
-            false => InterestChange::Remove { holder, broker, filter },
+        let holder = |demand| if demand == Demand::Queue { Holder::Shard(shard) } else { Holder::FullQueues(shard) };
+        let is_first = !std::mem::replace(&mut link.has_filters, true);
+        let replace = [Demand::Queue, Demand::Refuse].map(|demand| InterestChange::Replace { holder: holder(demand) });
+        let changes = std::mem::take(&mut link.changes).into_iter().map(|((broker, filter, demand), has)| match has {
+            true => InterestChange::Add { holder: holder(demand), broker, filter },
+            false => InterestChange::Remove { holder: holder(demand), broker, filter },
         });
-        Some(replace.into_iter().chain(changes).collect())
+        Some(replace.into_iter().filter(|_| is_first).chain(changes).collect())
     }
 
     /// All workers have applied this version.

@@ -10,11 +10,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use super::following::{Following, OutOfOrder};
+use super::pressure::Pressure;
 use super::source::until_status;
 use super::wire::{Reply, Request};
 use super::{FeedsConfig, service};
 use crate::backoff::Backoff;
-use crate::handle::{FeedEvent, FeedOrder, Reader, Receipt};
+use crate::handle::{BorrowOrder, Borrower, FeedEvent, FeedOrder, Reader, Receipt};
 use crate::ids::{GroupId, NodeId, Nonce, WorkerId};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
@@ -23,6 +24,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_
 pub(super) struct Link {
     shard: GroupId,
     config: Arc<FeedsConfig>,
+    pressure: Arc<Mutex<Pressure>>,
     state: Mutex<State>,
     /// See [`Following::everywhere`].
     everywhere: watch::Sender<Option<u64>>,
@@ -36,8 +38,8 @@ struct State {
 }
 
 impl Link {
-    pub(super) fn new(shard: GroupId, config: Arc<FeedsConfig>) -> Self {
-        Self { shard, config, state: Mutex::default(), everywhere: watch::Sender::new(None) }
+    pub(super) fn new(shard: GroupId, config: Arc<FeedsConfig>, pressure: Arc<Mutex<Pressure>>) -> Self {
+        Self { shard, config, pressure, state: Mutex::default(), everywhere: watch::Sender::new(None) }
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Following) -> T) -> T {
@@ -51,6 +53,14 @@ impl Link {
 
     pub(super) fn order(&self, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
         self.change(|following| following.order(to, reader, order));
+    }
+
+    pub(super) fn borrow(&self, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
+        self.change(|following| following.borrow(worker, borrower, order));
+    }
+
+    pub(super) fn set_disk_full(&self, is_full: bool) {
+        self.change(|following| following.set_disk_full(is_full));
     }
 
     pub(super) async fn await_filters(&self, version: u64) {
@@ -135,7 +145,7 @@ impl Link {
     }
 
     fn take(self: &Arc<Self>, reply: Reply) -> Result<(), OutOfOrder> {
-        let (shard, workers) = (self.shard, self.config.workers.len());
+        let (shard, config) = (self.shard, &*self.config);
         match reply {
             Reply::Messages(messages) => {
                 let mut by_worker = BTreeMap::new();
@@ -149,9 +159,17 @@ impl Link {
                 // A mailbox that nobody reads any more must not keep the link.
                 let link = Arc::downgrade(self);
                 let applied = move || _ = link.upgrade().map(|link| link.change(|it| it.on_applied(version)));
-                let event =
-                    FeedEvent::Filters { shard, changes, receipt: Receipt::new(workers, Box::new(applied)).into() };
-                (0..workers as u16).for_each(|worker| self.config.post(WorkerId(worker), event.clone()));
+                let receipt = Receipt::new(config.workers.len(), Box::new(applied)).into();
+                config.post_to_all(&FeedEvent::Filters { shard, changes, receipt });
+            }
+            Reply::Loans(loans) => {
+                let by_worker = self.state.lock().following.on_loans(loans);
+                by_worker.into_iter().for_each(|(worker, its)| config.post(worker, FeedEvent::Loans(its)));
+            }
+            Reply::DiskFull(is_full) => config.press(&self.pressure, |it| it.on_disk(shard, is_full)),
+            Reply::Usage { changes, is_whole } => {
+                let limits = |broker| config.host.limits(broker);
+                config.press(&self.pressure, |it| it.on_usage(shard, (changes, is_whole), limits));
             }
             Reply::Seen(seen_by) => {
                 self.state.lock().following.on_seen(seen_by);

@@ -2,13 +2,21 @@
 //!
 //! **Publishes** go to shards as Raft commands, see `appends`. For everything that comes back, a node has one *link* to
 //! the leader of each shard. The link brings the shard's **filters**, and the **messages** of the sessions that are
-//! connected here. `following` is the node's end of a link, and `source` the leader's.
+//! connected here. `following` is the node's end of a link, and `source` the leader's. The leader's `lender` hands out
+//! the messages of shared queues, and its `chores` remove what has expired.
 
 mod appender;
 mod appends;
+mod chores;
 mod following;
+mod inspect;
+mod lender;
+mod lending;
+mod lendings;
 mod link;
+mod pressure;
 mod readers;
+mod replica;
 mod service;
 mod source;
 #[cfg(test)]
@@ -18,20 +26,43 @@ mod wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use self::appender::Appender;
+pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages};
 use self::link::Link;
+pub use self::pressure::BrokerQueueLimits;
+use self::pressure::Pressure;
+pub use self::replica::{OnApplied, Replica, Sources};
 pub use self::service::add_service_to;
-pub use self::source::{Source, Sources};
-use crate::clock::SharedClock;
-use crate::consensus::SharedConsensus;
+use crate::clock::{SharedClock, UnixMillis};
+use crate::consensus::{BoxFuture, SharedConsensus};
 use crate::control::SharedMeta;
-use crate::handle::{ClusterEvent, FeedEvent, FeedOrder, Reader, Run, Sharding, SharedWorkerPort};
-use crate::ids::{BrokerId, GroupId, Incarnation, Nonce, WorkerId};
+use crate::handle::{
+    BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Run, Sharding, SharedWorkerPort,
+};
+use crate::ids::{BrokerId, GroupId, Incarnation, Nonce, SessionId, WorkerId};
 use crate::limits::SUBACK_BARRIER;
 use crate::net::SharedPeers;
-use crate::sessions::QueueLimits;
+use crate::sessions::Command;
+
+/// Reads of dropped messages at one time. The messages of further ones are not reported.
+const READERS_OF_DROPPED: usize = 64;
+
+/// What [`Feeds`] ask the rest of the node.
+pub trait FeedsHost: Send + Sync + 'static {
+    /// What a broker's queues may hold.
+    fn limits(&self, broker: BrokerId) -> BrokerQueueLimits;
+    /// See [`Sharding::time`].
+    fn time(&self) -> Option<UnixMillis>;
+    /// Whether the disk has reached its reserve. Blocks.
+    fn is_disk_full(&self) -> bool;
+    /// Those of these sessions of a shard that have ended. `None` if no replica answers.
+    fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>>;
+}
 
 /// What [`Feeds`] need.
 pub struct FeedsConfig {
@@ -51,8 +82,8 @@ pub struct FeedsConfig {
     pub clock: SharedClock,
     /// This node's replicas, for the shards that it leads itself.
     pub sources: Sources,
-    /// What one queue of a broker may hold.
-    pub limits: Box<dyn Fn(BrokerId) -> QueueLimits + Send + Sync>,
+    /// The rest of the node.
+    pub host: Box<dyn FeedsHost>,
 }
 
 impl FeedsConfig {
@@ -60,6 +91,22 @@ impl FeedsConfig {
         if let Some(port) = self.workers.get(usize::from(worker.0)) {
             port.post(ClusterEvent::Feed(event));
         }
+    }
+
+    fn post_to_all(&self, event: &FeedEvent) {
+        self.workers.iter().for_each(|port| port.post(ClusterEvent::Feed(event.clone())));
+    }
+
+    /// Changes what is known of the pressure on queues. Holds the lock while it tells the workers, so they get the last word.
+    fn press(&self, pressure: &Mutex<Pressure>, change: impl FnOnce(&mut Pressure)) {
+        let mut pressure = pressure.lock();
+        change(&mut pressure);
+        pressure.take_refusals().into_iter().for_each(|it| self.post_to_all(&FeedEvent::Refusals(it.into())));
+    }
+
+    /// Returns whether the command was committed.
+    async fn propose(&self, shard: GroupId, command: &Command) -> bool {
+        self.consensus.propose(shard, command.encode()).await.is_ok()
     }
 }
 
@@ -71,14 +118,20 @@ struct Inner {
     config: Arc<FeedsConfig>,
     appender: Arc<Appender>,
     links: BTreeMap<GroupId, Arc<Link>>,
+    pressure: Arc<Mutex<Pressure>>,
+    readers_of_dropped: Arc<Semaphore>,
+    runtime: Handle,
 }
 
 impl Feeds {
-    /// Nothing is sent before [`Feeds::run`].
-    pub fn new(config: FeedsConfig) -> Self {
-        let config = Arc::new(config);
-        let links = config.shards.iter().map(|shard| (*shard, Arc::new(Link::new(*shard, config.clone())))).collect();
-        Self(Arc::new(Inner { appender: Arc::new(Appender::new(config.clone())), config, links }))
+    /// Nothing is sent before [`Feeds::run`], which must run on `runtime`.
+    pub fn new(config: FeedsConfig, runtime: Handle) -> Self {
+        let (config, pressure) = (Arc::new(config), Arc::<Mutex<Pressure>>::default());
+        let link = |shard: &GroupId| (*shard, Arc::new(Link::new(*shard, config.clone(), pressure.clone())));
+        let (links, appender) =
+            (config.shards.iter().map(link).collect(), Appender::new(config.clone(), pressure.clone()).into());
+        let readers_of_dropped = Arc::new(Semaphore::new(READERS_OF_DROPPED));
+        Self(Arc::new(Inner { config, appender, links, pressure, readers_of_dropped, runtime }))
     }
 
     /// Runs for ever, on the threads of the shards.
@@ -86,18 +139,21 @@ impl Feeds {
     /// `known_to_all` resolves when every live node knows that this incarnation is live. Only then are filters fetched.
     /// So a SUBACK either waits for this node, or its filter was committed before this node's first read.
     pub async fn run(self, known_to_all: impl Future<Output = ()>) {
-        let (Inner { config, appender, links }, mut tasks) = (&*self.0, JoinSet::new());
+        let (Inner { config, appender, links, pressure, .. }, mut tasks) = (&*self.0, JoinSet::new());
         tasks.spawn(appender.clone().run());
+        tasks.spawn(chores::run(self.clone()));
+        config.shards.iter().for_each(|shard| _ = tasks.spawn(lender::run(config.clone(), *shard)));
         known_to_all.await;
         links.values().for_each(|link| _ = tasks.spawn(link.clone().run()));
         loop {
             let seen = config.meta.applied();
             links.values().for_each(|link| link.update_barrier());
+            config.press(pressure, |it| it.on_limits(|broker| config.host.limits(broker)));
             config.meta.changed(seen).await;
         }
     }
 
-    /// Sends batch `seq` of a worker to a shard. The bodies of `runs` are encoded `sessions::Publish`es.
+    /// Sends batch `seq` of a worker to a shard. The bodies of `runs` are encoded `sessions::Item`s.
     /// [`FeedEvent::Appended`] follows, however long that takes. The worker's credit bounds what waits.
     pub fn append(&self, worker: WorkerId, shard: GroupId, seq: u64, runs: Vec<Run>) {
         self.0.appender.push((worker, shard), seq, runs);
@@ -108,6 +164,24 @@ impl Feeds {
         if let Some(link) = self.0.links.get(&shard) {
             link.order(to, reader, order);
         }
+    }
+
+    /// Passes on an order of a member of a shared subscription. Its messages come as [`FeedEvent::Loans`].
+    pub fn borrow(&self, shard: GroupId, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
+        if let Some(link) = self.0.links.get(&shard) {
+            link.borrow(worker, borrower, order);
+        }
+    }
+
+    /// A session resumes at this node, and its earlier connections may have been at these incarnations, which have ended.
+    /// Each shard learns that with this node's next publish, so it takes no late publish of theirs afterwards.
+    pub fn note_ended(&self, ended: &[Incarnation]) {
+        self.0.appender.note_ended(ended);
+    }
+
+    fn set_disk_full(&self, is_full: bool) {
+        let Inner { config, links, .. } = &*self.0;
+        links.iter().for_each(|(shard, link)| link.set_disk_full(is_full && config.sources.replica(*shard).is_some()));
     }
 
     /// Waits until all workers of all live nodes have this version of a shard's filters. False at the timeout.
@@ -124,6 +198,10 @@ impl Sharding for Feeds {
 
     fn shard_of(&self, broker: BrokerId, client: &str) -> GroupId {
         self.0.config.meta.group_of(broker, client)
+    }
+
+    fn time(&self) -> Option<UnixMillis> {
+        self.0.config.host.time()
     }
 }
 

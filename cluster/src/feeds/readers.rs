@@ -2,25 +2,28 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::wire::{Cursor, FRAME_BYTES, Reply, Request};
-use crate::handle::{FeedOrder, Reader, Stretch};
+use imbl::ordmap::DiffItem;
+
+use super::lendings::Lendings;
+use super::wire::{Cursor, LinkId, Reply, Request, frames};
+use crate::handle::{Borrower, FeedOrder, Loan, Reader, Stretch};
 use crate::ids::{Epoch, Incarnation, QueueId};
 use crate::queues::{Amount, Key};
-use crate::sessions::{FilterChange, QueuedFilters};
+use crate::sessions::{QueueSize, QueueUsage, QueuedFilters};
 
 /// Versions of the filters that a node may not have applied. Further changes are collected into one version.
 const VERSIONS_IN_FLIGHT: usize = 4;
 /// Bytes that one reader gets before the next one has its turn.
 const TURN_BYTES: usize = 64 << 10;
 
-/// Numbers the links of a shard.
-pub(super) type LinkId = u64;
-
 #[derive(Debug, Default)]
 pub(super) struct Readers {
     /// `None` until the shard has queues.
     filters: Option<QueuedFilters>,
+    /// `None` until this node has led the shard for a moment.
+    usage: Option<QueueUsage>,
     by_queue: BTreeMap<QueueId, Reading>,
+    pub(super) lendings: Lendings,
     links: BTreeMap<LinkId, Follower>,
     /// The links that have something new to send. Without duplicates.
     pub(super) woken: Vec<LinkId>,
@@ -36,7 +39,7 @@ struct Reading {
 }
 
 /// The node at the other end of a link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Follower {
     node: Incarnation,
     /// The queues that may have messages for it, in the order of their turns.
@@ -50,6 +53,12 @@ struct Follower {
     awaits: bool,
     /// Whether the node must be sent the confirmed versions of all nodes.
     has_news: bool,
+    /// Bounded by the credit of its borrowers.
+    loans: Vec<(Borrower, Loan)>,
+    is_disk_full: bool,
+    /// What it was last told about disks, and about what the queues hold.
+    told_disk_full: Option<bool>,
+    told_usage: Option<QueueUsage>,
 }
 
 /// What to read for a reader.
@@ -68,8 +77,7 @@ fn wake(woken: &mut Vec<LinkId>, link: LinkId) {
 
 impl Readers {
     pub(super) fn begin_link(&mut self, link: LinkId, node: Incarnation) {
-        let (ready, sent, unseen, seen, awaits, has_news) = Default::default();
-        self.links.insert(link, Follower { node, ready, sent, unseen, seen, awaits, has_news });
+        self.links.insert(link, Follower { node, ..Follower::default() });
     }
 
     /// False if the link must end.
@@ -78,19 +86,46 @@ impl Readers {
     }
 
     pub(super) fn end_link(&mut self, link: LinkId) {
-        self.links.remove(&link);
+        if self.links.remove(&link).is_some_and(|follower| follower.is_disk_full) {
+            self.wake_all();
+        }
         self.by_queue.retain(|_, reading| reading.link != link);
+        self.lendings.end_link(link);
+        self.usage.take_if(|_| self.links.is_empty());
+    }
+
+    /// Whether this node leads the shard, and has applied all that earlier leaders have committed.
+    pub(super) fn has_links(&self) -> bool {
+        !self.links.is_empty()
+    }
+
+    fn wake_all(&mut self) {
+        self.woken = self.links.keys().copied().collect();
+    }
+
+    pub(super) fn set_usage(&mut self, usage: QueueUsage) {
+        if self.has_links() && self.usage.as_ref().is_none_or(|known| !known.ptr_eq(&usage)) {
+            self.usage = Some(usage);
+            self.wake_all();
+        }
+    }
+
+    pub(super) fn add_loan(&mut self, (link, borrower): (LinkId, Borrower), loan: Loan) {
+        if let Some(follower) = self.links.get_mut(&link) {
+            follower.loans.push((borrower, loan));
+            wake(&mut self.woken, link);
+        }
     }
 
     pub(super) fn set_filters(&mut self, filters: Option<&QueuedFilters>) {
         if self.filters.as_ref().map(|it| it.version) != filters.map(|it| it.version) {
             self.filters = filters.cloned();
-            self.woken = self.links.keys().copied().collect();
+            self.wake_all();
         }
     }
 
     pub(super) fn has_readers(&self) -> bool {
-        !self.by_queue.is_empty()
+        !self.by_queue.is_empty() || !self.lendings.is_empty()
     }
 
     /// The queue may have messages that its reader has not got.
@@ -108,6 +143,11 @@ impl Readers {
         let Some(follower) = self.links.get_mut(&link) else { return };
         match request {
             Request::Feed(reader, order) => self.on_order(link, reader, order),
+            Request::Borrow(borrower, order) => self.lendings.on_order((link, borrower), order),
+            Request::DiskFull(is_full) => {
+                follower.is_disk_full = is_full;
+                self.wake_all();
+            }
             Request::Await(awaits) => (follower.awaits, follower.has_news) = (awaits, awaits),
             Request::Seen(version) => {
                 follower.seen = follower.seen.max(Some(version));
@@ -169,6 +209,27 @@ impl Readers {
         })
     }
 
+    /// The link's loans, and what it has yet to be told about disks and about what the queues hold.
+    pub(super) fn next_news(&mut self, link: LinkId) -> Vec<Reply> {
+        let is_full = self.links.values().any(|follower| follower.is_disk_full);
+        let Some(follower) = self.links.get_mut(&link) else { return Vec::new() };
+        let loans = frames(std::mem::take(&mut follower.loans), |(_, loan)| loan.body.len() + 48);
+        let mut replies = Vec::from_iter(loans.into_iter().map(Reply::Loans));
+        replies.extend((follower.told_disk_full.replace(is_full) != Some(is_full)).then_some(Reply::DiskFull(is_full)));
+        if let Some(now) =
+            self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))
+        {
+            let told = follower.told_usage.replace(now.clone());
+            let (is_whole, told) = (told.is_none(), told.unwrap_or_default());
+            let changes = Vec::from_iter(told.diff(now).map(|change| match change {
+                DiffItem::Add(broker, size) | DiffItem::Update { new: (broker, size), .. } => (*broker, *size),
+                DiffItem::Remove(broker, _) => (*broker, QueueSize::default()),
+            }));
+            replies.extend((is_whole || !changes.is_empty()).then_some(Reply::Usage { changes, is_whole }));
+        }
+        replies
+    }
+
     /// The next reader of a link that may have messages. Call [`Readers::sent`] before its next turn.
     pub(super) fn next_turn(&mut self, link: LinkId) -> Option<Turn> {
         loop {
@@ -193,30 +254,12 @@ impl Readers {
 
 /// The replies that bring a node from one version of the filters to a later one.
 pub(super) fn filter_replies(earlier: &QueuedFilters, now: &QueuedFilters) -> Vec<Reply> {
-    let (mut replies, mut changes, mut bytes) = (Vec::new(), Vec::<FilterChange>::new(), 0);
-    for change in now.changes_since(earlier) {
-        bytes += change.1.len() + 24;
-        changes.push(change);
-        if bytes >= FRAME_BYTES {
-            replies.push(Reply::Filters { changes: std::mem::take(&mut changes), version: None });
-            bytes = 0;
-        }
-    }
-    replies.push(Reply::Filters { changes, version: Some(now.version) });
-    replies
+    let mut parts = frames(now.changes_since(earlier), |((_, filter, _), _)| filter.len() + 24);
+    let last = Reply::Filters { changes: parts.pop().unwrap_or_default(), version: Some(now.version) };
+    parts.into_iter().map(|changes| Reply::Filters { changes, version: None }).chain([last]).collect()
 }
 
-/// The replies that carry these messages. Each has at most [`FRAME_BYTES`] and one turn.
+/// The replies that carry these messages.
 pub(super) fn message_replies(messages: Vec<(Reader, Stretch)>) -> Vec<Reply> {
-    let (mut replies, mut open, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for (reader, stretch) in messages {
-        bytes += stretch.cost() as usize;
-        open.push((reader, stretch));
-        if bytes >= FRAME_BYTES {
-            replies.push(Reply::Messages(std::mem::take(&mut open)));
-            bytes = 0;
-        }
-    }
-    replies.extend((!open.is_empty()).then_some(Reply::Messages(open)));
-    replies
+    frames(messages, |(_, stretch)| stretch.cost() as usize).into_iter().map(Reply::Messages).collect()
 }

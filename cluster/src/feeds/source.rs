@@ -11,14 +11,21 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
-use super::readers::{LinkId, Readers, Turn, filter_replies, message_replies};
-use super::wire::{FRAME_BYTES, Reply, Request};
+use super::Sources;
+use super::lending::MemberKey;
+use super::lendings::Lendings;
+use super::readers::{Readers, Turn, filter_replies, message_replies};
+use super::wire::{FRAME_BYTES, LinkId, Reply, Request};
 use crate::blocking::spawn_blocking;
+use crate::clock::Moment;
 use crate::consensus::{BoxFuture, GroupStatus, SharedConsensus};
-use crate::handle::{Reader, Stretch};
-use crate::ids::{GroupId, Incarnation, QueueId};
-use crate::queues::{Message, MessageStore};
-use crate::sessions::{Queued, QueuedFilters};
+use crate::handle::{
+    Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
+    TraceWanted,
+};
+use crate::ids::{BrokerId, GroupId, Incarnation, QueueId};
+use crate::queues::{Amount, Key, Message, MessageStore};
+use crate::sessions::{News, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
 
 /// The status of a busy shard changes with every entry. It is looked at no more often than this.
 const STATUS_EVERY: Duration = Duration::from_millis(50);
@@ -29,14 +36,12 @@ const TURNS: usize = 4096;
 /// Pause before a message is read again that the store cannot read. It copies the message from another replica meanwhile.
 const READ_AGAIN: Duration = Duration::from_secs(1);
 
-/// The replicas of this node, as sources of links. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct Sources(Arc<Mutex<BTreeMap<GroupId, Arc<Source>>>>);
-
-/// One replica.
-pub struct Source {
-    store: Arc<MessageStore>,
+/// One replica, as a source of links.
+pub(super) struct Source {
+    pub(super) store: Arc<MessageStore>,
     state: Mutex<State>,
+    /// Wakes the shard's lender.
+    lender: Arc<Notify>,
 }
 
 #[derive(Default)]
@@ -44,21 +49,13 @@ struct State {
     readers: Readers,
     wakers: BTreeMap<LinkId, Arc<Notify>>,
     last_link: LinkId,
+    /// What no worker has got yet.
+    reports: BTreeMap<BrokerId, QueueReports>,
+    /// The traces of each broker that has any, and when each was last asked for.
+    traces: BTreeMap<BrokerId, Vec<(TraceWanted, Moment)>>,
 }
 
 impl Sources {
-    /// Adds a replica, in place of an earlier one of its shard.
-    pub fn add(&self, shard: GroupId, store: Arc<MessageStore>) -> Arc<Source> {
-        let source = Arc::new(Source { store, state: Mutex::default() });
-        self.0.lock().insert(shard, source.clone());
-        source
-    }
-
-    /// Removes a replica that has left this node.
-    pub fn remove(&self, shard: GroupId) {
-        self.0.lock().remove(&shard);
-    }
-
     /// Answers the requests of `node` for as long as this node leads the shard. `None` if it does not.
     pub(super) async fn serve(
         &self,
@@ -67,12 +64,12 @@ impl Sources {
         node: Incarnation,
         requests: BoxStream<'static, Vec<Request>>,
     ) -> Option<BoxStream<'static, Reply>> {
-        let source = self.0.lock().get(&shard).filter(|_| consensus.status(shard).leads)?.clone();
+        let source = self.replica(shard).filter(|_| consensus.status(shard).leads)?.source;
         // So a deposed leader cannot replace a node's filters by older ones.
         consensus.linearize(shard).await.ok()?;
         let woken = Arc::new(Notify::new());
         let link = {
-            let State { readers, wakers, last_link } = &mut *source.state.lock();
+            let State { readers, wakers, last_link, .. } = &mut *source.state.lock();
             *last_link += 1;
             readers.begin_link(*last_link, node);
             wakers.insert(*last_link, woken.clone());
@@ -97,24 +94,99 @@ pub(super) async fn until_status(consensus: &SharedConsensus, shard: GroupId, ho
 }
 
 impl Source {
+    pub(super) fn new(store: Arc<MessageStore>, lender: Arc<Notify>) -> Self {
+        Self { store, state: Mutex::default(), lender }
+    }
+
     /// The replica has these filters now.
-    pub fn set_filters(&self, filters: Option<&QueuedFilters>) {
+    pub(super) fn set_filters(&self, filters: Option<&QueuedFilters>) {
         self.change(|readers| readers.set_filters(filters));
     }
 
+    /// The queues hold this much now. Also ends the traces for which nobody asks any more.
+    pub(super) fn set_usage(&self, now: Moment, usage: QueueUsage) {
+        self.change(|readers| readers.set_usage(usage));
+        self.state.lock().traces.retain(|_, all| {
+            all.retain(|(_, asked)| now.since(*asked) < TRACE_ABANDONED);
+            !all.is_empty()
+        });
+    }
+
+    /// Begins or continues a trace.
+    pub(super) fn trace(&self, now: Moment, wanted: &TraceWanted) {
+        let traces = &mut self.state.lock().traces;
+        let all = traces.entry(wanted.broker).or_default();
+        all.retain(|(other, _)| other.trace != wanted.trace);
+        all.push((wanted.clone(), now));
+        all.drain(..all.len().saturating_sub(TRACES_OF_BROKER));
+    }
+
     /// The store has these further messages.
-    pub fn queued(&self, queued: &Queued) {
+    pub(super) fn queued(&self, queued: &Queued, state: &ShardState) {
         self.change(|readers| {
-            if readers.has_readers() {
-                queued.queues().for_each(|queue| readers.touch(queue));
+            for queue in readers.has_readers().then(|| queued.queues()).into_iter().flatten() {
+                readers.touch(queue);
+                readers.lendings.touch(queue);
             }
         });
+        let State { readers, reports, traces, .. } = &mut *self.state.lock();
+        if traces.is_empty() || !readers.has_links() {
+            return;
+        }
+        for (body, messages) in queued.by_body() {
+            let topic = QueuedMessage::decode(body).map_or("", |message| message.topic);
+            for owner in messages.iter().filter_map(|(key, _)| Some(state.queue(key.queue)?.owner())) {
+                if traces.get(&owner.broker).is_some_and(|all| all.iter().any(|(it, _)| it.wants(&owner.client, topic)))
+                {
+                    let (fate, messages) = (Fate::Queued, || ReportedMessages::Body(body.to_vec().into()));
+                    let report = || QueueReport { owner: owner.client.clone(), fate, messages: messages() };
+                    reports.entry(owner.broker).or_default().add(fate, 1, report);
+                    self.lender.notify_one();
+                }
+            }
+        }
+    }
+
+    /// Only the leader reports, so that each message is counted once.
+    pub(super) fn changed(&self, News { dropped, shared }: News) {
+        self.lend(|lendings| lendings.changed(shared));
+        let State { readers, reports, .. } = &mut *self.state.lock();
+        for (broker, later) in dropped.into_iter().filter(|_| readers.has_links()) {
+            reports.entry(broker).or_default().merge(later);
+            self.lender.notify_one();
+        }
+    }
+
+    pub(super) fn take_reports(&self) -> Option<(BrokerId, QueueReports)> {
+        self.state.lock().reports.pop_first()
+    }
+
+    pub(super) fn lend<T>(&self, change: impl FnOnce(&mut Lendings) -> T) -> T {
+        self.change(|readers| change(&mut readers.lendings))
+    }
+
+    pub(super) fn send_loans(&self, lend: impl FnOnce(&mut Lendings) -> Vec<(MemberKey, Loan)>) {
+        self.change(|readers| {
+            lend(&mut readers.lendings).into_iter().for_each(|(to, loan)| readers.add_loan(to, loan))
+        });
+    }
+
+    /// The messages from `from` on. Empty if the first one cannot be read now.
+    pub(super) async fn read(&self, from: Key, most: Amount) -> Vec<Message> {
+        let (store, recent) = (self.store.clone(), self.store.read_recent(from, most));
+        if !recent.is_empty() || !store.expects_on_disk(from) {
+            return recent;
+        }
+        spawn_blocking(move || store.read(from, most).unwrap_or_default()).await.unwrap_or_default()
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Readers) -> T) -> T {
         let State { readers, wakers, .. } = &mut *self.state.lock();
         let result = change(readers);
         readers.woken.drain(..).filter_map(|link| wakers.get(&link)).for_each(|woken| woken.notify_one());
+        if readers.lendings.are_due() {
+            self.lender.notify_one();
+        }
         result
     }
 }
@@ -155,7 +227,9 @@ impl Serving {
                 () = self.woken.notified() => {}
             }
             self.source.change(|it| it.has_link(link)).then_some(())?;
-            let (filters, seen) = self.source.change(|it| (it.next_filters(link), it.next_seen(link)));
+            let (news, filters, seen) =
+                self.source.change(|it| (it.next_news(link), it.next_filters(link), it.next_seen(link)));
+            self.replies.extend(news);
             self.replies.extend(filters.iter().flat_map(|(earlier, now)| filter_replies(earlier, now)).chain(seen));
             let messages = self.read().await;
             self.replies.extend(message_replies(messages));
@@ -218,8 +292,7 @@ impl Serving {
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        let mut state = self.source.state.lock();
-        state.readers.end_link(self.link);
-        state.wakers.remove(&self.link);
+        self.source.state.lock().wakers.remove(&self.link);
+        self.source.change(|readers| readers.end_link(self.link));
     }
 }

@@ -4,23 +4,28 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
-use super::appends::{Answered, AppendStream};
+use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::following::{Following, OutOfOrder};
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
+use crate::clock::UnixMillis;
 use crate::handle::{FeedOrder, Reader, Run, Stretch};
 use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
-use crate::sessions::{Append, Outcome, Publish, QueueLimits, Receivers};
+use crate::sessions::{
+    Append, BrokerFill, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, Receivers, WhenFull,
+};
 
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(7) };
-const LIMITS: QueueLimits = QueueLimits { messages: 300, bytes: 1 << 40 };
+const LIMITS: QueueLimits =
+    QueueLimits { most: QueueSize { messages: 300, bytes: 1 << 40 }, age: 5, when_full: WhenFull::Refuse };
 const READER: Reader = Reader { queue: QueueId(4), epoch: Epoch(9) };
 
 fn run(topics: &[&str]) -> Vec<Run> {
     let mut body = BytesMut::new();
     for topic in topics {
-        Publish::encode_head(&mut body, topic, 1, Receivers::Subscribers { publisher: None }, 200);
+        let to = Receivers::Subscribers(Matching::default());
+        Item::encode_head(&Publish { topic, qos: 1, expiry: None, to, content: &[] }, 200, &mut body);
         body.extend_from_slice(&[7; 200]);
     }
     vec![Run { broker: BrokerId(u128::MAX), count: topics.len() as u32, body: body.freeze(), retained: Vec::new() }]
@@ -30,14 +35,20 @@ fn run(topics: &[&str]) -> Vec<Run> {
 fn publishes(command: &[u8]) -> (u64, String) {
     let append = Append::decode(command).unwrap().unwrap();
     assert_eq!(
-        (append.encode(), append.incarnation, append.runs[0].limits),
+        (append.encode(), append.head.incarnation, append.runs[0].limits),
         (Bytes::copy_from_slice(command), B, LIMITS)
     );
-    (append.first, append.runs.iter().flat_map(|run| &run.publishes).map(|publish| publish.topic).collect())
+    let topic =
+        |item: &Item<'_>| if let Item::Publish(publish) = item { publish.topic.to_owned() } else { panic!("{item:?}") };
+    (append.head.first, append.runs.iter().flat_map(|run| &run.items).map(topic).collect())
+}
+
+fn next(stream: &mut AppendStream) -> (Proposed, Bytes) {
+    stream.next((UnixMillis(1), &Ended::default()), |_| (LIMITS, BrokerFill::Room)).unwrap()
 }
 
 fn appended(next: u64) -> Outcome {
-    Outcome::Appended { next, dropped: 0 }
+    Outcome::Appended { next }
 }
 
 #[test]
@@ -46,14 +57,14 @@ fn after_a_failure_everything_uncommitted_is_proposed_again() {
     let mut commands = Vec::new();
     for (seq, topics) in (1..).zip([&["a", "b"][..], &["c"], &["d"]]) {
         stream.push(seq, run(topics));
-        commands.push(stream.next(|_| LIMITS).unwrap());
+        commands.push(next(&mut stream));
     }
     assert_eq!(publishes(&commands[1].1), (2, "c".to_owned()));
     assert_eq!(stream.answered(commands[0].0, Some(&appended(2))), Answered { through: Some(1), pause: None });
     assert!(stream.answered(commands[1].0, None).pause.is_some() && !stream.is_due());
     assert_eq!(stream.answered(commands[2].0, Some(&appended(2))), Answered::default(), "it is of the last round");
     stream.resume();
-    let (again, command) = stream.next(|_| LIMITS).unwrap();
+    let (again, command) = next(&mut stream);
     assert_eq!(publishes(&command), (2, "cd".to_owned()));
     assert_eq!(stream.answered(again, Some(&appended(4))).through, Some(3));
     assert!(!stream.is_due());
@@ -63,9 +74,9 @@ fn after_a_failure_everything_uncommitted_is_proposed_again() {
 fn a_batch_that_the_shard_took_in_part_is_not_accepted_and_goes_on_at_once() {
     let mut stream = AppendStream::new(B, WorkerId(0));
     stream.push(1, run(&["a", "b"]));
-    let (first, _) = stream.next(|_| LIMITS).unwrap();
+    let (first, _) = next(&mut stream);
     assert_eq!(stream.answered(first, Some(&appended(1))), Answered::default());
-    let (second, command) = stream.next(|_| LIMITS).unwrap();
+    let (second, command) = next(&mut stream);
     assert_eq!(publishes(&command), (0, "ab".to_owned()));
     assert_eq!(stream.answered(second, Some(&appended(2))).through, Some(1));
 }

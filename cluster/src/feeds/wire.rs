@@ -2,13 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::handle::{FeedOrder, Reader, Stretch};
-use crate::ids::Incarnation;
+use crate::handle::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
+use crate::ids::{BrokerId, Incarnation};
 use crate::queues::Positions;
-use crate::sessions::FilterChange;
+use crate::sessions::{FilterChange, QueueSize};
 
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;
+
+/// Numbers the links of a shard at its leader.
+pub(super) type LinkId = u64;
 
 /// From a node to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +21,9 @@ pub(super) enum Request {
     Seen(u64),
     /// Whether it wants [`Reply::Seen`].
     Await(bool),
+    Borrow(Borrower, BorrowOrder),
+    /// Whether it has a replica of the shard, and has reached the reserve of its disk.
+    DiskFull(bool),
 }
 
 /// From the leader to a node.
@@ -31,6 +37,14 @@ pub(super) enum Reply {
     /// The version of the filters that each node has.
     Seen(Vec<(Incarnation, u64)>),
     Messages(Vec<(Reader, Stretch)>),
+    Loans(Vec<(Borrower, Loan)>),
+    /// Whether any node has said [`Request::DiskFull`].
+    DiskFull(bool),
+    /// What the queues of some brokers hold now. A link's first such reply `is_whole`: other brokers have no messages.
+    Usage {
+        changes: Vec<(BrokerId, QueueSize)>,
+        is_whole: bool,
+    },
 }
 
 impl Request {
@@ -38,9 +52,25 @@ impl Request {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Feed(_, FeedOrder::Open { wants, .. }) => 40 + 20 * wants.ranges().len(),
+            Self::Borrow(_, BorrowOrder::Open { terms, .. }) => 120 + terms.share.len(),
+            Self::Borrow(_, BorrowOrder::Finish { finished, .. }) => 40 + 25 * finished.len(),
             _ => 40,
         }
     }
+}
+
+/// Splits items into the lists of several replies. Each has at most [`FRAME_BYTES`] and one item.
+pub(super) fn frames<T>(items: Vec<T>, bytes_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut frames, mut bytes) = (Vec::<Vec<T>>::new(), FRAME_BYTES);
+    for item in items {
+        if bytes >= FRAME_BYTES {
+            frames.push(Vec::new());
+            bytes = 0;
+        }
+        bytes += bytes_of(&item);
+        frames.last_mut().into_iter().zip([item]).for_each(|(frame, item)| frame.push(item));
+    }
+    frames
 }
 
 /// What a reader has yet to get.

@@ -22,7 +22,7 @@ pub enum ClaimEvent {
     /// The result of `Sessions::recall`: the session's subscriptions. `None` if the shard did not answer.
     Recalled { nonce: Nonce, subscriptions: Option<Vec<Subscription>> },
     /// The result of `Sessions::recall` if the shard has the session's queue.
-    Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: QueueState },
+    Resumed { nonce: Nonce, subscriptions: Vec<Subscription>, queue: Box<QueueState> },
     /// The result of `Sessions::progress`: whether the shard has stored the connection's oldest unanswered report.
     Progressed { nonce: Nonce, stored: bool },
     /// The session has ended, or another worker has taken it over. Delete what this worker keeps of it.

@@ -18,6 +18,21 @@ pub const CLIENTS_PER_PAGE: usize = 1000;
 /// Most steps of messages in one answer: with the longest texts, it fits into a message between nodes.
 const STEPS: usize = 4000;
 
+/// Most subscriptions in the description of a client.
+const SUBSCRIPTIONS: usize = 1000;
+/// Most bytes of their filters; the last one may exceed it.
+const FILTER_BYTES: usize = 1 << 20;
+
+/// The first of a client's subscriptions, as many as its description has.
+pub fn shown_subscriptions(all: impl IntoIterator<Item = Subscription>) -> Vec<Subscription> {
+    let mut bytes = 0;
+    let fits = |(filter, _): &Subscription| {
+        bytes += filter.len();
+        bytes - filter.len() < FILTER_BYTES
+    };
+    all.into_iter().take(SUBSCRIPTIONS).take_while(fits).collect()
+}
+
 /// What an administrator asks of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ClientsAsked {
@@ -72,6 +87,12 @@ pub enum Seek {
 }
 
 impl ClientsWanted {
+    /// How far a search has come that skips to `next`. The caller sees this position. It must not contain the ID of a
+    /// skipped client, which may be another tenant's.
+    pub fn position_before(&self, next: &ClientKey) -> Option<ClientKey> {
+        self.after.clone().max(Some((BrokerId(next.0.0.saturating_sub(1)), "\u{10ffff}".into())))
+    }
+
     /// Whether the client `key` is wanted. If not, where the next wanted one can be.
     pub fn seek(&self, (broker, client): &ClientKey) -> Seek {
         let from = |broker: BrokerId| Seek::SkipTo((broker, self.prefix.clone()));
@@ -214,7 +235,14 @@ impl ClientsFound {
         }
         let rank = |client: &SeenClient| (client.connection.is_some(), client.epoch);
         clients.sort_by(|a, b| a.key.cmp(&b.key).then_with(|| rank(b).cmp(&rank(a))));
-        clients.dedup_by(|later, first| later.key == first.key);
+        clients.dedup_by(|later, first| {
+            // A shard has no epoch here. It knows the whole queue, of which the client's worker has only the beginning.
+            if later.key == first.key && later.epoch == Epoch(0) {
+                let in_shard = later.queued.saturating_add(later.unacknowledged);
+                first.queued = first.queued.max(in_shard.saturating_sub(first.unacknowledged));
+            }
+            later.key == first.key
+        });
         if clients.len() > most {
             clients.truncate(most);
             up_to = clients.last().map(|client| client.key.clone());

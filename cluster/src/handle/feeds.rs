@@ -1,11 +1,13 @@
 //! Between workers and the queues in shards.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{InterestChange, Receipt};
+use super::{Borrower, InterestChange, Loan, QueueReports, Receipt};
+use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, Epoch, GroupId, Nonce, QueueId};
 use crate::queues::Positions;
 
@@ -15,10 +17,25 @@ use crate::queues::Positions;
 pub enum FeedEvent {
     /// The filters of a shard. The first event has all of them. The worker applies them, and calls [`Receipt::done`].
     Filters { shard: GroupId, changes: Arc<[InterestChange]>, receipt: Arc<Receipt> },
-    /// The shard has committed this worker's batches up to `through`. Full queues have `dropped` some of the messages.
-    Appended { shard: GroupId, through: u64, dropped: u64 },
+    /// The shard has committed this worker's batches up to `through`.
+    Appended { shard: GroupId, through: u64 },
     /// Messages for the worker's connections. Each connection gets the positions that it wants once, and in order.
     Messages(Vec<(Nonce, Stretch)>),
+    /// Messages of shared queues for the worker's connections.
+    Loans(Vec<(Borrower, Loan)>),
+    /// The publishes that the worker must refuse from now on.
+    Refusals(Arc<Refusals>),
+    /// What has become of messages in a shard that this node leads. The clones of `unread` count such events.
+    Reports { shard: GroupId, broker: BrokerId, reports: QueueReports, unread: Arc<()> },
+}
+
+/// The publishes that must not go to queues.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Refusals {
+    /// Those of these brokers, whose queues hold as much as they may.
+    pub brokers: BTreeSet<BrokerId>,
+    /// Those for these shards. One of their replicas has reached the reserve of its disk.
+    pub shards: BTreeSet<GroupId>,
 }
 
 /// Consecutive messages of one queue.
@@ -70,16 +87,34 @@ pub struct QueueState {
     pub waiting: Positions,
     /// The position of the next message.
     pub next: u64,
-    /// Earlier connections may have sent the messages before this position, so these need DUP.
+    /// Earlier connections have sent the messages before this position.
     pub sent: u64,
+    /// They may have sent those before this position, so these need DUP. After a crash, it is beyond `sent`.
+    pub maybe_sent: u64,
     /// The positions of the QoS 2 messages that the client has received, and whose PUBCOMP is missing.
     pub releasing: Positions,
+    /// The client's own QoS 2 publishes.
+    pub publishes: OpenPublishes,
+    /// The client may take the packet identifiers of the positions before this one for those of messages that it has. A
+    /// PUBREL before a QoS 2 message clears its identifier.
+    pub unclear_before: u64,
 }
 
-/// Says which shard has a client's session.
+/// The QoS 2 publishes of a client whose PUBREL has not come. Any shard may remember them until their release.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenPublishes {
+    /// The packet identifiers of those that all subscribers have.
+    pub delivered: Positions,
+    /// Whether there may be others.
+    pub are_unknown: bool,
+}
+
+/// What a worker must know of the shards that have queues.
 pub trait Sharding: std::fmt::Debug {
     /// All shards.
     fn shards(&self) -> Vec<GroupId>;
-    /// The shard of a client.
+    /// The shard of a client, or of a shared subscription by its whole filter.
     fn shard_of(&self, broker: BrokerId, client: &str) -> GroupId;
+    /// The cluster time, by which queued messages expire. `None` until this node has heard it from the others.
+    fn time(&self) -> Option<UnixMillis>;
 }

@@ -1,9 +1,18 @@
 //! The steps of messages, for administrators who ask where a message went.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, NodeId};
+use crate::topics::matches;
+
+/// A trace ends when nobody has asked for its steps for this long.
+pub const TRACE_ABANDONED: Duration = Duration::from_secs(15);
+/// Traces of one broker at one time. A further one ends the oldest.
+pub const TRACES_OF_BROKER: usize = 4;
+/// Bytes of a text in a step; longer ones are cut.
+pub const TRACED_TEXT: usize = 256;
 
 /// Which messages are traced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,4 +45,31 @@ pub struct TracedStep {
     pub step: String,
     /// More about it, for people.
     pub detail: String,
+}
+
+impl TraceWanted {
+    /// Whether a step of this client and topic belongs to the trace.
+    pub fn wants(&self, client: &str, topic: &str) -> bool {
+        self.client.as_ref().is_none_or(|wanted| **wanted == *client)
+            && self.filter.as_ref().is_none_or(|filter| matches(filter, topic))
+    }
+}
+
+/// The text, cut to [`TRACED_TEXT`] bytes.
+pub fn cut(text: &str) -> String {
+    if text.len() <= TRACED_TEXT {
+        return text.to_owned();
+    }
+    let end = (0..=TRACED_TEXT).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
+    format!("{}…", &text[..end])
+}
+
+/// Whether a subscriber could take a message now, for people.
+pub fn readiness(is_connected: bool, qos: u8, waiting: u64) -> String {
+    let state = match (is_connected, qos) {
+        (true, _) => "connected",
+        (false, 0) => "not connected, so it would miss the message",
+        (false, _) => "not connected; the message would wait",
+    };
+    format!("QoS {qos}, {state}, {waiting} messages wait for it")
 }

@@ -8,7 +8,7 @@ pub use self::by_name::LimitEntry;
 use super::namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES};
 use super::outcome::Refused;
 use crate::level::Level;
-use crate::limits::MAX_PACKET_BYTES;
+use crate::limits::{MAX_PACKET_BYTES, WhenFull};
 use crate::topics::ShareStrategy;
 
 /// Longest client ID that a broker may allow, bytes. Client IDs are keys of the shards' state.
@@ -136,6 +136,14 @@ by_name::limits! {
         pub session_filter_bytes: u64,
         /// Whether the beginning and the end of each connection are published below `$events/`.
         pub client_events: bool,
+        /// What happens to a message for a full queue, or while the broker's queues together are full.
+        pub queue_full: WhenFull,
+        /// How long a message may wait in a queue, seconds. 0: for ever.
+        pub queue_age_s: u32,
+        /// Messages in all queues of the broker. 0: no limit.
+        pub queued_messages: u64,
+        /// Bytes of these messages. 0: `limits::QUEUED_BYTES`.
+        pub queued_bytes: u64,
     }
 }
 
@@ -159,12 +167,22 @@ impl BrokerLimits {
 
     /// The level from which nodes can read these limits.
     pub(super) fn level(&self) -> Level {
-        if self.client_events { Level::CLIENT_EVENTS } else { Level::FIRST }
+        let set = self.entries().into_iter().filter(|limit| limit.value > 0);
+        set.map(|limit| Self::level_of_key(limit.key)).max().unwrap_or_default()
     }
 
     /// The level from which nodes know the limits that `changes` names.
     pub(super) fn level_of(changes: &[(String, u64)]) -> Level {
-        if changes.iter().any(|(key, _)| key == "client_events") { Level::CLIENT_EVENTS } else { Level::FIRST }
+        changes.iter().map(|(key, _)| Self::level_of_key(key)).max().unwrap_or_default()
+    }
+
+    /// The level from which nodes enforce a limit.
+    pub fn level_of_key(key: &str) -> Level {
+        match key {
+            "client_events" => Level::CLIENT_EVENTS,
+            "queue_full" | "queue_age_s" | "queued_messages" | "queued_bytes" => Level::REPLICATED_QUEUES,
+            _ => Level::FIRST,
+        }
     }
 
     fn standard() -> Self {
@@ -202,6 +220,10 @@ impl BrokerLimits {
             sessions: 100_000,
             session_filter_bytes: 256 << 20,
             client_events: false,
+            queue_full: WhenFull::DropNewest,
+            queue_age_s: 0,
+            queued_messages: 0,
+            queued_bytes: 0,
         }
     }
 

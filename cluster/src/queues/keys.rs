@@ -43,7 +43,33 @@ impl Keys {
     }
 }
 
+impl Positions {
+    /// The number of its positions.
+    pub fn count(&self) -> u64 {
+        self.0.iter().map(|range| range.end - range.start).sum()
+    }
+}
+
 impl<T: Copy + Ord> Ranges<T> {
+    /// Whether `member` is in the set.
+    pub fn contains(&self, member: T) -> bool {
+        self.0.get(self.0.partition_point(|range| range.end <= member)).is_some_and(|range| range.start <= member)
+    }
+
+    /// Adds a range that is not empty.
+    pub fn insert(&mut self, range: Range<T>) {
+        match self.0.last().is_none_or(|last| last.end <= range.start) {
+            true => self.push(range),
+            false => *self = self.with(&Self(vec![range])),
+        }
+    }
+
+    /// These, and those of `other`.
+    #[must_use]
+    pub fn with(&self, other: &Self) -> Self {
+        [&self.0[..], &other.0].concat().into()
+    }
+
     /// Adds a range that is not empty, behind all others.
     pub fn push(&mut self, range: Range<T>) {
         match self.0.last_mut().filter(|last| last.end == range.start) {
@@ -170,6 +196,8 @@ mod tests {
             let (one, other) = (Keys::from(one), Keys::from(other));
             prop_assert!(one.ranges().windows(2).all(|pair| pair[0].end < pair[1].start));
             prop_assert_eq!(members(one.without(&other).0.into_iter()), &ones - &others);
+            prop_assert_eq!(members(one.with(&other).0.into_iter()), &ones | &others);
+            prop_assert_eq!(one.contains(key(start)), ones.contains(&start));
             let within: Vec<_> = one.within(key(start)..key(start + len)).collect();
             prop_assert_eq!(members(within.into_iter()), ones.range(start..start + len).copied().collect());
         }

@@ -143,6 +143,15 @@ impl MessageStore {
         Appender { store: self, was_empty: state.is_empty(), state }
     }
 
+    /// Adds bodies, each with the keys and tags of its messages.
+    pub fn add_all<'a>(&self, bodies: impl Iterator<Item = (&'a [u8], &'a [(Key, u64)])>) {
+        let mut appender = self.appender();
+        for (body, messages) in bodies {
+            let body = appender.body(body);
+            messages.iter().for_each(|&(key, tag)| appender.add(key, tag, body));
+        }
+    }
+
     /// Notes that messages were finished. A snapshot then follows in time, which frees their space.
     pub fn note_finished(&self) {
         // The next one to be saved may have begun already.

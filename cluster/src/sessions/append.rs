@@ -1,19 +1,17 @@
-//! `Append`: publishes of one worker, which the shard puts into the queues of the sessions that they match.
+//! `Append`: what one worker sends to a shard for the queues of its sessions. `enqueue` applies it.
 //!
-//! Each worker of each incarnation numbers its publishes to a shard from 0, and the shard takes only the next one. So a
-//! command may be repeated, in whole or in part, and none overtakes another. The order of the log decides between a
-//! publish and a SUBSCRIBE.
+//! Each worker of each incarnation numbers its items for a shard from 0, and the shard takes only the next one. So a
+//! command may be repeated, in whole or in part, and none overtakes another.
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::command::{decode, encode};
-use super::queued::{Delivery, Queued};
-use super::{ClaimKey, Effect, Outcome, Refusal, ShardState};
+use super::queue_limits::{BrokerFill, QueueLimits};
+use crate::clock::UnixMillis;
 use crate::consensus::UnknownCommand;
 use crate::handle::Run;
-use crate::ids::{BrokerId, Incarnation, QueueId, SessionId, WorkerId};
-use crate::queues::Key;
+use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, QueueId, SessionId, SessionName, WorkerId};
 
 /// The first byte. That of a [`Command`](super::Command) is 1.
 const VERSION: u8 = 2;
@@ -21,36 +19,58 @@ const VERSION: u8 = 2;
 /// The command. It can be large, so it borrows its topics and contents from the encoded bytes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Append<'a> {
-    /// The node and its incarnation.
-    pub incarnation: Incarnation,
-    /// Its worker.
-    pub worker: WorkerId,
-    /// The number of the first publish.
-    pub first: u64,
-    /// The publishes, in order.
+    /// What holds for all its items.
+    pub head: AppendHead,
+    /// The items, in order.
     #[serde(borrow)]
     pub runs: Vec<AppendRun<'a>>,
 }
 
-/// Publishes of one broker.
+/// Who sends an [`Append`], and when.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendHead {
+    /// The node and its incarnation.
+    pub incarnation: Incarnation,
+    /// Its worker.
+    pub worker: WorkerId,
+    /// The number of the first item.
+    pub first: u64,
+    /// The cluster time.
+    pub at: UnixMillis,
+    /// Incarnations that have ended. Their clients may publish here now, so their late commands must not count.
+    pub ended: Vec<Incarnation>,
+}
+
+/// Items of one broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendRun<'a> {
     /// The broker.
     pub broker: BrokerId,
     /// Its limits, as the proposer knows them.
     pub limits: QueueLimits,
-    /// The publishes.
+    /// How full its queues in all shards are, as the proposer knows it.
+    pub fill: BrokerFill,
+    /// The items.
     #[serde(borrow)]
-    pub publishes: Vec<Publish<'a>>,
+    pub items: Vec<Item<'a>>,
 }
 
-/// What one queue may hold. Further messages are dropped.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct QueueLimits {
-    /// Messages.
-    pub messages: u64,
-    /// Bytes of their topics and contents.
-    pub bytes: u64,
+/// One step of a worker's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Item<'a> {
+    /// A message for queues.
+    Publish(#[serde(borrow)] Publish<'a>),
+    /// A QoS 2 handshake is over. The next publish with its packet identifier is a new message.
+    Release(Handshake),
+    /// All retained messages for a subscription are in the session's queue.
+    RetainedQueued {
+        /// The client.
+        client: &'a str,
+        /// The epoch of its connection.
+        epoch: Epoch,
+        /// The subscription.
+        filter: &'a str,
+    },
 }
 
 /// A message of QoS 1 or 2.
@@ -60,6 +80,8 @@ pub struct Publish<'a> {
     pub topic: &'a str,
     /// Its QoS.
     pub qos: u8,
+    /// Its Message Expiry Interval, seconds.
+    pub expiry: Option<u32>,
     /// Who gets it.
     #[serde(borrow)]
     pub to: Receivers<'a>,
@@ -71,19 +93,68 @@ pub struct Publish<'a> {
 /// Who gets a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Receivers<'a> {
-    /// The sessions with a matching subscription.
-    Subscribers {
-        /// The publisher's session, if it is in this shard. Its subscriptions with No Local do not count.
-        publisher: Option<SessionId>,
-    },
+    /// The sessions and shared queues with a matching filter.
+    Subscribers(#[serde(borrow)] Matching<'a>),
     /// One session, whatever it is subscribed to.
     Session {
         /// Its client.
         client: &'a str,
-        /// Its ID. `None`: whichever session the client has.
-        id: Option<SessionId>,
         /// The options of a subscription, by which the message is delivered.
         options: u64,
+        /// Why the session gets it.
+        reason: Addressed,
+    },
+}
+
+/// What decides about the subscribers of a message, besides its topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Matching<'a> {
+    /// The publisher's session, if it is in this shard. Its subscriptions with No Local do not count.
+    pub publisher: Option<SessionId>,
+    /// Set if the message may be published again, and must be queued only once.
+    pub once: Option<Once>,
+    /// Messages with the same key go to the same member of a shared subscription. 0: to any member.
+    pub share_key: u32,
+    /// The shared subscriptions whose members got the message directly: the `topics::name_hash` of each, big-endian.
+    #[serde(serialize_with = "at_once")]
+    pub served: &'a [u8],
+}
+
+/// Identifies a message that may be published again, by any worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Once {
+    /// A QoS 2 publish of a client with a session.
+    Handshake(Handshake),
+    /// A will, by its shard and the epoch of the connection that left it.
+    Will(GroupId, Epoch),
+    /// A client event, by its shard and its number there.
+    Event(GroupId, u64),
+}
+
+/// The QoS 2 handshake of a publisher with a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Handshake {
+    /// The publisher.
+    pub session: SessionName,
+    /// The packet identifier.
+    pub packet_id: u16,
+}
+
+/// Why a message goes to one session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Addressed {
+    /// It is for the client, whichever session that has.
+    Private,
+    /// It is a retained message for a subscription of the connection with this epoch.
+    Retained(Epoch),
+    /// A shared queue has assigned it to this session. Its assignments have rising numbers.
+    Assigned {
+        /// The session.
+        session: SessionId,
+        /// The shared queue, and its shard.
+        from: (GroupId, QueueId),
+        /// The number of the assignment.
+        number: u64,
     },
 }
 
@@ -92,11 +163,19 @@ fn at_once<S: Serializer>(bytes: &&[u8], to: S) -> Result<S::Ok, S::Error> {
     to.serialize_bytes(bytes)
 }
 
-impl Publish<'_> {
-    /// Encodes all of a publish but its content, which the caller adds.
-    pub fn encode_head(to: &mut BytesMut, topic: &str, qos: u8, receivers: Receivers<'_>, content_bytes: usize) {
+impl Item<'_> {
+    /// Encodes it for [`Append::join`].
+    pub fn encode(&self, to: &mut BytesMut) {
         // Writing to a buffer that grows cannot fail.
-        *to = postcard::to_extend(&(topic, qos, receivers, content_bytes), std::mem::take(to)).unwrap_or_default();
+        *to = postcard::to_extend(self, std::mem::take(to)).unwrap_or_default();
+    }
+
+    /// The same for a publish, without its content. The caller adds `content_bytes` bytes in its place.
+    pub fn encode_head(publish: &Publish<'_>, content_bytes: usize, to: &mut BytesMut) {
+        const PUBLISH: u8 = 0;
+        let head = (PUBLISH, publish.topic, publish.qos, publish.expiry, publish.to, content_bytes);
+        // Writing to a buffer that grows cannot fail.
+        *to = postcard::to_extend(&head, std::mem::take(to)).unwrap_or_default();
     }
 }
 
@@ -106,18 +185,13 @@ impl<'a> Append<'a> {
         encode(VERSION, self)
     }
 
-    /// The same bytes, from runs whose bodies are encoded publishes, see [`Publish::encode_head`].
-    pub fn join(
-        from: (Incarnation, WorkerId),
-        first: u64,
-        runs: &[&Run],
-        limits: impl Fn(BrokerId) -> QueueLimits,
-    ) -> Bytes {
-        let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 48).sum::<usize>() + 48);
+    /// The same bytes, from runs whose bodies are encoded items.
+    pub fn join(head: &AppendHead, runs: &[&Run], terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill)) -> Bytes {
+        let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 64).sum::<usize>() + 64);
         // Writing to a vector cannot fail.
-        command = postcard::to_extend(&(VERSION, from, first, runs.len()), command).unwrap_or_default();
+        command = postcard::to_extend(&(VERSION, head, runs.len()), command).unwrap_or_default();
         for run in runs {
-            command = postcard::to_extend(&(run.broker, limits(run.broker), run.count), command).unwrap_or_default();
+            command = postcard::to_extend(&(run.broker, terms(run.broker), run.count), command).unwrap_or_default();
             command.extend_from_slice(&run.body);
         }
         command.into()
@@ -126,84 +200,5 @@ impl<'a> Append<'a> {
     /// Decodes a command of the log; `None` if it is of another kind.
     pub fn decode(bytes: &'a [u8]) -> Option<Result<Self, UnknownCommand>> {
         (bytes.first() == Some(&VERSION)).then(|| decode(VERSION, bytes, "shard append"))
-    }
-}
-
-impl ShardState {
-    /// Takes the publishes that are next in their worker's stream, until `out` is full. Adds their messages to `out`.
-    pub fn append(&mut self, append: &Append<'_>, out: &mut Queued, effects: &mut Vec<Effect>) -> Outcome {
-        let stream = (append.incarnation, append.worker);
-        if self.has_ended(append.incarnation) {
-            return Outcome::Refused(Refusal::Expired);
-        }
-        let (mut next, mut dropped) = (self.queues.streams.get(&stream).copied().unwrap_or(0), 0);
-        if append.first > next || !self.has_queues() {
-            return Outcome::Appended { next, dropped };
-        }
-        self.end_earlier_incarnations(append.incarnation, effects);
-        let (mut taken_before, mut deliveries) = (next - append.first, Vec::new());
-        for run in &append.runs {
-            let skipped = taken_before.min(run.publishes.len() as u64);
-            taken_before -= skipped;
-            for publish in &run.publishes[skipped as usize..] {
-                if out.is_full() {
-                    break;
-                }
-                self.find_receivers(run.broker, publish, &mut deliveries);
-                dropped += self.enqueue(run, publish, &deliveries, out);
-                next += 1;
-            }
-        }
-        self.queues.commands = self.queues.commands.wrapping_add(1);
-        if self.queues.streams.insert(stream, next).is_none() {
-            self.count(append.incarnation);
-        }
-        Outcome::Appended { next, dropped }
-    }
-
-    fn find_receivers(&mut self, broker: BrokerId, publish: &Publish<'_>, found: &mut Vec<(QueueId, Delivery)>) {
-        found.clear();
-        match publish.to {
-            // No index is made for it, because nothing would remove that again.
-            Receivers::Subscribers { .. } if self.tally(broker).sessions == 0 => {}
-            Receivers::Subscribers { publisher } => {
-                self.subscribers.of(broker, &self.sessions).find(publish.topic, publisher, found);
-            }
-            Receivers::Session { client, id, options } => {
-                let session = self.sessions.get(&ClaimKey { broker, client: client.into() });
-                let session = session.filter(|session| id.is_none_or(|id| id == session.id));
-                found.extend(session.map(|session| (session.id.into(), Delivery::by(options))));
-            }
-        }
-        found.retain_mut(|(_, delivery)| {
-            delivery.qos = delivery.qos.min(publish.qos);
-            delivery.qos > 0
-        });
-    }
-
-    /// Returns how many of the queues were full.
-    fn enqueue(
-        &mut self,
-        run: &AppendRun<'_>,
-        publish: &Publish<'_>,
-        to: &[(QueueId, Delivery)],
-        out: &mut Queued,
-    ) -> u64 {
-        let bytes = (publish.topic.len() + publish.content.len()) as u64;
-        let taken = to.iter().filter_map(|&(queue, delivery)| {
-            let position = self.queues.by_id.entry(queue).or_default().push(bytes, run.limits)?;
-            Some((Key { queue, position }, delivery))
-        });
-        (to.len() - out.add(self.time, publish, taken)) as u64
-    }
-
-    /// Forgets the streams of `incarnation` and of the earlier ones of its node.
-    pub(super) fn end_append_streams(&mut self, incarnation: Incarnation) {
-        let has_ended = |of: &Incarnation| of.node == incarnation.node && of.number <= incarnation.number;
-        let ended: Vec<_> = self.queues.streams.keys().filter(|(of, _)| has_ended(of)).copied().collect();
-        for stream in ended {
-            self.queues.streams.remove(&stream);
-            self.discount(stream.0);
-        }
     }
 }

@@ -1,5 +1,5 @@
 //! The part of a shard that a backup holds, and how the shard of a new cluster takes it: sessions with their
-//! subscriptions, and wills. Claims are left out, because a new cluster has no connections yet.
+//! subscriptions, shared queues, and wills. Claims are left out, because a new cluster has no connections yet.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -10,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::command::{decode, encode};
 use super::durable::Session;
 use super::snapshot::EPOCHS;
-use super::{ClaimKey, Outcome, ShardState};
+use super::{ClaimKey, Outcome, Queued, QueuedMessage, ShardState};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, Keep, Subscription};
-use crate::ids::{Epoch, SessionId};
+use crate::ids::{ClientId, Epoch, QueueId, SessionId, SessionName};
+use crate::queues::Key;
 
 /// Version of [`Part`].
 const VERSION: u8 = 1;
@@ -56,6 +57,47 @@ pub enum BackupEntry {
         /// The publish, encoded by the broker.
         message: Bytes,
     },
+    /// A shared queue, with one of its members that have sessions. Since level 11.
+    Shared {
+        /// The subscription.
+        key: ClaimKey,
+        /// The ID of its queue, unique in the shard.
+        id: QueueId,
+        /// The member.
+        member: (ClientId, SessionName),
+    },
+    /// Some messages of a session's queue or of a shared queue. Follows that. Since level 11.
+    Messages {
+        /// The client, or the subscription.
+        key: ClaimKey,
+        /// The queue.
+        queue: QueueId,
+        /// The messages.
+        messages: Vec<StoredMessage>,
+    },
+}
+
+/// A message as a queue has it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMessage {
+    /// Its position.
+    pub position: u64,
+    /// See [`Delivery::tag`](super::Delivery::tag).
+    pub tag: u64,
+    /// See [`QueuedMessage::encode`].
+    pub body: Bytes,
+}
+
+impl BackupEntry {
+    /// The client or the shared subscription, which decides about the shard.
+    pub fn key(&self) -> &ClaimKey {
+        let (Self::Session { key, .. }
+        | Self::Filters { key, .. }
+        | Self::Will { key, .. }
+        | Self::Shared { key, .. }
+        | Self::Messages { key, .. }) = self;
+        key
+    }
 }
 
 /// Where the next part begins: after the named entry.
@@ -67,6 +109,8 @@ pub enum Cursor {
     Wills(Option<ClaimKey>),
     /// After a will that waits for its delay.
     Due(Option<ClaimKey>),
+    /// After a member of a shared queue. Since level 11.
+    Shared(Option<(ClaimKey, ClientId)>),
 }
 
 impl Cursor {
@@ -105,6 +149,7 @@ impl ShardState {
             Cursor::Sessions(after) => self.copy_sessions(after),
             Cursor::Wills(after) => self.copy_wills(after),
             Cursor::Due(after) => self.copy_due(after),
+            Cursor::Shared(after) => self.copy_shared(after),
         }
     }
 
@@ -139,7 +184,7 @@ impl ShardState {
     }
 
     /// Session expiry after the connection ends, seconds. `None` if the session ends with it.
-    fn lasts(&self, key: &ClaimKey, session: &Session) -> Option<u32> {
+    pub(super) fn lasts(&self, key: &ClaimKey, session: &Session) -> Option<u32> {
         let asked = self.holder(key).map(|held| held.claim.session_expiry);
         asked.or(session.kept_for).filter(|expiry| *expiry > 0)
     }
@@ -173,12 +218,34 @@ impl ShardState {
                 return Part { entries, next: Some(Cursor::Due(Some(key.clone()))) };
             }
         }
+        Part { entries, next: (!self.queues.shared.is_empty()).then_some(Cursor::Shared(None)) }
+    }
+
+    fn copy_shared(&self, after: Option<(ClaimKey, ClientId)>) -> Part {
+        let from = after.as_ref().map_or(Bound::Unbounded, |(key, _)| Bound::Included(key));
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for (key, shared) in self.queues.shared.range::<ClaimKey, _>((from, Bound::Unbounded)) {
+            let begun =
+                after.as_ref().filter(|(last, _)| last == key).map_or(Bound::Unbounded, |(_, it)| Bound::Excluded(it));
+            for (client, session) in shared.members.range::<ClientId, _>((begun, Bound::Unbounded)) {
+                entries.push(BackupEntry::Shared {
+                    key: key.clone(),
+                    id: shared.id,
+                    member: (client.clone(), *session),
+                });
+                bytes += ENTRY_BYTES + key.client.len() + client.len();
+                if bytes >= PART_BYTES {
+                    return Part { entries, next: Some(Cursor::Shared(Some((key.clone(), client.clone())))) };
+                }
+            }
+        }
         Part { entries, next: None }
     }
 
     /// Adds entries of a backup. `home` is the node that has the sessions' queues on its disk. Existing sessions and
     /// wills stay as they are, so the command may be repeated.
-    pub(super) fn restore_entries(&mut self, home: Home, entries: Vec<BackupEntry>) -> Outcome {
+    pub(super) fn restore_entries(&mut self, home: Home, entries: Vec<BackupEntry>, queued: &mut Queued) -> Outcome {
+        self.queues.is_restoring = self.has_queues();
         // That incarnation counts as ended. Sessions whose queue is not on its disk get another home, as after the
         // death of a node.
         self.expired.entry(home.incarnation.node).or_insert(home.incarnation.number);
@@ -189,8 +256,16 @@ impl ShardState {
                 BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {
                     self.take_will(&key, epoch, delay, message);
                 }
+                BackupEntry::Shared { key, id, member: (client, session) } if id.0 < EPOCHS => {
+                    self.last_epoch = self.last_epoch.max(Epoch(id.0));
+                    self.add_shared(&key, Some(id));
+                    self.change_members(&key, |members| _ = members.insert(client, session));
+                }
+                BackupEntry::Messages { key, queue, messages } => {
+                    self.take_messages(&key, queue, messages, queued);
+                }
                 // No cluster reaches this epoch, so the entry is invalid.
-                BackupEntry::Session { .. } | BackupEntry::Will { .. } => {}
+                BackupEntry::Session { .. } | BackupEntry::Will { .. } | BackupEntry::Shared { .. } => {}
             }
         }
         Outcome::Done
@@ -202,10 +277,24 @@ impl ShardState {
             return;
         }
         self.names.insert(id);
+        self.add_queue(&key, id);
         let session = Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None };
         self.sessions.insert(key.clone(), session);
         self.recount(key.broker, |tally| tally.sessions += 1);
         self.keep(&key, Some(Keep { expiry: Some(expiry), home: Some(home) }));
+    }
+
+    fn take_messages(&mut self, key: &ClaimKey, id: QueueId, messages: Vec<StoredMessage>, queued: &mut Queued) {
+        for StoredMessage { position, tag, body } in messages {
+            if let Some(message) = QueuedMessage::decode(&body)
+                && self
+                    .queue(id)
+                    .is_some_and(|queue| queue.owner == *key && (queue.next()..EPOCHS / 4).contains(&position))
+            {
+                self.queues.change(id, |queue| queue.put(position, &message));
+                queued.add_stored(Key { queue: id, position }, tag, &body);
+            }
+        }
     }
 
     fn take_filters(&mut self, key: &ClaimKey, filters: Vec<Subscription>) {

@@ -45,6 +45,8 @@ pub struct Tally {
     pub wills: u32,
     /// Waiting claimants, each of which may begin a session.
     pub waiting: u32,
+    /// Shared queues.
+    pub shared: u32,
 }
 
 impl ShardLimits {
@@ -66,7 +68,11 @@ impl ShardLimits {
 impl Tally {
     /// Whether the broker has anything here that outlives its connections.
     pub fn keeps(&self) -> bool {
-        self.sessions > 0 || self.wills > 0
+        self.has_queues() || self.wills > 0
+    }
+
+    pub(super) fn has_queues(&self) -> bool {
+        self.sessions > 0 || self.shared > 0
     }
 }
 
@@ -128,6 +134,8 @@ impl ShardState {
         let sessions: Vec<_> = sessions.collect();
         waiting.into_iter().for_each(|broker| self.recount(broker, |tally| tally.waiting += 1));
         wills.into_iter().for_each(|broker| self.recount(broker, |tally| tally.wills += 1));
+        let shared = Vec::from_iter(self.queues.shared.keys().map(|key| key.broker));
+        shared.into_iter().for_each(|broker| self.recount(broker, |tally| tally.shared += 1));
         for (broker, bytes) in sessions {
             self.recount(broker, |tally| {
                 (tally.sessions, tally.filter_bytes) = (tally.sessions + 1, tally.filter_bytes + bytes);

@@ -125,7 +125,8 @@ impl ShardState {
             }
         }
         self.count(claim.by.incarnation);
-        self.pending.insert(key, Revocation { holder, epoch, next: claim.by });
+        let has_stopped = self.has_stopped(&key);
+        self.pending.insert(key, Revocation { holder, epoch, next: claim.by, has_stopped });
         Outcome::Waiting { holder }
     }
 

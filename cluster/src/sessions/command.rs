@@ -2,20 +2,22 @@
 //!
 //! They are encoded as a version byte, then postcard. Variants and fields are only ever appended.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupEntry, Bounded, Cursor, Numbered};
+use super::{BackupEntry, Bounded, Cursor, Numbered, QueueLimits, Settlement, Trim};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, QueueState, SessionGrant, Subscription};
-use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId};
+use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId, SessionName};
 use crate::level::Level;
 
 /// Version of commands and outcomes that this binary writes.
 const VERSION: u8 = 1;
 
-/// What a claim is for: a client ID of a broker.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+/// What a claim is for: a client ID of a broker. A shared queue has its whole filter in place of a client ID.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClaimKey {
     /// The broker.
     pub broker: BrokerId,
@@ -122,6 +124,16 @@ pub enum Command {
         /// The number of the last one.
         through: u64,
     },
+    /// Removes expired messages. This and all later commands are since level 11.
+    Trim(Vec<Trim>),
+    /// What the leader has done with shared queues.
+    Settle(Vec<Settlement>),
+    /// Removes a shared queue, unless it has a member with a session.
+    EndShared(ClaimKey),
+    /// These sessions have ended, see [`super::ShardState::awaited_sessions`].
+    SessionsEnded(BTreeSet<SessionName>),
+    /// A broker whose publishes are refused has other limits now.
+    QueueLimits(BrokerId, QueueLimits),
 }
 
 /// What a command did.
@@ -180,12 +192,10 @@ pub enum Outcome {
         /// The home, though its incarnation may have ended. `None` if the session never had one.
         home: Option<Home>,
     },
-    /// The answer to an [`Append`](super::Append). The publishes from `next` on were not taken, and must be sent again.
+    /// The answer to an [`Append`](super::Append). The items from `next` on were not taken, and must be sent again.
     Appended {
-        /// The number of the worker's next publish.
+        /// The number of the worker's next item.
         next: u64,
-        /// Messages that this command has dropped, because their queues were full.
-        dropped: u64,
     },
     /// The shard has stored subscriptions whose messages it queues. SUBACK waits until all nodes have their filters.
     Subscribed {
@@ -197,8 +207,12 @@ pub enum Outcome {
         /// Sorted by filter.
         subscriptions: Vec<Subscription>,
         /// The queue.
-        queue: QueueState,
+        queue: Box<QueueState>,
+        /// The last incarnation of each node that has ended, see [`super::AppendHead::ended`].
+        ended: Vec<Incarnation>,
     },
+    /// Nothing changed, because the shard has yet to learn that the cluster has queues. The proposer may ask again.
+    NoQueuesYet,
 }
 
 /// Why a claim or a change was refused.

@@ -1,12 +1,13 @@
 //! Sessions that outlive their connections: what a shard knows of them, and when they end (MQTT 5 §4.1).
 //!
-//! Their queues and in-flight messages are not here, but at the session's home: the worker that served it last.
+//! Below level 11, their queues and in-flight messages are at the session's home: the worker that served it last.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::bounds::filter_bytes;
+use super::news::Fate;
 use super::state::Claim;
 use super::tick::Timer;
 use super::wills::{DueWill, Will};
@@ -91,6 +92,7 @@ impl ShardState {
                 ends: None,
             };
             self.names.insert(session.id);
+            self.add_queue(key, session.id);
             self.sessions.insert(key.clone(), session);
             self.recount(key.broker, |tally| tally.sessions += 1);
         }
@@ -100,8 +102,8 @@ impl ShardState {
             let home = session.home.filter(|home| !self.has_ended(home.incarnation));
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
-        if let Some(grant) = grant.filter(|_| self.has_queues()) {
-            self.queues.connection_began(grant.id);
+        if let Some(grant) = grant {
+            self.change_queue(grant.id, Queue::connection_began);
         }
         let entry = self.attached.get_mut(&claim.by);
         match (entry, grant) {
@@ -145,7 +147,7 @@ impl ShardState {
         let mine = session.is_some_and(|(id, _)| self.sessions.get(key).is_some_and(|s| s.id == id));
         let has_served = leave.fire_will || leave.keep.is_none_or(|keep| keep.expiry.is_some());
         if let Some((id, _)) = session {
-            self.queues.connection_ended(id, has_served);
+            self.change_queue(id, |queue| queue.connection_ended(has_served));
         }
         let goes_on = mine && self.keep(key, leave.keep);
         if mine && !goes_on {
@@ -160,7 +162,7 @@ impl ShardState {
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
     fn lost(&self, key: &ClaimKey, incarnation: Incarnation, expiry: u32) -> Leave {
         let mut home = self.sessions.get(key).and_then(|session| session.home);
-        if self.level >= Level::SESSION_HANDOVER {
+        if self.level >= Level::SESSION_HANDOVER && !self.has_queues() {
             // A home that is alive may still have the queue, because it has not handed it over. Otherwise the ended
             // incarnation had it, and may have left it on its disk.
             let served_there = Home { incarnation, worker: WorkerId(0) };
@@ -192,6 +194,9 @@ impl ShardState {
 
     /// Ends a session, whether it is served or not.
     pub(super) fn end_session(&mut self, key: &ClaimKey, out: &mut Vec<Effect>) {
+        if let Some(session) = self.sessions.get(key) {
+            self.end_queue(session.id.into(), Fate::SessionEnded);
+        }
         let Some(session) = self.sessions.remove(key) else { return };
         self.names.remove(&session.id);
         self.homeless.remove(key);
@@ -200,13 +205,10 @@ impl ShardState {
         self.recount(key.broker, |tally| {
             (tally.sessions, tally.filter_bytes) = (tally.sessions - 1, tally.filter_bytes - bytes);
         });
-        self.queues.end(session.id);
         for (filter, options) in session.subscriptions.iter() {
             self.note_subscription((key.broker, session.id), filter, (Some(*options), None));
         }
-        if self.tally(key.broker).sessions == 0 {
-            self.subscribers.forget(key.broker);
-        }
+        self.forget_if_no_queues(key.broker);
         if let Some(home) = session.home {
             out.push(Effect::Discard { key: key.clone(), session: session.id, home });
         }
@@ -289,16 +291,22 @@ impl ShardState {
     }
 
     /// Subscriptions of the session that `by` serves: those after `after`, as many as fit into an answer.
-    pub(super) fn recall(&self, key: &ClaimKey, by: Claimant, after: Option<&Arc<str>>) -> Outcome {
+    pub(super) fn recall(&mut self, key: &ClaimKey, by: Claimant, after: Option<&Arc<str>>) -> Outcome {
         let serves = self.records.get(key).is_some_and(|r| r.held.claim.by == by);
         let Some(session) = self.sessions.get(key).filter(|_| serves) else {
             return Outcome::Refused(Refusal::Superseded);
         };
-        match session.page(after) {
-            Outcome::Subscriptions { subscriptions, more: false } if self.has_queues() => {
-                Outcome::Resumed { subscriptions, queue: self.queue(session.id).map(Queue::state).unwrap_or_default() }
+        match (session.id, session.page(after)) {
+            (id, Outcome::Subscriptions { subscriptions, more: false }) if self.has_queues() => {
+                // Only a session from a backup has a home here. Its client may have used any identifiers since.
+                if self.sessions.get_mut(key).and_then(|session| session.home.take()).is_some() {
+                    self.queues.change(id.into(), Queue::lose_identifiers);
+                }
+                let queue = Box::new(self.queue(id).map(Queue::state).unwrap_or_default());
+                let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
+                Outcome::Resumed { subscriptions, queue, ended: ended.collect() }
             }
-            page => page,
+            (_, page) => page,
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use serde::{Deserialize, Serialize};
 
 use super::queued::Delivery;
 use super::{Outcome, ShardState};
@@ -11,11 +12,20 @@ use crate::ids::{BrokerId, SessionId};
 use crate::level::Level;
 use crate::topics::validate_filter;
 
-/// The number of subscriptions to each filter.
-pub(super) type FilterCounts = OrdMap<(BrokerId, Arc<str>), u32>;
+/// What a shard wants workers to do with the messages of a filter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Demand {
+    /// Send them to the shard. A shared filter stands for a shared queue.
+    Queue,
+    /// Refuse them, because a queue is full.
+    Refuse,
+}
 
-/// A filter, and whether the shard wants its messages now.
-pub type FilterChange = (BrokerId, Arc<str>, bool);
+/// The number of queues behind each filter and demand.
+pub(super) type FilterCounts = OrdMap<(BrokerId, Arc<str>, Demand), u32>;
+
+/// A filter, and whether the shard has the demand for it now.
+pub type FilterChange = ((BrokerId, Arc<str>, Demand), bool);
 
 /// The filters of a shard at one time. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +39,8 @@ impl QueuedFilters {
     /// What differs from `earlier`. If this was made from `earlier`, the time follows the number of changes.
     pub fn changes_since(&self, earlier: &Self) -> Vec<FilterChange> {
         let changes = earlier.counts.diff(&self.counts).filter_map(|change| match change {
-            DiffItem::Add((broker, filter), _) => Some((*broker, filter.clone(), true)),
-            DiffItem::Remove((broker, filter), _) => Some((*broker, filter.clone(), false)),
+            DiffItem::Add(filter, _) => Some((filter.clone(), true)),
+            DiffItem::Remove(filter, _) => Some((filter.clone(), false)),
             DiffItem::Update { .. } => None,
         });
         changes.collect()
@@ -59,29 +69,43 @@ impl ShardState {
             return;
         }
         self.subscribers.set(broker, session, filter, now);
-        let (was, is) = (is_queued(filter, before), is_queued(filter, now));
-        if was == is {
-            return;
+        let is_queued_now = is_queued(filter, now);
+        if is_queued(filter, before) != is_queued_now {
+            self.count_filter((broker, filter, Demand::Queue), is_queued_now);
+            if self.limits_refused_by(session.into()).is_some() {
+                self.count_filter((broker, filter, Demand::Refuse), is_queued_now);
+            }
         }
-        let key = (broker, filter.clone());
+    }
+
+    /// One more queue has this demand, or one less.
+    pub(super) fn count_filter(&mut self, (broker, filter, demand): (BrokerId, &Arc<str>, Demand), is_more: bool) {
+        let key = (broker, filter.clone(), demand);
         let count = self.filter_counts.get(&key).copied().unwrap_or(0);
-        let count = if is { count + 1 } else { count.saturating_sub(1) };
+        let count = if is_more { count + 1 } else { count.saturating_sub(1) };
         match count {
             0 => self.filter_counts.remove(&key),
             count => self.filter_counts.insert(key, count),
         };
-        if count == u32::from(is) {
+        if count == u32::from(is_more) {
             self.queues.filters_version = self.queues.filters_version.wrapping_add(1);
         }
     }
 
-    /// Counts the filters of all sessions, once the shard has queues.
+    /// Counts the filters of all queues.
     pub(super) fn count_filters(&mut self) {
         let mut counts = FilterCounts::new();
+        let mut count = |broker, filter, demand| *counts.entry((broker, filter, demand)).or_default() += 1;
         for (key, session) in self.sessions.iter().filter(|_| self.has_queues()) {
-            for (filter, _) in session.subscriptions.iter().filter(|(filter, it)| is_queued(filter, Some(**it))) {
-                *counts.entry((key.broker, filter.clone())).or_default() += 1;
-            }
+            let queued = session.subscriptions.iter().filter(|(filter, it)| is_queued(filter, Some(**it)));
+            queued.for_each(|(filter, _)| count(key.broker, filter.clone(), Demand::Queue));
+        }
+        for (key, _) in self.queues.shared.iter().filter(|(_, shared)| !shared.members.is_empty()) {
+            count(key.broker, key.client.clone(), Demand::Queue);
+        }
+        for (broker, (_, queues)) in &self.queues.refusing {
+            let filters = queues.iter().flat_map(|queue| self.filters_of(*queue));
+            filters.for_each(|filter| count(*broker, filter, Demand::Refuse));
         }
         self.filter_counts = counts;
     }

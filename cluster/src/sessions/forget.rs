@@ -4,7 +4,7 @@ use super::{ClaimKey, Effect, FORGET_STEP, Outcome, ShardState};
 use crate::ids::{BrokerId, Epoch};
 
 impl ShardState {
-    /// Ends at most [`FORGET_STEP`] sessions of a deleted broker, and drops as many of its wills. Its claims are
+    /// Ends at most [`FORGET_STEP`] sessions of a deleted broker, and drops as many of its wills and shared queues. Its claims are
     /// released by the nodes that hold them.
     pub(super) fn forget(&mut self, broker: BrokerId, out: &mut Vec<Effect>) -> Outcome {
         let first = ClaimKey { broker, client: "".into() };
@@ -15,6 +15,7 @@ impl ShardState {
         let sessions = self.sessions.range(&first..).map(|(key, _)| key);
         let sessions: Vec<ClaimKey> = sessions.take_while(of).take(FORGET_STEP).cloned().collect();
         sessions.iter().for_each(|key| self.end_session(key, out));
+        self.forget_shared(broker, FORGET_STEP);
         let firing = self.firing.range((first, Epoch(0))..).map(|(name, _)| name);
         let firing: Vec<_> = firing.take_while(|(key, _)| of(&key)).take(FORGET_STEP).cloned().collect();
         firing.into_iter().for_each(|(key, epoch)| self.will_published(key, epoch, out));

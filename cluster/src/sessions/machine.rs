@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{Append, Command, Effect, Queued, ShardState, ShardView};
+use super::{Append, Command, Delivery, Effect, News, Queue, QueueSpan, Queued, ShardState, ShardView};
 use crate::consensus::{Replicated, UnknownCommand};
-use crate::ids::LogIndex;
+use crate::ids::{BrokerId, LogIndex};
+use crate::queues::Key;
 
 /// Is told what committed commands changed on this replica.
 pub trait Observer: Send + 'static {
@@ -12,8 +13,12 @@ pub trait Observer: Send + 'static {
     /// not block.
     fn applied(&mut self, index: LogIndex, view: ShardView, effects: Vec<Effect>);
 
-    /// An entry has added these messages to queues. Comes before [`Observer::applied`] and before any snapshot with it.
-    fn queued(&mut self, queued: &Queued);
+    /// An entry has added these messages to queues, and has led to `state`. Comes before [`Observer::applied`] and before
+    /// any snapshot with it.
+    fn queued(&mut self, queued: &Queued, state: &ShardState);
+
+    /// An entry has done more to queues. Comes after [`Observer::queued`].
+    fn changed(&mut self, _news: News) {}
 
     /// Messages have left their queues.
     fn finished(&mut self);
@@ -42,6 +47,18 @@ impl<O: Observer> Machine<O> {
         &self.state
     }
 
+    /// As [`ShardState::next_span`], without the messages of an entry that the store has yet to get.
+    pub fn next_stored_span(&self, from: Key) -> Option<QueueSpan> {
+        let mut span = self.state.next_span(from)?;
+        span.next = self.entry.1.first_of(span.from.queue).unwrap_or(span.next);
+        Some(span)
+    }
+
+    /// The queues without a connection that have a filter for `topic`.
+    pub fn away_receivers(&mut self, broker: BrokerId, topic: &str) -> Vec<(&Queue, Delivery)> {
+        self.state.away_receivers(broker, topic)
+    }
+
     #[cfg(test)]
     pub(super) fn observer(&self) -> &O {
         &self.observer
@@ -49,7 +66,10 @@ impl<O: Observer> Machine<O> {
 
     fn end_entry(&mut self) {
         if !self.entry.1.is_empty() {
-            self.observer.queued(&std::mem::take(&mut self.entry.1));
+            self.observer.queued(&std::mem::take(&mut self.entry.1), &self.state);
+        }
+        if !self.state.queues.news.is_empty() {
+            self.observer.changed(std::mem::take(&mut self.state.queues.news));
         }
     }
 }
@@ -64,7 +84,7 @@ impl<O: Observer> Replicated for Machine<O> {
             Some(append) => self.state.append(&append?, &mut self.entry.1, &mut self.effects),
             None => match Command::decode(command)? {
                 Command::Copy { from } => return Ok(self.state.copy(from).encode()),
-                command => self.state.apply(command, &mut self.effects),
+                command => self.state.apply_queueing(command, &mut self.entry.1, &mut self.effects),
             },
         };
         if self.state.queues.finishes != finishes {

@@ -5,7 +5,7 @@
 //! the driver on the shard's leader. Whatever the driver must repeat until it is done (R4) is also in [`ShardView`], so
 //! that a new leader needs nothing but the state.
 //!
-//! Each command has a file: `append`, `claim`, `release`, `expire`, `tick`, `forget`. `numbered` takes the proposals that a node
+//! Each command has a file: `enqueue`, `claim`, `release`, `expire`, `tick`, `forget`. `numbered` takes the proposals that a node
 //! makes for its connections, once and in order (R13); [`Outbox`] is the proposer's end of that stream.
 
 mod append;
@@ -14,17 +14,25 @@ mod bounds;
 mod claim;
 mod command;
 mod durable;
+mod enqueue;
 mod events;
 mod expire;
 mod filters;
 mod forget;
 mod homes;
 mod machine;
+mod news;
 mod numbered;
+mod once;
 mod outbox;
 mod queue;
+mod queue_limits;
 mod queued;
+mod queues;
+mod refusing;
 mod release;
+mod roster;
+mod shared;
 mod snapshot;
 mod state;
 mod subscribers;
@@ -51,22 +59,28 @@ mod tests_snapshot;
 #[cfg(test)]
 mod tests_wire;
 mod tick;
+mod trim;
 mod wills;
 
-pub use append::{Append, AppendRun, Publish, QueueLimits, Receivers};
-pub use backup::{BackupEntry, Cursor, Part};
+pub use append::{Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers};
+pub use backup::{BackupEntry, Cursor, Part, StoredMessage};
 pub use bounds::{Bounded, ShardLimits, Tally};
 pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal};
 pub use events::Unpublished;
-pub use filters::{FilterChange, QueuedFilters};
+pub use filters::{Demand, FilterChange, QueuedFilters};
 pub use homes::Homeless;
 pub use machine::{Machine, Observer};
+pub use news::News;
 pub use numbered::{Numbered, Proposal};
 pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
-pub use queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK};
+pub use queue::{Progress, Queue, SEND_WINDOW, SERVED_SLACK, Stop};
+pub use queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 pub use queued::{Delivery, Queued, QueuedMessage};
+pub use queues::{QueueSpan, QueueUsage};
+pub use shared::{Assignment, Settlement, SharedQueue};
 pub use snapshot::retention_of;
 pub use state::{Held, Revocation, ShardState, ShardView};
+pub use trim::Trim;
 pub use wills::Will;
 
 /// Takeovers of one client ID that may come at once before they are rate-limited (R5).

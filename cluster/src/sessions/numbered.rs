@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::Claim;
 use super::{ClaimKey, Claimant, Effect, Outcome, Progress, Refusal, ShardLimits, ShardState, Will};
-use crate::handle::{Home, Leave, Report};
+use crate::handle::{Home, Leave, Membership, Report};
 use crate::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::retained::Time;
 
@@ -161,7 +161,14 @@ pub enum Proposal {
         /// The epoch of its grant.
         epoch: Epoch,
         /// What it has done.
-        progress: Progress,
+        progress: Box<Progress>,
+    },
+    /// A session of any shard joins a shared subscription, or leaves it. Since level 11.
+    Share {
+        /// The subscription.
+        key: ClaimKey,
+        /// The session, and what it does.
+        membership: Membership,
     },
 }
 
@@ -230,13 +237,14 @@ impl ShardState {
                 })
             }
             Proposal::Progress { key, nonce, epoch, progress } => self.progress(&key, by(nonce), epoch, &progress),
+            Proposal::Share { key, membership } => self.change_membership(&key, membership),
             Proposal::Report { key, nonce, report } => self.report(&key, by(nonce), report),
         }
     }
 
     /// The answer to a repeated proposal. For a claim it is the claim's state now, because the first answer may have
     /// been lost.
-    fn spent(&self, incarnation: Incarnation, what: &Proposal) -> Outcome {
+    fn spent(&mut self, incarnation: Incarnation, what: &Proposal) -> Outcome {
         let standing = match what {
             Proposal::Claim { key, nonce, .. }
             | Proposal::WatchedClaim { key, nonce, .. }
@@ -245,6 +253,7 @@ impl ShardState {
                 Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))
             }
             Proposal::Subscribe { changes, .. } => self.filters_to_await(changes),
+            Proposal::Share { key, membership } if membership.joins => Some(self.repeat_membership(key, membership)),
             Proposal::Describe { key, session, after } => Some(self.describe(key, *session, after.as_ref())),
             _ => None,
         };

@@ -218,6 +218,7 @@ fn broker_of(what: &Proposal) -> BrokerId {
         | Proposal::WatchedClaim { key, .. }
         | Proposal::Report { key, .. }
         | Proposal::Progress { key, .. }
+        | Proposal::Share { key, .. }
         | Proposal::Subscribe { key, .. }
         | Proposal::Recall { key, .. } => key.broker,
     }

@@ -1,15 +1,18 @@
-//! The queues of sessions, as counters. The messages themselves are in the [message store](crate::queues).
+//! One queue, as counters. The messages themselves are in the [message store](crate::queues).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::append::QueueLimits;
-use super::{ClaimKey, Claimant, Outcome, Refusal, ShardState};
-use crate::handle::QueueState;
-use crate::ids::{Epoch, Incarnation, QueueId, SessionId, WorkerId};
-use crate::queues::{Key, Positions, Retention};
+use super::ClaimKey;
+use super::news::Fate;
+use super::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
+use super::queued::QueuedMessage;
+use crate::clock::UnixMillis;
+use crate::handle::{OpenPublishes, QueueState};
+use crate::ids::{GroupId, QueueId};
+use crate::queues::Positions;
 
 /// A message may be sent only while it is less than this many positions behind the first one in the committed queue.
 /// Its packet identifier follows from its position, so sending needs no commit.
@@ -17,47 +20,66 @@ pub const SEND_WINDOW: u64 = 1 << 15;
 
 /// What a queue may hold beyond its limits while a connection serves it. That is room for the messages that are on
 /// their way to the client, and for those that the client has finished and the shard has yet to hear of.
-pub const SERVED_SLACK: QueueLimits = QueueLimits { messages: 2 * SEND_WINDOW, bytes: 16 << 20 };
+pub const SERVED_SLACK: QueueSize = QueueSize { messages: 2 * SEND_WINDOW, bytes: 16 << 20 };
+/// What a queue may hold beyond that if publishes are refused. That is room for those which workers accept before they
+/// hear that the queue is full.
+const REFUSING_SLACK: QueueSize = QueueSize { messages: 1 << 20, bytes: 256 << 20 };
+/// The shared queues whose last assignment a session remembers.
+const ASSIGNERS: usize = 4096;
 
-/// The queues of a shard.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Queues {
-    /// Those of the sessions that have had a message or a connection.
-    pub(super) by_id: BTreeMap<QueueId, Queue>,
-    /// The number of each worker's next publish.
-    pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
-    /// Changes whenever messages are finished.
-    pub(super) finishes: u64,
-    /// See [`super::ShardView::queue_commands`].
-    pub(super) commands: u64,
-    /// See [`super::QueuedFilters::version`].
-    pub(super) filters_version: u64,
-}
-
-/// The messages that wait for one session, or that it has not acknowledged.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// The messages that wait for one session or one shared subscription, or that are not acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Queue {
-    /// Their positions. Only a client that acknowledges out of order makes gaps.
+    /// The client, or the shared subscription. Derived from the sessions and the shared queues.
+    #[serde(skip)]
+    pub(super) owner: ClaimKey,
+    /// Their positions.
     waiting: Positions,
     /// The position of the next message.
     next: u64,
-    messages: u64,
-    bytes: u64,
-    /// See [`Queue::sent`].
+    size: QueueSize,
+    /// See [`QueueState::sent`] and [`QueueState::maybe_sent`].
     sent: u64,
-    /// See [`QueueState::releasing`].
-    releasing: Positions,
+    maybe_sent: u64,
     connection: Connection,
+    expiry: Expiry,
+    /// See [`Queue::left_at`].
+    left_at: UnixMillis,
+    /// Boxed, because most sessions have none.
+    handshakes: Option<Box<Handshakes>>,
 }
 
-/// The connection of a queue's session.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a session must remember for QoS 2.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Handshakes {
+    /// See [`QueueState::releasing`].
+    releasing: Positions,
+    /// See [`QueueState::publishes`].
+    publishes: OpenPublishes,
+    /// See [`QueueState::unclear_before`].
+    unclear_before: u64,
+    /// The number of the last message that each shared queue has assigned to the session.
+    assigned: BTreeMap<(GroupId, QueueId), u64>,
+}
+
+/// The connection of a queue's session. For a shared queue: whether any member is connected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Connection {
-    #[default]
     None,
     Sending,
     /// It has said how far it has sent, and sends no more.
     Stopped,
+}
+
+/// What is known about the expiry of a queue's messages. Only its oldest messages are looked at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Expiry {
+    /// No message expires.
+    Never,
+    /// The oldest message does not expire, but a later one may.
+    Later,
+    /// The oldest message expires at this time at the earliest.
+    At(UnixMillis),
 }
 
 /// What a connection has done with its session's queue.
@@ -71,149 +93,255 @@ pub struct Progress {
     pub received: Positions,
     /// The positions of earlier such messages whose PUBCOMP has come.
     pub completed: Positions,
-    /// Set in its last report: it has sent no message from this position on.
-    pub stopped_at: Option<u64>,
+    /// Set once the connection has ended.
+    pub stop: Option<Stop>,
+}
+
+/// How a connection has left its session.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stop {
+    /// It has sent no message from this position on.
+    pub position: u64,
+    /// When it ended.
+    pub at: UnixMillis,
+    /// See [`QueueState::publishes`].
+    pub publishes: OpenPublishes,
+    /// Whether the client has left a PUBREL for an unclear identifier unanswered. Some clients cannot handle those.
+    pub cannot_clear: bool,
 }
 
 impl Queue {
+    pub(super) fn new(owner: ClaimKey) -> Self {
+        Self {
+            owner,
+            waiting: Positions::default(),
+            next: 0,
+            size: QueueSize::default(),
+            sent: 0,
+            maybe_sent: 0,
+            connection: Connection::None,
+            expiry: Expiry::Never,
+            left_at: UnixMillis(0),
+            handshakes: None,
+        }
+    }
+
+    /// The client, or the shared subscription.
+    pub fn owner(&self) -> &ClaimKey {
+        &self.owner
+    }
+
     /// The positions of its messages.
     pub fn waiting(&self) -> &Positions {
         &self.waiting
     }
 
-    /// The number of its messages.
-    pub fn messages(&self) -> u64 {
-        self.messages
+    /// The position of the next message.
+    pub fn next(&self) -> u64 {
+        self.next
     }
 
-    /// Their bytes, see [`QueueLimits::bytes`].
-    pub fn bytes(&self) -> u64 {
-        self.bytes
+    /// What it holds. The bytes are an estimate after messages were displaced, until it is empty.
+    pub fn size(&self) -> QueueSize {
+        self.size
     }
 
-    /// Earlier connections may have sent the messages before this position, so these need DUP.
-    pub fn sent(&self) -> u64 {
-        self.sent
+    /// When a connection of its session last ended in an orderly way. 0 if none has.
+    pub fn left_at(&self) -> UnixMillis {
+        self.left_at
+    }
+
+    /// Whether a connection takes its messages.
+    pub fn is_served(&self) -> bool {
+        self.connection == Connection::Sending
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.connection == Connection::Stopped
     }
 
     /// What a connection needs to go on with it.
-    pub(super) fn state(&self) -> QueueState {
-        QueueState {
-            waiting: self.waiting.clone(),
-            next: self.next,
-            sent: self.sent,
-            releasing: self.releasing.clone(),
+    pub fn state(&self) -> QueueState {
+        let Handshakes { releasing, publishes, unclear_before, .. } =
+            self.handshakes.as_deref().cloned().unwrap_or_default();
+        let (waiting, next, sent, maybe_sent) = (self.waiting.clone(), self.next, self.sent, self.maybe_sent);
+        QueueState { waiting, next, sent, maybe_sent, releasing, publishes, unclear_before }
+    }
+
+    fn change_handshakes<T>(&mut self, change: impl FnOnce(&mut Handshakes) -> T) -> T {
+        let mut handshakes = self.handshakes.take().unwrap_or_default();
+        let result = change(&mut handshakes);
+        self.handshakes = Some(handshakes).filter(|it| **it != Handshakes::default());
+        result
+    }
+
+    /// What it may hold now.
+    fn room(&self, limits: QueueLimits) -> QueueSize {
+        if self.is_served() { limits.most + SERVED_SLACK } else { limits.most }
+    }
+
+    /// Whether publishes for it must be refused.
+    pub(super) fn refuses(&self, limits: QueueLimits) -> bool {
+        limits.when_full == WhenFull::Refuse && self.size.reaches(self.room(limits))
+    }
+
+    /// Adds a message. Returns the positions of the messages that it has displaced, and its own position or why it is
+    /// dropped.
+    pub(super) fn push(
+        &mut self,
+        message: &QueuedMessage<'_>,
+        limits: QueueLimits,
+        fill: BrokerFill,
+    ) -> (Vec<Range<u64>>, Result<u64, Fate>) {
+        let (one, mut room) = (QueueSize { messages: 1, bytes: message.bytes() }, self.room(limits));
+        let mut displaced = Vec::new();
+        match limits.when_full {
+            WhenFull::Refuse => room = room + REFUSING_SLACK,
+            _ if fill >= if self.is_served() { BrokerFill::Overfull } else { BrokerFill::Full } => {
+                return (displaced, Err(Fate::BrokerFull));
+            }
+            // A connection has asked for the waiting messages by their positions, so they must stay.
+            WhenFull::DropOldest if !self.is_served() && !one.exceeds(room) => displaced = self.shrink_to(room - one),
+            WhenFull::DropOldest | WhenFull::DropNewest => {}
+        }
+        if (self.size + one).exceeds(room) {
+            return (displaced, Err(Fate::QueueFull));
+        }
+        self.put(self.next, message);
+        (displaced, Ok(self.next - 1))
+    }
+
+    /// Adds a message at a position that has had none, whatever the limits are.
+    pub(super) fn put(&mut self, position: u64, message: &QueuedMessage<'_>) {
+        self.waiting.insert(position..position + 1);
+        self.next = self.next.max(position + 1);
+        self.size = self.size + QueueSize { messages: 1, bytes: message.bytes() };
+        self.expiry = match (self.expiry, message.expires()) {
+            (Expiry::At(earlier), Some(at)) => Expiry::At(earlier.min(at)),
+            (Expiry::Never, Some(at)) => Expiry::At(at),
+            (known, _) => known,
+        };
+    }
+
+    /// Drops the oldest messages that were never sent, until it holds no more than `most`. Their sizes are in the
+    /// store, so each counts with the average.
+    fn shrink_to(&mut self, most: QueueSize) -> Vec<Range<u64>> {
+        if !self.size.exceeds(most) {
+            return Vec::new();
+        }
+        let (excess, average) = (self.size - most, self.size.bytes.div_ceil(self.size.messages.max(1)).max(1));
+        let mut left = excess.messages.max(excess.bytes.div_ceil(average));
+        let oldest = self.waiting.within(self.maybe_sent..u64::MAX).map_while(|range| {
+            let count = left.min(range.end - range.start);
+            left -= count;
+            (count > 0).then(|| range.start..range.start + count)
+        });
+        let oldest: Positions = oldest.collect();
+        self.finish(&oldest, oldest.count().saturating_mul(average));
+        oldest.ranges().to_vec()
+    }
+
+    /// Removes messages, which have so many bytes.
+    pub(super) fn finish(&mut self, positions: &Positions, bytes: u64) {
+        if positions.is_empty() {
+            return;
+        }
+        self.waiting = self.waiting.without(positions);
+        self.size = QueueSize { messages: self.waiting.count(), bytes: self.size.bytes.saturating_sub(bytes) };
+        if self.waiting.is_empty() {
+            (self.size.bytes, self.expiry) = (0, Expiry::Never);
+        } else if self.expiry != Expiry::Never {
+            // Another message may be the oldest now.
+            self.expiry = Expiry::At(UnixMillis(0));
         }
     }
 
-    /// Adds a message, and returns its position. `None` if the queue is full.
-    pub(super) fn push(&mut self, bytes: u64, limits: QueueLimits) -> Option<u64> {
-        let (position, all_bytes) = (self.next, self.bytes.checked_add(bytes)?);
-        let slack = if self.connection == Connection::Sending { SERVED_SLACK } else { QueueLimits::default() };
-        if self.messages >= limits.messages.saturating_add(slack.messages)
-            || all_bytes > limits.bytes.saturating_add(slack.bytes)
-        {
-            return None;
+    /// When the leader must look at its oldest messages. A connection drops expired messages by itself.
+    pub(super) fn due(&self) -> Option<UnixMillis> {
+        match self.expiry {
+            Expiry::At(at) if self.connection == Connection::None => Some(at),
+            _ => None,
         }
-        (self.next, self.messages, self.bytes) = (position.checked_add(1)?, self.messages + 1, all_bytes);
-        self.waiting.push(position..self.next);
-        Some(position)
     }
 
-    /// The positions that may have been sent.
-    fn window(&self) -> Range<u64> {
-        let first = self.waiting.ranges().first().map_or(self.next, |range| range.start);
-        first..self.next.min(first.saturating_add(SEND_WINDOW))
+    /// The oldest messages that may expire, up to the first gap. One whose delivery has begun may not (MQTT-4.3.3-7).
+    pub(super) fn expirable(&self) -> Option<Range<u64>> {
+        self.waiting.within(self.sent..u64::MAX).next()
     }
 
-    fn advance(&mut self, progress: &Progress) {
-        if !progress.finished.is_empty() {
-            self.waiting = self.waiting.without(&progress.finished);
-            self.messages = self.waiting.ranges().iter().map(|range| range.end - range.start).sum();
-            self.bytes = if self.messages == 0 { 0 } else { self.bytes.saturating_sub(progress.bytes) };
+    /// The oldest message that may expire does so at this time, or never.
+    pub(super) fn expires_next(&mut self, at: Option<UnixMillis>) {
+        if self.expiry != Expiry::Never {
+            self.expiry = at.map_or(Expiry::Later, Expiry::At);
         }
-        if !progress.received.is_empty() || !progress.completed.is_empty() {
-            let releasing = Positions::from([self.releasing.ranges(), progress.received.ranges()].concat());
-            self.releasing = releasing.without(&progress.completed);
+    }
+
+    /// These QoS 2 messages are gone. The client may have some of them, and needs a PUBREL to use their identifiers again.
+    pub(super) fn release_if_sent(&mut self, positions: &Positions) {
+        let sent: Positions = positions.within(0..self.maybe_sent).collect();
+        self.release(&sent, &Positions::default());
+    }
+
+    fn release(&mut self, received: &Positions, completed: &Positions) {
+        if !received.is_empty() || !completed.is_empty() {
+            self.change_handshakes(|it| it.releasing = it.releasing.with(received).without(completed));
         }
-        if let Some(position) = progress.stopped_at {
-            (self.sent, self.connection) = (self.sent.max(position.min(self.next)), Connection::Stopped);
+    }
+
+    pub(super) fn advance(&mut self, progress: &Progress) {
+        self.finish(&progress.finished, progress.bytes);
+        self.release(&progress.received, &progress.completed);
+        if let Some(Stop { position, at, publishes, cannot_clear }) = &progress.stop {
+            self.keep_before((*position).min(self.next));
+            (self.left_at, self.connection) = (*at, Connection::Stopped);
+            self.change_handshakes(|it| {
+                it.publishes = publishes.clone();
+                if *cannot_clear || *position >= it.unclear_before {
+                    it.unclear_before = 0;
+                }
+            });
+        }
+    }
+
+    /// The delivery of the messages before `position` has begun.
+    pub(super) fn keep_before(&mut self, position: u64) {
+        (self.sent, self.maybe_sent) = (self.sent.max(position), self.maybe_sent.max(position));
+    }
+
+    /// Whether the session has yet to get the assignment with this number.
+    pub(super) fn takes_assignment(&mut self, from: (GroupId, QueueId), number: u64) -> bool {
+        self.change_handshakes(|Handshakes { assigned, .. }| {
+            if assigned.len() >= ASSIGNERS && !assigned.contains_key(&from) {
+                assigned.pop_first();
+            }
+            let last = assigned.entry(from).or_default();
+            std::mem::replace(last, number.max(*last)) < number
+        })
+    }
+
+    /// It is unknown which packet identifiers the client takes for those of messages that it has.
+    pub(super) fn lose_identifiers(&mut self) {
+        let end = self.next.saturating_add(SEND_WINDOW);
+        self.change_handshakes(|it| it.unclear_before = end);
+    }
+
+    /// A connection has got the session. For a shared queue: a member is connected.
+    pub(super) fn connection_began(&mut self) {
+        self.connection = Connection::Sending;
+    }
+
+    /// That connection has ended. `has_served`: unless it has said otherwise, it may have sent a whole window, and its
+    /// client may have begun or finished any QoS 2 publish.
+    pub(super) fn connection_ended(&mut self, has_served: bool) {
+        if std::mem::replace(&mut self.connection, Connection::None) != Connection::Stopped && has_served {
+            let first = self.waiting.ranges().first().map_or(self.next, |range| range.start);
+            self.maybe_sent = self.maybe_sent.max(self.next.min(first.saturating_add(SEND_WINDOW)));
+            self.change_handshakes(|it| it.publishes = OpenPublishes { are_unknown: true, ..Default::default() });
         }
     }
 
     /// Whether a shard can have made it.
-    fn is_sound(&self) -> bool {
-        self.waiting.ranges().last().is_none_or(|last| last.end <= self.next) && self.messages <= self.next
-    }
-}
-
-impl Queues {
-    /// Whether the shard has never taken a publish.
-    pub(super) fn are_unused(&self) -> bool {
-        *self == Self::default()
-    }
-
-    /// Whether a shard can have made them.
-    pub(super) fn are_sound(&self) -> bool {
-        self.by_id.values().all(Queue::is_sound) && self.streams.values().all(|next| *next < u64::MAX / 2)
-    }
-
-    /// A connection has got the session.
-    pub(super) fn connection_began(&mut self, session: SessionId) {
-        self.by_id.entry(session.into()).or_default().connection = Connection::Sending;
-    }
-
-    /// That connection has ended. If it has served, it may have sent a whole window, unless it has said otherwise.
-    pub(super) fn connection_ended(&mut self, session: SessionId, has_served: bool) {
-        if let Some(queue) = self.by_id.get_mut(&session.into())
-            && std::mem::take(&mut queue.connection) != Connection::Stopped
-            && has_served
-        {
-            queue.sent = queue.sent.max(queue.window().end);
-        }
-    }
-
-    /// The session has ended, and its messages with it.
-    pub(super) fn end(&mut self, session: SessionId) {
-        if self.by_id.remove(&session.into()).is_some() {
-            self.finishes = self.finishes.wrapping_add(1);
-        }
-    }
-}
-
-impl ShardState {
-    /// The queue of a session; `None` if it has had neither a message nor a connection.
-    pub fn queue(&self, session: SessionId) -> Option<&Queue> {
-        self.queues.by_id.get(&session.into())
-    }
-
-    /// Takes the report of `by`, which counts only while `by` serves the client under `epoch`. A late one could
-    /// otherwise finish the messages of the client's next session.
-    pub(super) fn progress(&mut self, key: &ClaimKey, by: Claimant, epoch: Epoch, progress: &Progress) -> Outcome {
-        let serves = self.records.get(key).is_some_and(|it| it.held.claim.by == by && it.held.epoch == epoch);
-        let Some(session) = self.sessions.get(key).filter(|_| serves) else {
-            return Outcome::Refused(Refusal::Superseded);
-        };
-        if self.has_queues() {
-            self.queues.commands = self.queues.commands.wrapping_add(1);
-            self.queues.by_id.entry(session.id.into()).or_default().advance(progress);
-            self.queues.finishes = self.queues.finishes.wrapping_add((!progress.finished.is_empty()).into());
-        }
-        Outcome::Done
-    }
-
-    /// Tells the message store which messages it must keep, and which it may delete.
-    pub(super) fn retention(&self) -> Retention {
-        let keys = |queue, positions: &Range<u64>| {
-            Key { queue, position: positions.start }..Key { queue, position: positions.end }
-        };
-        let queues = self.queues.by_id.iter();
-        let needed = queues.flat_map(|(id, queue)| queue.waiting.ranges().iter().map(move |range| keys(*id, range)));
-        let first_of = |queue: u64| Key { queue: QueueId(queue), position: 0 };
-        let to_come = self.names.iter().map(|session| {
-            first_of(session.0).plus(self.queue(*session).map_or(0, |queue| queue.next))
-                ..first_of(session.0.saturating_add(1))
-        });
-        Retention::new(needed.collect(), to_come.chain([first_of(self.last_epoch.0 + 1)..Key::END]))
+    pub(super) fn is_sound(&self) -> bool {
+        self.waiting.ranges().last().is_none_or(|last| last.end <= self.next) && self.next < u64::MAX / 2
     }
 }

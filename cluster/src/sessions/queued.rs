@@ -1,11 +1,13 @@
 //! A message as it is in a queue: its tag and its body in the [message store](crate::queues).
 //!
 //! The tag is the receiver's [`Delivery`], in the bits that the options of a subscription have. The body is the same
-//! for all receivers: shard time and topic as postcard, then the content.
+//! for all receivers: time, lifetime and topic as postcard, then the content.
 
 use std::ops::Range;
 
-use super::append::Publish;
+use bytes::Bytes;
+
+use crate::clock::UnixMillis;
 use crate::ids::QueueId;
 use crate::queues::Key;
 
@@ -17,29 +19,42 @@ const PER_ENTRY: usize = 1 << 18;
 const QOS: u64 = 0b11;
 pub(super) const NO_LOCAL: u64 = 1 << 2;
 const RETAIN_AS_PUBLISHED: u64 = 1 << 3;
+/// The session has yet to get the retained messages for the subscription.
+pub(super) const UNREAD: u64 = 1 << 4;
 const ID_SHIFT: u32 = 8;
-/// Only in a tag.
-const MORE_IDS: u64 = 1 << 4;
+// Only in a tag.
+const MORE_IDS: u64 = 1 << 5;
+const STORED_COPY: u64 = 1 << 6;
+const SHARED: u64 = 1 << 7;
 
 /// How one session gets a message, by all its subscriptions that match (MQTT 5 §3.3.4).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// The QoS.
     pub qos: u8,
     /// Whether RETAIN stays as it was published.
     pub retain_as_published: bool,
-    /// The highest Subscription Identifier; 0 if there is none.
+    /// The highest Subscription Identifier; 0 if there is none. In a shared queue:
+    /// [`Matching::share_key`](super::Matching::share_key).
     pub id: u32,
     /// Whether there were more identifiers. The client's worker finds them in its subscriptions, so that a message
     /// takes a few bytes for each receiver however many there are.
     pub has_more_ids: bool,
+    /// Whether it is a retained message for a new subscription.
+    pub is_stored_copy: bool,
+    /// Whether it is in a shared queue. The member that gets it applies its own options.
+    pub is_shared: bool,
 }
 
 impl Delivery {
+    /// By a shared queue.
+    pub(super) const SHARED: Self =
+        Self { qos: 2, retain_as_published: true, id: 0, has_more_ids: false, is_stored_copy: false, is_shared: true };
+
     /// By one subscription with these options.
     pub(super) fn by(options: u64) -> Self {
         let (qos, id) = ((options & QOS).min(2) as u8, u32::try_from(options >> ID_SHIFT).unwrap_or(0));
-        Self { qos, retain_as_published: options & RETAIN_AS_PUBLISHED != 0, id, has_more_ids: false }
+        Self { qos, retain_as_published: options & RETAIN_AS_PUBLISHED != 0, id, ..Self::default() }
     }
 
     /// Adds further subscriptions.
@@ -50,37 +65,65 @@ impl Delivery {
         self.id = self.id.max(other.id);
     }
 
-    fn tag(self) -> u64 {
-        let bit = |is_set: bool, bit: u64| if is_set { bit } else { 0 };
-        let flags = bit(self.retain_as_published, RETAIN_AS_PUBLISHED) | bit(self.has_more_ids, MORE_IDS);
+    /// Its form in the store.
+    pub fn tag(self) -> u64 {
+        let flags = [
+            (self.retain_as_published, RETAIN_AS_PUBLISHED),
+            (self.has_more_ids, MORE_IDS),
+            (self.is_stored_copy, STORED_COPY),
+            (self.is_shared, SHARED),
+        ];
+        let flags: u64 = flags.into_iter().map(|(is_set, bit)| if is_set { bit } else { 0 }).sum();
         u64::from(self.qos) | flags | u64::from(self.id) << ID_SHIFT
+    }
+
+    /// The inverse of [`Delivery::tag`].
+    pub fn of_tag(tag: u64) -> Self {
+        let [has_more_ids, is_stored_copy, is_shared] = [MORE_IDS, STORED_COPY, SHARED].map(|bit| tag & bit != 0);
+        Self { has_more_ids, is_stored_copy, is_shared, ..Self::by(tag) }
     }
 }
 
-/// A message that was read from a queue.
+/// The body of a message in a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueuedMessage<'a> {
-    /// How its receiver gets it.
-    pub delivery: Delivery,
-    /// Shard time at which it was queued, milliseconds.
-    pub queued_at: u64,
-    /// See [`Publish::topic`].
+    /// The cluster time at which it was queued.
+    pub queued_at: UnixMillis,
+    /// How long it may wait, seconds. 0: for ever.
+    pub lifetime: u32,
+    /// See [`Publish::topic`](super::Publish::topic).
     pub topic: &'a str,
-    /// See [`Publish::content`].
+    /// See [`Publish::content`](super::Publish::content).
     pub content: &'a [u8],
 }
 
 impl<'a> QueuedMessage<'a> {
     /// `None` if no shard has made this message.
-    pub fn decode(tag: u64, body: &'a [u8]) -> Option<Self> {
-        let delivery = Delivery { has_more_ids: tag & MORE_IDS != 0, ..Delivery::by(tag) };
-        let ((queued_at, topic), content) = postcard::take_from_bytes(body).ok()?;
-        Some(Self { delivery, queued_at, topic, content })
+    pub fn decode(body: &'a [u8]) -> Option<Self> {
+        let ((queued_at, lifetime, topic), content) = postcard::take_from_bytes(body).ok()?;
+        Some(Self { queued_at, lifetime, topic, content })
+    }
+
+    /// Its form in the store.
+    pub fn encode(&self) -> Bytes {
+        self.append_to(Vec::new()).into()
+    }
+
+    fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
+        // Writing to a vector cannot fail.
+        let mut bytes = postcard::to_extend(&(self.queued_at, self.lifetime, self.topic), bytes).unwrap_or_default();
+        bytes.extend_from_slice(self.content);
+        bytes
     }
 
     /// What it counts in its queue.
     pub fn bytes(&self) -> u64 {
         (self.topic.len() + self.content.len()) as u64
+    }
+
+    /// The cluster time at which it expires.
+    pub fn expires(&self) -> Option<UnixMillis> {
+        (self.lifetime > 0).then(|| UnixMillis(self.queued_at.0.saturating_add(u64::from(self.lifetime) * 1000)))
     }
 }
 
@@ -104,18 +147,26 @@ impl Queued {
         self.messages.len() >= PER_ENTRY
     }
 
-    /// Adds the messages of a publish that was queued at the shard time `now`. Returns how many there are.
-    pub(super) fn add(&mut self, now: u64, publish: &Publish<'_>, to: impl Iterator<Item = (Key, Delivery)>) -> usize {
+    /// Adds the messages of one publish.
+    pub(super) fn add(&mut self, message: &QueuedMessage<'_>, to: impl Iterator<Item = (Key, Delivery)>) {
         let (body, first) = (self.bodies.len(), self.messages.len());
         self.messages.extend(to.map(|(key, delivery)| (key, delivery.tag())));
         if self.messages.len() > first {
-            // Writing to a vector cannot fail.
-            self.bodies =
-                postcard::to_extend(&(now, publish.topic), std::mem::take(&mut self.bodies)).unwrap_or_default();
-            self.bodies.extend_from_slice(publish.content);
+            self.bodies = message.append_to(std::mem::take(&mut self.bodies));
             self.publishes.push((body..self.bodies.len(), first..self.messages.len()));
         }
-        self.messages.len() - first
+    }
+
+    /// Adds a message that is encoded already.
+    pub(super) fn add_stored(&mut self, key: Key, tag: u64, body: &[u8]) {
+        let (start, first) = (self.bodies.len(), self.messages.len());
+        self.bodies.extend_from_slice(body);
+        self.messages.push((key, tag));
+        self.publishes.push((start..self.bodies.len(), first..first + 1));
+    }
+
+    pub(super) fn first_of(&self, queue: QueueId) -> Option<u64> {
+        self.messages.iter().find(|(key, _)| key.queue == queue).map(|(key, _)| key.position)
     }
 
     /// The queues that got them. One may come several times.

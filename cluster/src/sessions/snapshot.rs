@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{decode, encode};
 use super::durable::{Attached, Session};
 use super::events::Events;
-use super::queue::Queues;
+use super::queues::Queues;
 use super::state::{Bucket, Record, Revocation, Sweep};
 use super::tick::Timer;
 use super::wills::DueWill;
@@ -124,9 +124,6 @@ impl ShardState {
             Some(&WITH_EVENTS) => decode(WITH_EVENTS, bytes, WHAT)?,
             _ => (decode(VERSION, bytes, WHAT)?, Events::default()),
         };
-        if !queues.are_sound() {
-            return Err(UnknownCommand(format!("{WHAT}: a queue has messages behind its end")));
-        }
         if events.last >= EPOCHS {
             return Err(UnknownCommand(format!("{WHAT}: event {}", events.last)));
         }
@@ -140,17 +137,21 @@ impl ShardState {
         let expired = expired.into_iter().collect();
         let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, events, ..Self::default() };
         streams.keys().chain(queues.streams.keys().map(|(of, _)| of)).for_each(|incarnation| state.count(*incarnation));
-        state.queues = queues;
+        (state.queues, state.sessions) = (queues, stored.sessions);
+        if !state.derive_queues() {
+            return Err(UnknownCommand(format!("{WHAT}: a queue has no owner, or messages behind its end")));
+        }
         for (key, record) in &records {
             state.count(record.held.claim.by.incarnation);
             if let Some(claim) = &record.waiting {
                 state.count(claim.by.incarnation);
-                let revocation = Revocation { holder: record.held.claim.by, epoch: record.held.epoch, next: claim.by };
+                let (holder, epoch, has_stopped) = (record.held.claim.by, record.held.epoch, state.has_stopped(key));
+                let revocation = Revocation { holder, epoch, next: claim.by, has_stopped };
                 state.pending.insert(key.clone(), revocation);
             }
         }
         (state.records, state.streams) = (records, streams);
-        (state.attached, state.sessions, state.due_wills) = (stored.attached, stored.sessions, stored.due_wills);
+        (state.attached, state.due_wills) = (stored.attached, stored.due_wills);
         state.names = state.sessions.values().map(|session| session.id).collect();
         state.firing = stored.firing.into_iter().collect();
         state.will_times = stored.will_times.into_iter().collect();

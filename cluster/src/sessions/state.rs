@@ -10,7 +10,8 @@ use super::durable::{Attached, Session};
 use super::events::{Events, Unpublished};
 use super::filters::{FilterCounts, QueuedFilters};
 use super::homes::Homeless;
-use super::queue::Queues;
+use super::queued::Queued;
+use super::queues::Queues;
 use super::subscribers::Subscribers;
 use super::tick::Timer;
 use super::wills::DueWill;
@@ -154,6 +155,8 @@ pub struct Revocation {
     pub epoch: Epoch,
     /// The claimant that waits.
     pub next: Claimant,
+    /// Whether the holder has closed the connection. It releases the claim once other shards have its publishes.
+    pub has_stopped: bool,
 }
 
 /// What drivers see of a shard, as of one log index. Cheap to clone.
@@ -218,8 +221,13 @@ impl ShardView {
 }
 
 impl ShardState {
-    /// Applies one committed command, and appends its effects to `out`.
+    /// Applies one committed command that brings no messages, and appends its effects to `out`.
     pub fn apply(&mut self, command: Command, out: &mut Vec<Effect>) -> Outcome {
+        self.apply_queueing(command, &mut Queued::default(), out)
+    }
+
+    /// Applies any committed command, and adds the messages that it brings to `queued`.
+    pub(super) fn apply_queueing(&mut self, command: Command, queued: &mut Queued, out: &mut Vec<Effect>) -> Outcome {
         let outcome = match command {
             Command::Claim { key, by, clean_start, session_expiry } => {
                 self.claim(key, Claim { by, clean_start, session_expiry }, None, None, None, out)
@@ -236,14 +244,24 @@ impl ShardState {
                 let had_queues = self.has_queues();
                 self.level = self.level.max(to);
                 if self.has_queues() && !had_queues {
+                    self.sessions.iter().for_each(|(key, session)| self.queues.add(session.id.into(), key));
                     self.count_filters();
                     self.homeless.clear();
                 }
                 Outcome::Done
             }
             Command::Copy { .. } => Outcome::Done,
-            Command::Restore { home, entries } => self.restore_entries(home, entries),
+            Command::Restore { home, entries } => self.restore_entries(home, entries, queued),
             Command::EventsPublished { broker, through } => self.events.published(broker, through),
+            Command::Trim(trims) => self.trim(trims),
+            Command::Settle(settlements) => {
+                settlements.into_iter().for_each(|settlement| self.settle(settlement));
+                self.queues.note_command();
+                Outcome::Done
+            }
+            Command::EndShared(key) => self.end_shared_if_unused(&key),
+            Command::SessionsEnded(ended) => self.end_awaited(&ended),
+            Command::QueueLimits(broker, limits) => self.change_limits(broker, limits),
         };
         self.sweep_step();
         outcome
@@ -291,6 +309,7 @@ impl ShardState {
     }
 
     pub(super) fn next_epoch(&mut self) -> Epoch {
+        self.queues.is_restoring = false;
         self.last_epoch = Epoch(self.last_epoch.0 + 1);
         self.last_epoch
     }

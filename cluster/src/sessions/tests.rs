@@ -59,7 +59,10 @@ fn a_takeover_revokes_then_grants() {
     let revoke = Effect::Revoke { key: key("c"), holder: A, epoch: Epoch(1) };
     assert_eq!(run(&mut s, claim("c", B)), (Outcome::Waiting { holder: A }, vec![revoke]));
     assert_eq!(run(&mut s, claim("c", B)), (Outcome::Waiting { holder: A }, vec![]));
-    assert_eq!(s.view().pending.get(&key("c")), Some(&Revocation { holder: A, epoch: Epoch(1), next: B }));
+    assert_eq!(
+        s.view().pending.get(&key("c")),
+        Some(&Revocation { holder: A, epoch: Epoch(1), next: B, has_stopped: false })
+    );
     assert_eq!(run(&mut s, release("c", A, 1)), (Outcome::Done, vec![grant("c", B, 2)]));
     assert_eq!(run(&mut s, claim("c", B)), (granted(2), vec![]));
     assert!(s.view().pending.is_empty());
@@ -177,7 +180,7 @@ fn takeovers_are_limited_in_shard_time() {
 #[derive(Default)]
 struct Seen(Vec<(LogIndex, usize, Vec<Effect>)>, std::sync::Arc<std::sync::atomic::AtomicUsize>);
 impl Observer for Seen {
-    fn queued(&mut self, _: &Queued) {}
+    fn queued(&mut self, _: &Queued, _: &ShardState) {}
 
     fn finished(&mut self) {}
 

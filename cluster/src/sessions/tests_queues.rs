@@ -16,7 +16,8 @@ use crate::queues::{Key, Keys, Message, Positions};
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 const BROKER: BrokerId = BrokerId(7);
-const NO_LIMITS: QueueLimits = QueueLimits { messages: u64::MAX, bytes: u64::MAX };
+const NO_LIMITS: QueueLimits =
+    QueueLimits { most: QueueSize { messages: u64::MAX, bytes: u64::MAX }, age: 0, when_full: WhenFull::DropNewest };
 const KEEP: Leave = Leave { keep: Some(Keep { expiry: Some(60), home: None }), fire_will: false };
 const NO_LOCAL: u64 = 1 << 2;
 
@@ -31,7 +32,7 @@ struct Stored {
 impl Observer for Stored {
     fn applied(&mut self, _: LogIndex, _: ShardView, _: Vec<Effect>) {}
 
-    fn queued(&mut self, queued: &Queued) {
+    fn queued(&mut self, queued: &Queued, _: &ShardState) {
         for (body, messages) in queued.by_body() {
             let body = Bytes::copy_from_slice(body);
             self.bodies += 1;
@@ -62,12 +63,19 @@ struct Shard {
 }
 
 fn publish<'a>(topic: &'a str, content: &'a str) -> Publish<'a> {
-    Publish { topic, qos: 1, to: Receivers::Subscribers { publisher: None }, content: content.as_bytes() }
+    Publish {
+        topic,
+        qos: 1,
+        expiry: None,
+        to: Receivers::Subscribers(Matching::default()),
+        content: content.as_bytes(),
+    }
 }
 
 fn append<'a>(first: u64, publishes: &[Publish<'a>]) -> Append<'a> {
-    let runs = vec![AppendRun { broker: BROKER, limits: NO_LIMITS, publishes: publishes.to_vec() }];
-    Append { incarnation: B, worker: WorkerId(0), first, runs }
+    let items = publishes.iter().copied().map(Item::Publish).collect();
+    let runs = vec![AppendRun { broker: BROKER, limits: NO_LIMITS, fill: BrokerFill::Room, items }];
+    Append { head: AppendHead { incarnation: B, first, ..AppendHead::default() }, runs }
 }
 
 fn positions(ranges: impl IntoIterator<Item = Range<u64>>) -> Positions {
@@ -136,15 +144,9 @@ impl Shard {
 
     fn report(&mut self, client: &Client, finished: Positions, bytes: u64, stopped_at: Option<u64>) -> Outcome {
         let Client { key, on, nonce, epoch, .. } = client.clone();
-        self.propose(
-            on,
-            Proposal::Progress {
-                key,
-                nonce,
-                epoch,
-                progress: Progress { finished, bytes, stopped_at, ..Progress::default() },
-            },
-        )
+        let stop = stopped_at.map(|position| Stop { position, ..Stop::default() });
+        let progress = Progress { finished, bytes, stop, ..Progress::default() };
+        self.propose(on, Proposal::Progress { key, nonce, epoch, progress: progress.into() })
     }
 
     /// Returns the number of the next publish.
@@ -158,15 +160,19 @@ impl Shard {
         assert_eq!(self.append(&append(first, publishes)), first + publishes.len() as u64);
     }
 
-    fn messages(&self, client: &Client) -> Vec<QueuedMessage<'_>> {
+    fn messages(&self, client: &Client) -> Vec<(Delivery, QueuedMessage<'_>)> {
         let waiting =
             self.state().queue(client.session).into_iter().flat_map(|queue| queue.waiting().ranges().to_vec());
         let message = |position| &self.machine.observer().messages[&Key { queue: client.session.into(), position }];
-        waiting.flatten().map(message).map(|it| QueuedMessage::decode(it.tag, &it.body).unwrap()).collect()
+        waiting
+            .flatten()
+            .map(message)
+            .map(|it| (Delivery::of_tag(it.tag), QueuedMessage::decode(&it.body).unwrap()))
+            .collect()
     }
 
     fn contents(&self, client: &Client) -> Vec<&str> {
-        self.messages(client).into_iter().map(|message| str::from_utf8(message.content).unwrap()).collect()
+        self.messages(client).into_iter().map(|(_, message)| str::from_utf8(message.content).unwrap()).collect()
     }
 }
 
@@ -179,7 +185,9 @@ fn a_repeated_append_adds_nothing_twice_and_none_overtakes_another() {
     assert_eq!(shard.append(&append(0, &all[..2])), 2);
     assert_eq!(shard.append(&append(0, &all[..1])), 2);
     assert_eq!(shard.append(&append(1, &all[1..])), 4);
-    assert_eq!(shard.append(&Append { worker: WorkerId(1), ..append(0, &all[..1]) }), 1);
+    let mut of_another_worker = append(0, &all[..1]);
+    of_another_worker.head.worker = WorkerId(1);
+    assert_eq!(shard.append(&of_another_worker), 1);
     assert_eq!(shard.contents(&client), ["a", "b", "c", "d", "a"]);
 }
 
@@ -212,16 +220,10 @@ fn a_session_gets_one_message_by_all_its_subscriptions_and_all_share_the_body() 
     let none = shard.subscriber("none", &[("t", 0), ("$share/g/t", 1), ("u", 1)]);
     shard.publish(&[Publish { qos: 2, ..publish("t", "a") }]);
     let how = |client| {
-        Vec::from_iter(shard.messages(client).iter().map(|it| {
-            (
-                it.delivery.qos,
-                it.delivery.retain_as_published,
-                it.delivery.id,
-                it.delivery.has_more_ids,
-                it.topic,
-                it.content,
-            )
-        }))
+        let messages = shard.messages(client).into_iter();
+        Vec::from_iter(
+            messages.map(|(by, it)| (by.qos, by.retain_as_published, by.id, by.has_more_ids, it.topic, it.content)),
+        )
     };
     assert_eq!(how(&several), [(2, true, 9, true, "t", &b"a"[..])]);
     assert_eq!(how(&plain[1]), [(1, false, 5, false, "t", &b"a"[..])]);
@@ -232,15 +234,18 @@ fn a_session_gets_one_message_by_all_its_subscriptions_and_all_share_the_body() 
 fn no_local_named_receivers_and_other_brokers() {
     let mut shard = Shard::new();
     let [own, other] = ["own", "other"].map(|client| shard.subscriber(client, &[("t", 1 | NO_LOCAL)]));
-    let to =
-        |client, id, content| Publish { to: Receivers::Session { client, id, options: 1 }, ..publish("u", content) };
+    let to = |client, reason, content| Publish {
+        to: Receivers::Session { client, options: 1, reason },
+        ..publish("u", content)
+    };
+    let matching = Matching { publisher: Some(own.session), ..Matching::default() };
     shard.publish(&[
-        Publish { to: Receivers::Subscribers { publisher: Some(own.session) }, ..publish("t", "mine") },
-        to("own", None, "private"),
-        to("own", Some(own.session), "retained"),
-        to("own", Some(other.session), "for an earlier session"),
+        Publish { to: Receivers::Subscribers(matching), ..publish("t", "mine") },
+        to("own", Addressed::Private, "private"),
+        to("own", Addressed::Retained(own.epoch), "retained"),
+        to("own", Addressed::Retained(other.epoch), "for another connection"),
     ]);
-    let mut foreign = append(4, &[publish("t", "foreign"), to("own", None, "foreign")]);
+    let mut foreign = append(4, &[publish("t", "foreign"), to("own", Addressed::Private, "foreign")]);
     foreign.runs[0].broker = BrokerId(8);
     assert_eq!(shard.append(&foreign), 6);
     assert_eq!((shard.contents(&own), shard.contents(&other)), (vec!["private", "retained"], vec!["mine"]));
@@ -254,16 +259,13 @@ fn a_full_queue_drops_the_newest_until_messages_are_finished() {
     shard.report(&client, Positions::default(), 0, Some(0));
     let limited = |first, contents: &[&'static str]| {
         let mut append = append(first, &Vec::from_iter(contents.iter().map(|content| publish("t", content))));
-        append.runs[0].limits = QueueLimits { messages: 3, bytes: 8 };
+        append.runs[0].limits.most = QueueSize { messages: 3, bytes: 8 };
         append.encode()
     };
-    assert_eq!(
-        shard.apply(&limited(0, &["aaa", "too long", "b", "c", "d"])),
-        Outcome::Appended { next: 5, dropped: 2 }
-    );
+    assert_eq!(shard.apply(&limited(0, &["aaa", "too long", "b", "c", "d"])), Outcome::Appended { next: 5 });
     assert!(!shard.machine.observer().has_finished);
     shard.report(&client, positions([0..1, 2..3]), 6, None);
-    assert_eq!(shard.apply(&limited(5, &["eeeee", "f"])), Outcome::Appended { next: 7, dropped: 1 });
+    assert_eq!(shard.apply(&limited(5, &["eeeee", "f"])), Outcome::Appended { next: 7 });
     assert_eq!((shard.contents(&client), shard.machine.observer().has_finished), (vec!["b", "eeeee"], true));
 }
 
@@ -284,7 +286,7 @@ fn a_late_report_finishes_nothing_in_the_next_session() {
 #[test]
 fn what_may_have_been_sent_is_known_after_a_release_and_after_a_crash() {
     let mut shard = Shard::new();
-    let sent = |shard: &Shard, client: &Client| shard.state().queue(client.session).unwrap().sent();
+    let sent = |shard: &Shard, client: &Client| shard.state().queue(client.session).unwrap().state().maybe_sent;
     let client = shard.subscriber("c", &[("t", 1)]);
     shard.publish(&vec![publish("t", ""); SEND_WINDOW as usize + 100]);
     shard.report(&client, positions(Some(0..2)), 2, Some(5));
@@ -391,7 +393,8 @@ fn the_filters_are_those_that_a_session_has_at_qos_1_or_2() {
     let mut changes = |shard: &Shard| {
         let now = shard.state().view().filters.unwrap();
         assert_eq!(ShardState::restore(&shard.state().snapshot()).unwrap().view().filters.as_ref(), Some(&now));
-        let changes = now.changes_since(&seen).into_iter().map(|(_, filter, wanted)| (filter.to_string(), wanted));
+        let changes =
+            now.changes_since(&seen).into_iter().map(|((_, filter, _), is_added)| (filter.to_string(), is_added));
         (Vec::from_iter(changes), std::mem::replace(&mut seen, now).version < seen.version)
     };
     assert_eq!(changes(&shard).0, [("a".to_owned(), true)]);
@@ -406,8 +409,9 @@ fn the_filters_are_those_that_a_session_has_at_qos_1_or_2() {
 #[test]
 fn a_served_queue_has_room_for_what_is_on_its_way() {
     let mut shard = Shard::new();
-    shard.subscriber("c", &[("t", 1)]);
+    let client = shard.subscriber("c", &[("t", 1)]);
     let mut append = append(0, &vec![publish("t", ""); SERVED_SLACK.messages as usize + 4]);
-    append.runs[0].limits.messages = 3;
-    assert!(matches!(shard.apply(&append.encode()), Outcome::Appended { dropped: 1, .. }));
+    append.runs[0].limits.most.messages = 3;
+    shard.append(&append);
+    assert_eq!(shard.messages(&client).len() as u64, SERVED_SLACK.messages + 3);
 }

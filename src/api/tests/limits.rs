@@ -1,5 +1,6 @@
 //! A value of a limit is in force, or it is refused.
 
+use rookery_cluster::level::Level;
 use rookery_cluster::metadata::{BrokerLimits, BrokerPatch};
 
 use super::*;
@@ -46,6 +47,7 @@ impl World {
 #[tokio::test]
 async fn each_limit_at_zero_at_its_maximum_and_above() {
     let numbers = BrokerLimits::default().entries().into_iter().filter(|limit| limit.words.is_empty());
+    let numbers = numbers.filter(|limit| BrokerLimits::level_of_key(limit.key) <= Level::LATEST);
     assert_eq!(numbers.count(), LIMITS.len(), "a limit is missing in the table");
     let world = World::at_latest_level().await;
     for (key, may_be_zero, most) in LIMITS {

@@ -1,5 +1,9 @@
 //! Sessions whose queues are in their shards.
 
+mod limits;
+mod publishers;
+mod shared;
+
 use rookery_broker::mqtt::codec::QoS;
 use rookery_check::history::{Entry, Event};
 
@@ -7,7 +11,7 @@ use super::*;
 
 /// Plays a scenario at the level that has such queues.
 fn queues_of(change: impl FnOnce(&mut crate::world::Shape), play: impl FnOnce(Scene)) {
-    scene::scene_with(&[crate::QUEUES], change, play);
+    scene::scene_with(&[crate::QUEUES], &[], change, play);
 }
 
 fn queues(play: impl FnOnce(Scene)) {
@@ -217,5 +221,22 @@ fn a_new_session_has_none_of_the_old_ones_messages_or_filters() {
         s.must("both come", 500, || s.got(kay) == messages);
         // The checker does not know that Clean Start ends a session.
         s.end_without(&[Promise::P5]);
+    });
+}
+
+#[test]
+fn a_retained_message_for_a_new_subscription_outlives_the_subscribers_node() {
+    queues(|s| {
+        let retained = [s.publish_sized(s.up("ann", B), "t", 0, true)];
+        s.must_accept(&retained);
+        s.run(200);
+        let first = s.kept("kay", A);
+        s.subscribe(first, "t", AtLeastOnce);
+        s.conn_mut(first).is_mute = true;
+        s.must("it comes", 1000, || s.got(first) == retained);
+        s.ended(A);
+        s.disconnect(s.resumes_to("kay", C, &retained));
+        s.resumes_to("kay", B, &[]);
+        s.end();
     });
 }

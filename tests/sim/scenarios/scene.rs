@@ -34,11 +34,16 @@ pub fn scene(play: impl FnOnce(Scene)) {
 
 /// The same in a changed shape. Nodes do not relay for each other, so a cut link stays cut.
 pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
-    scene_with(&[], change, play);
+    scene_with(&[], &[], change, play);
 }
 
-/// The same with further variables in the environment of the nodes.
-pub fn scene_with(environment: &[(&str, &str)], change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
+/// The same with further variables in the environment of the nodes, and limits of the broker.
+pub fn scene_with(
+    environment: &[(&str, &str)],
+    limits: &'static [(&str, &str)],
+    change: impl FnOnce(&mut Shape),
+    play: impl FnOnce(Scene),
+) {
     let sizes = Sizes { snapshot_bytes: 16 << 10, kept_bytes: 2 << 10, segment_bytes: 1 << 20 };
     let mut shape = Shape { nodes: 3, workers: 2, shards: 1, sizes, sync_time: ms(1), distance: ms(0) };
     change(&mut shape);
@@ -48,7 +53,7 @@ pub fn scene_with(environment: &[(&str, &str)], change: impl FnOnce(&mut Shape),
         let clients =
             CLIENTS.split(' ').map(str::to_owned).chain((1..=s.shape.nodes).map(|node| format!("last-{node}")));
         let clients = clients.collect();
-        assert_eq!(s.run_task(async move |world| world.form(&[], clients).await), Some(Ok(())), "{:?}", s.broken);
+        assert_eq!(s.run_task(async move |world| world.form(limits, clients).await), Some(Ok(())), "{:?}", s.broken);
         if (s.shape.nodes, s.shape.shards) == (3, 1) {
             s.lead(META, C);
             s.must("C leads the shard", 10_000, || s.leader(SHARD) == Some(C));

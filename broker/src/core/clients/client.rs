@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{KeptSession, Retained};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
+use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::small_map::SmallMap;
 
@@ -194,6 +194,11 @@ impl Client {
     /// Its session, if it may outlive the connection.
     pub fn durable(&self) -> Option<Durable> {
         self.durable
+    }
+
+    /// The name of its session, if its queue is in its shard.
+    pub fn session_name(&self) -> Option<SessionName> {
+        Some(SessionName { shard: self.session.feed()?.shard(), id: self.durable?.id })
     }
 
     /// Whether it has the session `id`.

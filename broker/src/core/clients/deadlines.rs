@@ -102,6 +102,6 @@ fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<
     if !serving && now.since(conn.opened) >= PUBLISH_TIMEOUT {
         return Some(Ending::with(ReasonCode::SERVER_BUSY, "this node cannot reach all other nodes"));
     }
-    let unanswered = client.session().acks.oldest().is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT);
+    let unanswered = client.session().unanswered_since().is_some_and(|since| now.since(since) >= PUBLISH_TIMEOUT);
     unanswered.then_some(Ending::with(ReasonCode::SERVER_BUSY, "another node did not accept a publish in time"))
 }

@@ -190,6 +190,10 @@ impl Clients {
             conn.out.write(|to| acknowledgement(to, version, kind, packet_id, reason));
             any = true;
         }
+        while let Some((packet_id, _, reason)) = session.handshakes().and_then(|it| it.completions.pop_due()) {
+            conn.out.write(|to| acknowledgement(to, version, PUBCOMP, packet_id, reason));
+            any = true;
+        }
         // Also if nothing was written, because publishes of an earlier connection count towards the client's Receive
         // Maximum, too.
         let resumes = paused && !session.paused();

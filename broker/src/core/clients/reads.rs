@@ -57,10 +57,16 @@ impl Reads {
 impl Client {
     /// Remembers a delivered publish with RETAIN, if the store may send the same message.
     pub(super) fn saw_retained(&mut self, message: &Message<'_>) {
-        let waits = !self.reads.next.is_empty() || self.answers.iter().any(|answer| !answer.reads.is_empty());
+        let waits = self.reads_retained();
         if waits && self.reads.seen.len() < MAX_SEEN {
             self.reads.seen.made().push(hash_of(message));
         }
+        self.session.feed_mut().into_iter().for_each(|feed| feed.copies.note_publish(message.topic, None, waits));
+    }
+
+    /// Whether retained messages are yet to be read for any subscription.
+    pub fn reads_retained(&self) -> bool {
+        !self.reads.next.is_empty() || self.answers.iter().any(|answer| !answer.reads.is_empty())
     }
 
     /// How many publishes are remembered. A subscription that begins now gets them again.

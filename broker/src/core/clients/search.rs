@@ -6,7 +6,6 @@ use std::ops::Bound;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientKey, ClientsWanted, Seek};
-use rookery_cluster::ids::BrokerId;
 
 use super::connection::Phase;
 use super::{Client, Clients};
@@ -79,9 +78,7 @@ fn find(index: &BTreeMap<ClientKey, ConnKey>, wanted: &ClientsWanted) -> (Vec<Co
                 from = Bound::Excluded(client.clone());
             }
             Seek::SkipTo(next) => {
-                // The caller sees this position. It must not contain the ID of a skipped client, which may be another tenant's.
-                let before = (BrokerId(next.0.0.saturating_sub(1)), "\u{10ffff}".into());
-                last = last.max(wanted.after.clone()).max(Some(before));
+                last = last.max(wanted.position_before(&next));
                 from = Bound::Included(next);
             }
             Seek::End => return (found, None),

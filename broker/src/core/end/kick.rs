@@ -19,7 +19,14 @@ pub(in crate::core) struct Evictions(BTreeMap<Nonce, u64>);
 
 impl Core {
     /// Disconnects a client. With `session`, its session ends too, whether the client is connected or not.
-    pub(in crate::core) fn on_kick(&mut self, ticket: u64, client: &ClientKey, session: bool, out: &mut Vec<Effect>) {
+    /// `is_in_shard`: its shard has a session without a connection.
+    pub(in crate::core) fn on_kick(
+        &mut self,
+        ticket: u64,
+        client: &ClientKey,
+        (session, is_in_shard): (bool, bool),
+        out: &mut Vec<Effect>,
+    ) {
         let kicked = if let Some(key) = self.clients.serving(client) {
             let durable = self.clients.client(key).and_then(|client| client.durable());
             let kept = if session { KickedSession::Ended } else { KickedSession::Kept };
@@ -29,7 +36,7 @@ impl Core {
             self.end_with(key, ending, farewell, out);
             let session = durable.filter(|durable| durable.expiry > 0).map_or(KickedSession::None, |_| kept);
             Kicked { disconnected: true, session }
-        } else if self.clients.parked_key(client.0, &client.1).is_none() {
+        } else if !is_in_shard && self.clients.parked_key(client.0, &client.1).is_none() {
             Kicked::default()
         } else if !session {
             Kicked { disconnected: false, session: KickedSession::Kept }

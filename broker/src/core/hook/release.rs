@@ -68,6 +68,9 @@ impl Core {
         // The client may have another connection by now.
         origin.session = self.clients.serving_or_parked(&(held.broker, held.client.clone()));
         origin.time = held.time;
+        if let Author::Client { conn, ack: Some(ack) } = held.author {
+            origin.packet_id = self.clients.served(conn).and_then(|client| client.session().acks.packet_id(ack));
+        }
         let matches = self.tenants[tenant].matches(publish.topic);
         let plan = match self.plan(now, &origin, matches, &message) {
             Ok(plan) => plan,
@@ -76,6 +79,7 @@ impl Core {
                 return Ok(Some(blocked));
             }
             Err(Obstacle::Stuck) => return Err(STUCK),
+            Err(Obstacle::Refused(why)) => return Err(why),
         };
         let published = self.commit(now, &origin, &plan, &mut message)?;
         let (reason, waiting) = (published.reason, published.waiting);

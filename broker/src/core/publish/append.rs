@@ -2,15 +2,24 @@
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::sessions::Receivers;
+use rookery_cluster::sessions::{Handshake, Matching, Once, Receivers};
+use rookery_cluster::topics::name_hash;
 
-use super::pipeline::Origin;
-use super::{Core, DropReason};
+use super::Core;
+use super::pipeline::{Obstacle, Origin, Plan, Source};
 use crate::core::keys::RouteIndex;
+use crate::core::routes::Blocked;
 use crate::core::tenants::Matches;
-use crate::mqtt::codec::QoS;
-use crate::mqtt::session::{Dropped, Message};
+use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::session::{Ending, Marks, Message};
+
+/// Most shared subscriptions that a message names as served. A further one may get it twice, while its queue begins or ends.
+const SERVED_GROUPS: usize = 4096;
+
+const QUEUE_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the queue of a subscriber is full");
+const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker's queues are full");
+const DISK_FULL: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
 
 impl Core {
     /// The routes to the shards that get a message, unless these are just those of `matches`.
@@ -24,29 +33,72 @@ impl Core {
         }
     }
 
-    /// Queues a message on the routes to `shards`. Returns how many acceptances its acknowledgement waits for.
-    pub(super) fn append(&mut self, now: Moment, origin: &Origin, shards: &[RouteIndex], message: &Message<'_>) -> u16 {
-        let broker = self.tenants[origin.tenant].broker();
-        let waiter = self.waiter_for(now, origin.source, true);
-        let client = origin.session.and_then(|key| self.clients.client(key));
-        let own = client.and_then(|it| Some((Holder::Shard(it.session().feed()?.shard()), it.durable()?.id)));
-        for &route in shards {
-            let publisher = own.filter(|(shard, _)| *shard == self.routes.holder(route)).map(|(_, session)| session);
-            let appended =
-                self.routes.append(route, broker, |to| to.put_queued(message, Receivers::Subscribers { publisher }));
-            if let Some(waiter) = waiter {
-                self.routes.await_appended(route, appended, waiter, false);
-            }
+    /// Checks that the shards of `plan` take a message now.
+    pub(super) fn check_shards(&self, now: Moment, origin: &Origin, plan: &Plan) -> Result<(), Obstacle> {
+        let tenant = &self.tenants[origin.tenant];
+        let route_of = |group| {
+            let shard = self.feeds.shard_of(tenant.broker(), &tenant.group_at(group)?.filter)?;
+            self.routes.find(Holder::Shard(shard)).filter(|route| self.feeds.unknown_shards().contains(route))
+        };
+        // A member must not get the message directly if the subscription has a queue.
+        if !self.feeds.unknown_shards().is_empty()
+            && let Some(route) = plan.matches.groups.iter().copied().find_map(route_of)
+        {
+            return Err(if self.feeds.has_waited_too_long(now) {
+                Obstacle::Stuck
+            } else {
+                Obstacle::Wait(Blocked::Route(route))
+            });
         }
-        self.stats.publishes_forwarded += shards.len() as u64;
-        waiter.map_or(0, |_| shards.len() as u16)
+        // Nobody could be told, and a client's next connection waits for its will.
+        if matches!(origin.source, Source::Will(_) | Source::Node) {
+            return Ok(());
+        }
+        let refusals = self.feeds.refusals();
+        let has_no_disk = |route: &RouteIndex| matches!(self.routes.holder(*route), Holder::Shard(it) if refusals.shards.contains(&it));
+        let reasons = [
+            (plan.matches.has_full_queue, QUEUE_FULL),
+            (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
+            (!refusals.shards.is_empty() && plan.shards().iter().any(has_no_disk), DISK_FULL),
+        ];
+        reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }
 
-    /// The shard has committed this worker's batches up to `through`. Full queues have `dropped` so many messages.
-    pub(in crate::core) fn on_appended(&mut self, shard: GroupId, through: u64, dropped: u64) {
-        if dropped > 0 {
-            self.stats.drop(DropReason::Subscriber(Dropped::QueueFull), dropped);
+    /// Queues a message on the routes to the shards of `plan`. Returns how many acceptances its acknowledgement waits for.
+    pub(super) fn append(
+        &mut self,
+        now: Moment,
+        origin: &Origin,
+        plan: &Plan,
+        message: &Message<'_>,
+        marks: Marks,
+    ) -> u16 {
+        let (waiter, tenant) = (self.waiter_for(now, origin.source, true), &self.tenants[origin.tenant]);
+        let mut client = origin.session.and_then(|key| self.clients.active(key));
+        let session = client.as_ref().and_then(|client| client.session_name());
+        let packet_id = origin.packet_id.filter(|_| message.qos == QoS::ExactlyOnce);
+        let once = match message.will.map(|will| will.name) {
+            Some(name) => {
+                Some(name.event().map_or(Once::Will(name.shard, name.epoch), |it| Once::Event(name.shard, it)))
+            }
+            None => {
+                session.zip(packet_id).map(|(session, id)| Once::Handshake(Handshake { session, packet_id: id.get() }))
+            }
+        };
+        let served = plan.members.groups().take(SERVED_GROUPS).filter_map(|group| tenant.group_at(group));
+        let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
+        let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
+        // The list begins anew if nothing is owed any more.
+        client.iter_mut().for_each(|client| _ = client.session_mut().owing_shards());
+        for &route in plan.shards() {
+            let Holder::Shard(shard) = self.routes.holder(route) else { continue };
+            let publisher = session.filter(|session| session.shard == shard).map(|session| session.id);
+            let to = Receivers::Subscribers(Matching { publisher, ..matching });
+            let appended = self.routes.append(route, tenant.broker(), |body| body.put_queued(message, marks, to));
+            waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
+            client.iter_mut().for_each(|client| client.session_mut().note_appended(shard, packet_id));
         }
-        self.on_accepted(Holder::Shard(shard), through);
+        self.stats.publishes_forwarded += plan.shards().len() as u64;
+        waiter.map_or(0, |_| plan.shards().len() as u16)
     }
 }

@@ -133,6 +133,14 @@ impl Core {
                     self.held_claims.accepted(number);
                     continue;
                 }
+                Waiter::Committed(number) => {
+                    self.held_claims.committed(number);
+                    continue;
+                }
+                Waiter::Release { .. } | Waiter::Page(_) | Waiter::Assigned(_) => {
+                    self.committed_for_connection(*waiter);
+                    continue;
+                }
             };
             let key = self.clients.successor(conn);
             // The client may be gone, and its session with it.
@@ -148,6 +156,22 @@ impl Core {
         if let Some(last) = last {
             self.clients.send_due_acks(last);
         }
+    }
+
+    fn committed_for_connection(&mut self, waiter: Waiter) {
+        let (Waiter::Release { conn, .. } | Waiter::Page(conn) | Waiter::Assigned(conn)) = waiter else { return };
+        // The client may be gone by now.
+        let Some(session) = self.clients.active(conn).map(|client| client.session_mut()) else { return };
+        match waiter {
+            Waiter::Release { ack, .. } => {
+                session.handshakes().into_iter().for_each(|it| it.completions.accepted(ack, false))
+            }
+            Waiter::Page(_) => session.feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = false),
+            _ => session.assigned_is_queued(false),
+        }
+        self.clients.send_due_acks(conn);
+        self.continue_reads(conn);
+        self.note_feed(conn);
     }
 
     pub(in crate::core) fn on_expired(&mut self, holder: Holder) {

@@ -20,8 +20,8 @@ use crate::core::routes::Blocked;
 use crate::core::share::{Chosen, Selection};
 use crate::core::tenants::Matches;
 use crate::core::{ConnKey, Core};
-use crate::mqtt::codec::{QoS, ReasonCode};
-use crate::mqtt::session::{Ending, Message};
+use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
+use crate::mqtt::session::{Ending, Marks, Message};
 
 /// A route has accepted nothing for too long. Nobody got the message, so its publisher may send it again. No
 /// acknowledgement can carry this code: it ends a client's connection (R9).
@@ -58,6 +58,8 @@ pub(in crate::core) struct Origin {
     pub session: Option<ConnKey>,
     /// The time of a retained message, if it was fixed when the message arrived.
     pub time: Option<Time>,
+    /// The identifier of a client's PUBLISH.
+    pub packet_id: Option<PacketId>,
 }
 
 impl Origin {
@@ -78,13 +80,23 @@ impl Origin {
             traced: is_traced.then(|| client.clone()),
             session: if let Source::Client(key) = source { Some(key) } else { None },
             time: None,
+            packet_id: None,
         }
     }
 
     /// A message of the node itself.
     pub fn node(tenant: TenantIndex, strategy: ShareStrategy, message: &Message<'_>) -> Self {
         let selection = Selection::again(strategy, message);
-        Self { source: Source::Node, tenant, selection, publisher: None, traced: None, session: None, time: None }
+        Self {
+            source: Source::Node,
+            tenant,
+            selection,
+            publisher: None,
+            traced: None,
+            session: None,
+            time: None,
+            packet_id: None,
+        }
     }
 }
 
@@ -117,6 +129,8 @@ pub(in crate::core) enum Obstacle {
     Wait(Blocked),
     /// See [`STUCK`].
     Stuck,
+    /// Queues have no room for it.
+    Refused(Ending),
 }
 
 /// A message that was published.
@@ -152,6 +166,9 @@ impl Core {
         let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), other_shards };
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
+        }
+        if !plan.shards().is_empty() {
+            self.check_shards(now, origin, &plan)?;
         }
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
         let replicas = plan.replica_routes.iter().flat_map(ReplicaRoutes::routes);
@@ -210,7 +227,9 @@ impl Core {
         self.deliver_to_members(now, tenant, members, message);
         let mut waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
         if !plan.shards().is_empty() {
-            waiting += self.append(now, origin, plan.shards(), message);
+            let traced = self.traces.are_on().then(|| message.dedup_key.value());
+            waiting +=
+                self.append(now, origin, plan, message, Marks { time: retained.as_ref().map(|it| it.time.0), traced });
         }
         if self.traces.are_on() {
             self.note_published(tenant, origin.traced.as_deref().unwrap_or_default(), message, matches);

@@ -4,12 +4,15 @@ use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::Holder;
 use rookery_cluster::limits::RETAINED_CHUNK_BYTES;
 use rookery_cluster::retained::{Found, Page, Pages};
+use rookery_cluster::sessions::{Addressed, Item, Receivers};
 
 use super::{ConnKey, Core, DropReason, Effect, Publisher};
+use crate::core::routes::Waiter;
+use crate::core::tenants::Options;
 use crate::mqtt::codec::{
-    MAX_PACKET, PublishRef, RetainHandling, Sender, SubscribeFilter, Version, decode_publish, split,
+    MAX_PACKET, PublishRef, QoS, RetainHandling, Sender, SubscribeFilter, Version, decode_publish, split,
 };
-use crate::mqtt::session::{Delivery, Message, Settings};
+use crate::mqtt::session::{Delivery, Marks, Message, Settings};
 
 /// Most messages in a page.
 const PAGE_MESSAGES: usize = 256;
@@ -47,6 +50,7 @@ impl Core {
         let most = page_bounds(settings);
         // Queued messages go first. When the client has taken them, `continue_reads` is called.
         let has_room = output.len() < READ_BELOW.min(settings.outbound_bytes) && client.session().queued_bytes() == 0;
+        let has_room = has_room && client.session().feed().is_none_or(|feed| !feed.copies.awaits_commit);
         let Some((filter, after)) = has_room.then(|| client.ask_page()).flatten() else { return };
         out.push(Effect::ReadRetained { conn: key, broker: client.broker(), filter, after, most });
     }
@@ -73,11 +77,43 @@ impl Core {
         for found in &page.found {
             self.deliver_retained(now, page.read_at, key, filter, found);
         }
+        self.end_queued_page(key, filter, page.next.is_none());
         if let Some(client) = self.clients.active(key) {
             client.page_done(page.next);
         }
         self.clients.mark_dirty(key);
         self.continue_reads(key);
+    }
+
+    /// If the page has gone to the session's queue, the next one waits for its commit.
+    fn end_queued_page(&mut self, key: ConnKey, filter: &str, is_last: bool) {
+        let Some(client) = self.clients.active(key) else { return };
+        let is_queued = self.tenants[client.tenant()].options(key, filter).is_some_and(|it| it.qos != QoS::AtMostOnce);
+        let Some(session) = client.session_name().filter(|_| is_queued) else { return };
+        let (route, broker) = (self.routes.to(Holder::Shard(session.shard)), client.broker());
+        if is_last {
+            let done = Item::RetainedQueued { client: client.id(), epoch: client.epoch(), filter };
+            self.routes.append(route, broker, |body| body.put_item(&done));
+        }
+        let waits = self.routes.await_unsent(route, broker, Waiter::Page(key));
+        client.session_mut().feed_mut().into_iter().for_each(|feed| feed.copies.awaits_commit = waits);
+    }
+
+    /// Sends a retained message to the session's queue. False if it does not go there.
+    fn queue_retained(&mut self, key: ConnKey, options: Options, message: &mut Message<'_>, time: u64) -> bool {
+        let Some(client) = self.clients.active(key).filter(|_| message.qos.min(options.qos) != QoS::AtMostOnce) else {
+            return false;
+        };
+        let Some(feed) = client.session_mut().feed_mut() else { return false };
+        feed.copies.send(message.topic);
+        message.retain = true;
+        let route = self.routes.to(Holder::Shard(feed.shard()));
+        let (options, reason) =
+            (Options { retain_as_published: true, ..options }.to_bits(), Addressed::Retained(client.epoch()));
+        let (to, marks) =
+            (Receivers::Session { client: client.id(), options, reason }, Marks { time: Some(time), traced: None });
+        self.routes.append(route, client.broker(), |body| body.put_queued(message, marks, to));
+        true
     }
 
     fn deliver_retained(&mut self, now: Moment, read_at: UnixMillis, key: ConnKey, filter: &str, found: &Found) {
@@ -95,6 +131,9 @@ impl Core {
         let mut message = Message::new(publish.topic, &publish);
         message.expiry = left.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
         if client.has_seen(&message) || options.no_local && by == Some(Publisher::of(client.id())) {
+            return;
+        }
+        if self.queue_retained(key, options, &mut message, found.stamp.time.0) {
             return;
         }
         message.dedup_key = self.next_dedup_key(publish.qos);

@@ -7,12 +7,12 @@
 //! payload (2), above QoS 0 the number of its deduplication key (2), and the payload. Numbers are big-endian.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::sessions::{Publish, Receivers};
+use rookery_cluster::sessions::{Item as ShardItem, Publish, Receivers};
 
 use super::directions::Directions;
 use super::will_name;
 use crate::mqtt::codec::{MAX_PACKET, PacketId, PublishProperties, PublishRef, QoS, split};
-use crate::mqtt::session::{Message, SHARE_FROM, WillKey};
+use crate::mqtt::session::{Marks, Message, SHARE_FROM, WillKey};
 
 const _: () = assert!(SHARE_FROM <= u16::MAX as usize);
 
@@ -102,9 +102,15 @@ impl Encoder {
     }
 
     /// Appends a publish for a shard.
-    pub fn put_queued(&mut self, message: &Message<'_>, to: Receivers<'_>) {
-        Publish::encode_head(&mut self.body, message.topic, message.qos as u8, to, message.content_bytes());
-        message.encode_content(&mut self.body);
+    pub fn put_queued(&mut self, message: &Message<'_>, marks: Marks, to: Receivers<'_>) {
+        let head = Publish { topic: message.topic, qos: message.qos as u8, expiry: message.expiry, to, content: &[] };
+        ShardItem::encode_head(&head, message.content_bytes(marks), &mut self.body);
+        message.encode_content(marks, &mut self.body);
+    }
+
+    /// Appends any other item for a shard.
+    pub fn put_item(&mut self, item: &ShardItem<'_>) {
+        item.encode(&mut self.body);
     }
 
     fn put_name(&mut self, message: &Message<'_>) {

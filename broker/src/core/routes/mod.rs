@@ -19,7 +19,7 @@ use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::keys::{RouteIndex, TO_SHARD};
+use super::keys::{RouteIndex, TO_FULL_QUEUES, TO_SHARD};
 
 /// Why a message has to wait before it is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +50,12 @@ impl Routes {
         if let Some(known) = self.find(holder) {
             return known;
         }
-        let index = self.all.len() as RouteIndex | if matches!(holder, Holder::Shard(_)) { TO_SHARD } else { 0 };
+        let kind = match holder {
+            Holder::Shard(_) => TO_SHARD,
+            Holder::FullQueues(_) => TO_FULL_QUEUES,
+            Holder::Peer(_) | Holder::Worker(_) | Holder::Store => 0,
+        };
+        let index = self.all.len() as RouteIndex | kind;
         self.all.push(Route::new(holder));
         self.by_holder.insert(holder, index);
         index
@@ -62,11 +67,11 @@ impl Routes {
     }
 
     fn at(&self, route: RouteIndex) -> &Route {
-        &self.all[usize::from(route & !TO_SHARD)]
+        &self.all[usize::from(route & !(TO_SHARD | TO_FULL_QUEUES))]
     }
 
     fn at_mut(&mut self, route: RouteIndex) -> &mut Route {
-        &mut self.all[usize::from(route & !TO_SHARD)]
+        &mut self.all[usize::from(route & !(TO_SHARD | TO_FULL_QUEUES))]
     }
 
     /// Whether publishers of `broker` must wait before they add to the route's queue (R10, R19). Publishers of other

@@ -45,6 +45,19 @@ pub enum Waiter {
     Drain(u64),
     /// A claim that is released afterwards, by its number in `HeldClaims`.
     Claim(u32),
+    /// The same, for a shard that has publishes of its connection.
+    Committed(u32),
+    /// A client that waits for PUBCOMP.
+    Release {
+        /// Its connection.
+        conn: ConnKey,
+        /// The number of that PUBCOMP.
+        ack: u64,
+    },
+    /// A connection that has sent a page of retained messages to its session's queue.
+    Page(ConnKey),
+    /// A connection that has sent an assigned message to its session's queue.
+    Assigned(ConnKey),
 }
 
 /// Publishes of one broker that were not accepted. Some of them are for members of shared subscriptions.

@@ -82,6 +82,7 @@ impl Core {
             let key = self.clients.successor(conn);
             let Some(client) = self.clients.publisher(key) else { continue };
             if unaccepted.sent && client.session_mut().doubt(ack) {
+                self.release_if_refused(key, ack);
                 continue;
             }
             for &route in taken_by {

@@ -13,7 +13,11 @@ impl Core {
 
     pub(in crate::core) fn on_shard_filters(&mut self, shard: GroupId, changes: &[InterestChange]) {
         self.apply_interest(changes);
-        self.feeds.know(self.routes.to(Holder::Shard(shard)));
+        let route = self.routes.to(Holder::Shard(shard));
+        if self.feeds.unknown_shards().contains(&route) {
+            self.feeds.know(route);
+            self.unblock(route);
+        }
     }
 
     fn apply_interest(&mut self, changes: &[InterestChange]) {

@@ -1,23 +1,25 @@
 //! Stores subscriptions in the session's shard, if the session may outlive its connection.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_cluster::handle::SubscriptionChanges;
+use rookery_cluster::handle::{Membership, SubscriptionChanges};
 use rookery_cluster::ids::Nonce;
 
 use super::{ConnKey, Core, Effect};
 use crate::core::clients::Persisting;
-use crate::core::tenants::Options;
-use crate::mqtt::codec::{PacketId, ReasonCode};
+use crate::core::tenants::{Options, is_shared};
+use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 
 impl Core {
     /// Sends the current subscriptions to `filters` to the session's shard, if the session may outlive its connection.
-    /// Returns whether the answer to `packet_id` must wait for the shard.
+    /// Returns whether the answer to `packet_id` must wait for the shard. `reads`: the filters that bring retained messages.
     pub(in crate::core) fn persist(
         &mut self,
         key: ConnKey,
         packet_id: PacketId,
         filters: Vec<Arc<str>>,
+        reads: &[(usize, Arc<str>)],
         out: &mut Vec<Effect>,
     ) -> bool {
         let Some(client) = self.clients.active(key) else { return false };
@@ -26,12 +28,33 @@ impl Core {
         }
         let token = self.barriers.next_token();
         client.begin_persisting(Persisting { token, packet_id, filters: filters.clone() });
-        let tenant = &self.tenants[client.tenant()];
-        let bits = |filter: &Arc<str>| tenant.options(key, filter).map(Options::to_bits);
+        let (tenant, reads) = (&self.tenants[client.tenant()], BTreeSet::from_iter(reads.iter().map(|(_, it)| it)));
+        let bits = |filter: &Arc<str>| {
+            let options = tenant.options(key, filter)?;
+            // If this connection ends before they are queued, the next one reads them.
+            let is_queued = client.session().feed().is_some() && options.qos != QoS::AtMostOnce;
+            let is_unread = is_queued && (reads.contains(filter) || client.is_reading(filter));
+            Some(options.to_bits() | if is_unread { Options::UNREAD } else { 0 })
+        };
         let changes = filters.into_iter().map(|filter| (filter.clone(), bits(&filter))).collect();
-        let (broker, client, epoch, nonce) = (client.broker(), client.id().clone(), client.epoch(), client.nonce());
-        out.push(Effect::Persist(SubscriptionChanges { broker, client, epoch, nonce, token, changes }));
+        out.extend(self.changes_for_shard(key, token, changes));
         true
+    }
+
+    fn changes_for_shard(&self, key: ConnKey, token: u64, changes: Vec<(Arc<str>, Option<u64>)>) -> Option<Effect> {
+        let client = self.clients.served(key)?;
+        let tenant = &self.tenants[client.tenant()];
+        let membership = |(filter, options): &(Arc<str>, Option<u64>)| {
+            let session = client.session_name().filter(|_| is_shared(filter))?;
+            let group = tenant.find_group(filter).and_then(|group| tenant.group_at(group));
+            let has_others = group
+                .is_some_and(|it| it.routes().next().is_some() || it.members(false).any(|(other, _)| other != key));
+            let joins = options.is_some_and(|options| Options::from_bits(options).qos != QoS::AtMostOnce);
+            Some((filter.clone(), Membership { client: client.id().clone(), session, joins, has_others }))
+        };
+        let shares = changes.iter().filter_map(membership).collect();
+        let (broker, client, epoch, nonce) = (client.broker(), client.id().clone(), client.epoch(), client.nonce());
+        Some(Effect::Persist(SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares }))
     }
 
     /// The shard has answered [`Core::persist`]. If it has not stored the changes, `stored` is the reason code for
@@ -72,10 +95,9 @@ impl Core {
     /// Deletes refused subscriptions from the session's shard. Nobody waits for the answer. If the deletion fails, the
     /// session gets these subscriptions back when it loses its home.
     pub(super) fn unpersist(&mut self, key: ConnKey, filters: Vec<Arc<str>>, out: &mut Vec<Effect>) {
-        let Some(client) = self.clients.active(key).filter(|client| client.durable().is_some()) else { return };
-        let token = self.barriers.next_token();
-        let changes = filters.into_iter().map(|filter| (filter, None)).collect();
-        let (broker, client, epoch, nonce) = (client.broker(), client.id().clone(), client.epoch(), client.nonce());
-        out.push(Effect::Persist(SubscriptionChanges { broker, client, epoch, nonce, token, changes }));
+        if self.clients.served(key).is_some_and(|client| client.durable().is_some()) {
+            let token = self.barriers.next_token();
+            out.extend(self.changes_for_shard(key, token, filters.into_iter().map(|filter| (filter, None)).collect()));
+        }
     }
 }

@@ -10,7 +10,7 @@ use rookery_cluster::clock::Moment;
 use slab::Slab;
 
 use super::Options;
-use crate::core::keys::{ConnKey, RouteIndex};
+use crate::core::keys::{ConnKey, RouteIndex, TO_SHARD};
 
 /// Index of a group in its tenant's table.
 pub type GroupId = u32;
@@ -37,6 +37,8 @@ pub struct Member {
 pub struct Group {
     /// `$share/name/filter`.
     pub filter: Arc<str>,
+    /// The route to the shard that queues its messages of QoS 1 and 2, if one does.
+    pub queue: Option<RouteIndex>,
     members: BTreeMap<ConnKey, Member>,
     /// Routes to members elsewhere, and until when these are probably busy, see [`FINISHED_IN`].
     routes: BTreeMap<RouteIndex, Moment>,
@@ -96,7 +98,7 @@ impl Group {
     }
 
     fn is_idle(&self) -> bool {
-        self.members.is_empty() && self.routes.is_empty()
+        self.members.is_empty() && self.routes.is_empty() && self.queue.is_none()
     }
 }
 
@@ -122,6 +124,7 @@ impl Groups {
     pub fn add(&mut self, filter: Arc<str>) -> GroupId {
         let group = Group {
             filter: filter.clone(),
+            queue: None,
             members: BTreeMap::new(),
             routes: BTreeMap::new(),
             last_sent: None,
@@ -165,8 +168,10 @@ impl Groups {
 
     /// Notes that there are members at `route`.
     pub fn add_route(&mut self, group: GroupId, route: RouteIndex) {
-        if let Some(group) = self.table.get_mut(group as usize) {
-            group.routes.entry(route).or_default();
+        match self.table.get_mut(group as usize) {
+            Some(group) if route >= TO_SHARD => group.queue = Some(route),
+            Some(group) => _ = group.routes.entry(route).or_default(),
+            None => {}
         }
     }
 
@@ -174,12 +179,17 @@ impl Groups {
     pub fn remove_route(&mut self, group: GroupId, route: RouteIndex) {
         if let Some(group) = self.table.get_mut(group as usize) {
             group.routes.remove(&route);
+            group.queue.take_if(|queue| *queue == route);
         }
     }
 
     /// The filters of all groups with members at `route`.
     pub fn on_route(&self, route: RouteIndex) -> Vec<Arc<str>> {
-        self.table.iter().filter(|(_, g)| g.routes.contains_key(&route)).map(|(_, g)| g.filter.clone()).collect()
+        self.table
+            .iter()
+            .filter(|(_, g)| g.routes.contains_key(&route) || g.queue == Some(route))
+            .map(|(_, g)| g.filter.clone())
+            .collect()
     }
 
     /// The member got a message. The next one goes to another member.

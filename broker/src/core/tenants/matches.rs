@@ -14,6 +14,8 @@ pub struct Matches {
     pub routes: Vec<RouteIndex>,
     /// Routes to the shards that queue the messages of QoS 1 and 2 for some of their sessions.
     pub shards: Vec<RouteIndex>,
+    /// Whether these messages must be refused, because one of those queues is full.
+    pub has_full_queue: bool,
     /// Shared subscriptions. One of their members is chosen for each message.
     pub groups: Vec<GroupId>,
 }

@@ -16,7 +16,7 @@ use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
-use crate::core::keys::{ConnKey, RouteIndex, TO_SHARD};
+use crate::core::keys::{ConnKey, RouteIndex, TO_FULL_QUEUES, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
 use crate::mqtt::session::allow::{EVENTS, is_below};
@@ -198,6 +198,7 @@ impl Tenant {
         });
         self.count_steps(topic, steps);
         self.elsewhere.for_each_match(topic, |route| routes.push(route));
+        routes.extend(groups.iter().filter_map(|group| self.groups.get(*group)?.queue));
         routes.sort_unstable();
         routes.dedup();
         receivers.sort_by_key(|m| m.conn);
@@ -209,7 +210,8 @@ impl Tenant {
             same
         });
         let shards = routes.split_off(routes.partition_point(|route| *route < TO_SHARD));
-        Matches { receivers, routes, shards, groups }
+        let has_full_queue = !routes.split_off(routes.partition_point(|route| *route < TO_FULL_QUEUES)).is_empty();
+        Matches { receivers, routes, shards, has_full_queue, groups }
     }
 
     fn changed(&mut self) {
@@ -345,6 +347,13 @@ impl Tenant {
         group
     }
 
+    /// A group has got `route`, or has lost it. Matches name only the route to its queue.
+    fn queue_changed(&mut self, route: RouteIndex) {
+        if route >= TO_SHARD {
+            self.changed();
+        }
+    }
+
     /// Removes a group without members.
     fn forget_group(&mut self, group: GroupId) {
         if let Some(filter) = self.groups.remove_idle(group) {
@@ -358,7 +367,8 @@ impl Tenant {
     pub fn add_route(&mut self, route: RouteIndex, filter: &Arc<str>) {
         if is_shared(filter) {
             let group = self.group(filter);
-            return self.groups.add_route(group, route);
+            self.groups.add_route(group, route);
+            return self.queue_changed(route);
         }
         if self.elsewhere.takes(filter) {
             self.elsewhere.insert(filter, route);
@@ -384,7 +394,8 @@ impl Tenant {
     pub fn remove_route(&mut self, route: RouteIndex, filter: &str) {
         if let Some(group) = self.groups.find(filter) {
             self.groups.remove_route(group, route);
-            return self.forget_group(group);
+            self.forget_group(group);
+            return self.queue_changed(route);
         }
         if self.elsewhere.takes(filter) {
             self.elsewhere.remove(filter, route);

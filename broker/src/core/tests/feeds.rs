@@ -16,6 +16,10 @@ impl Sharding for TwoShards {
     fn shard_of(&self, _: BrokerId, _: &str) -> GroupId {
         GroupId(1)
     }
+
+    fn time(&self) -> Option<rookery_cluster::clock::UnixMillis> {
+        None
+    }
 }
 
 impl World {
@@ -53,7 +57,7 @@ fn puback_waits_for_every_shard() {
     let (conn, _) = w.connect(Version::V5, "p");
     w.shards_of(conn, "a", Some(1));
     for (shard, acknowledgements) in [(2, 0), (1, 1)] {
-        w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(shard), through: 1, dropped: 0 }));
+        w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(shard), through: 1 }));
         assert_eq!(w.sent(conn, Version::V5).len(), acknowledgements);
     }
 }

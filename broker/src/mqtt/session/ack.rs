@@ -1,7 +1,7 @@
 //! Acknowledgements that a client waits for. They are sent in the order of its publishes (MQTT-4.6.0-2), each once
 //! every destination has accepted the message.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use rookery_cluster::clock::Moment;
 
@@ -153,6 +153,24 @@ impl PendingAcks {
     pub fn holds_exactly_once(&self, number: u64) -> bool {
         let entry = self.at(number).and_then(|at| self.queue.get(at));
         entry.is_some_and(|entry| entry.held && entry.qos == QoS::ExactlyOnce)
+    }
+
+    /// The packet identifier of publish `number`.
+    pub fn packet_id(&self, number: u64) -> Option<PacketId> {
+        self.at(number).and_then(|at| self.queue.get(at)).map(|entry| entry.packet_id)
+    }
+
+    /// The same, if it has QoS 2 and its PUBREC will refuse it.
+    pub fn refuses(&self, number: u64) -> Option<PacketId> {
+        let entry = self.at(number).and_then(|at| self.queue.get(at));
+        entry.filter(|it| it.qos == QoS::ExactlyOnce && it.reason.is_error()).map(|it| it.packet_id)
+    }
+
+    /// The identifiers whose PUBREC is owed. `are_accepted`: only those that wait for more than acceptance.
+    pub fn owed_receipts(&self, are_accepted: bool) -> BTreeSet<PacketId> {
+        let owed =
+            self.queue.iter().filter(|it| it.qos == QoS::ExactlyOnce && (!are_accepted || it.held || it.needed > 0));
+        owed.map(|it| it.packet_id).collect()
     }
 
     fn at(&self, number: u64) -> Option<usize> {

@@ -166,6 +166,7 @@ impl Session {
                 entry.kept = Some(Box::new(kept));
             }
         }
+        self.pump_loans(now, out)?;
         self.pump_feed(now, out)
     }
 
@@ -241,7 +242,7 @@ impl Session {
 
     /// Bytes in the queue.
     pub fn queued_bytes(&self) -> usize {
-        self.window.queued_bytes + self.feed().map_or(0, |feed| feed.waiting().1)
+        self.window.queued_bytes + self.loans.bytes + self.feed().map_or(0, |feed| feed.waiting().1)
     }
 }
 

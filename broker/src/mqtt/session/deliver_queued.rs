@@ -1,13 +1,13 @@
 //! Delivers the messages of a session whose queue is in its shard. [`Feed`] has their state.
 
-use rookery_cluster::clock::Moment;
+use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{QueueState, Stretch};
 use rookery_cluster::ids::GroupId;
-use rookery_cluster::sessions::QueuedMessage;
+use rookery_cluster::sessions::{Delivery, QueuedMessage};
 
 use super::feed::{Arrived, Feed, packet_id};
 use super::message::Kept;
-use super::{Dropped, Ending, Message, OutBuffer, Session};
+use super::{Dequeued, Dropped, Ending, OutBuffer, Session};
 use crate::mqtt::codec::{QoS, ReasonCode};
 
 /// What only the core knows of a message from a shard.
@@ -19,10 +19,23 @@ pub struct FedTerms {
     pub ids: Option<Vec<u32>>,
 }
 
+/// When messages arrive from a shard.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    /// Now.
+    pub now: Moment,
+    /// The cluster time, if it is known.
+    pub time: Option<UnixMillis>,
+    /// Whether the client has yet to get retained messages for a subscription.
+    pub reads_retained: bool,
+}
+
 impl Session {
     /// From now on, messages of QoS 1 and 2 for its subscriptions come from this queue.
     pub fn begin_feed(&mut self, shard: GroupId, queue: QueueState) {
+        let publishes = queue.publishes.clone();
         self.window.begin_feed(Feed::new(shard, queue));
+        self.resume_publishes(&publishes);
     }
 
     /// Its feed, if its queue is in its shard.
@@ -38,24 +51,32 @@ impl Session {
     /// Takes messages from the shard. [`Session::pump`] sends them. Returns how many are damaged.
     pub fn take_fed(
         &mut self,
-        now: Moment,
+        Reading { now, time, reads_retained }: Reading,
         stretch: &Stretch,
-        mut terms: impl FnMut(&QueuedMessage<'_>) -> FedTerms,
+        mut terms: impl FnMut(&str, Delivery) -> FedTerms,
     ) -> u64 {
         let (Some(feed), mut damaged) = (self.window.feed.as_mut(), 0) else { return 0 };
         for (position, (tag, body)) in (stretch.first..).zip(&stretch.messages) {
-            let queued = QueuedMessage::decode(*tag, body);
-            let FedTerms { is_allowed, ids } = queued.as_ref().map(&mut terms).unwrap_or_default();
-            let kept = queued.as_ref().and_then(|QueuedMessage { delivery, topic, content, .. }| {
-                let mut message = Message::of_content(topic, content)?;
-                message.share_payload_with(body);
-                let (qos, retain) = (QoS::from_u8(delivery.qos)?, message.retain && delivery.retain_as_published);
-                let one = Some(delivery.id).filter(|id| *id > 0);
-                Some(message.keep(now, qos, retain, ids.as_deref().unwrap_or(one.as_slice())))
-            });
-            damaged += u64::from(kept.is_none());
-            let (bytes, cost) = (queued.map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
-            feed.arrive(Arrived { position, bytes, cost, kept, is_allowed });
+            let (delivery, queued) = (Delivery::of_tag(*tag), QueuedMessage::decode(body));
+            let (bytes, cost) = (queued.as_ref().map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
+            let mut arrived = Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false };
+            match queued.and_then(|it| Dequeued::of(&it, time)).zip(QoS::from_u8(delivery.qos)) {
+                None => damaged += 1,
+                Some((it, _))
+                    if delivery.is_stored_copy && feed.copies.is_outdated(it.message.topic, it.marks.time) => {}
+                Some((Dequeued { mut message, marks, is_expired }, qos)) => {
+                    if marks.time.is_some() && !delivery.is_stored_copy {
+                        feed.copies.note_publish(message.topic, marks.time, reads_retained);
+                    }
+                    let FedTerms { is_allowed, ids } = terms(message.topic, delivery);
+                    let (one, retain) =
+                        (Some(delivery.id).filter(|id| *id > 0), message.retain && delivery.retain_as_published);
+                    message.share_payload_with(body);
+                    let kept = message.keep(now, qos, retain, ids.as_deref().unwrap_or(one.as_slice()));
+                    arrived = Arrived { kept: Some(kept), is_allowed, is_expired, ..arrived };
+                }
+            }
+            feed.arrive(arrived);
         }
         damaged
     }
@@ -74,15 +95,23 @@ impl Session {
     pub(super) fn pump_feed(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         while self.window.feed.is_some()
             && self.window.open(out)
-            && let Some((Arrived { position, bytes, kept, is_allowed, .. }, dup)) =
+            && let Some((Arrived { position, bytes, kept, is_allowed, is_expired, .. }, dup)) =
                 self.feed_mut().and_then(Feed::take_next)
         {
             let needs_release = dup && kept.as_ref().is_none_or(|kept| kept.qos == QoS::ExactlyOnce);
             // Once its delivery has begun, a message is not dropped when it expires: the client may have it already.
-            let left = |kept: &Kept| kept.expiry_left(now).or(if dup { Ok(Some(1)) } else { Err(()) });
+            let has_begun = self.feed().is_some_and(|feed| position < feed.sent_before);
+            let left = |kept: &Kept| match kept.expiry_left(now) {
+                left if has_begun => left.or(Ok(Some(1))),
+                left => left.and_then(|left| if is_expired { Err(()) } else { Ok(left) }),
+            };
             let sent = match kept.map(|kept| (left(&kept), kept)) {
                 None => None,
                 Some((Ok(left), kept)) if is_allowed && !self.outgrown(&kept) => {
+                    if kept.qos == QoS::ExactlyOnce && !dup && self.feed_mut().is_some_and(|it| it.must_clear(position))
+                    {
+                        self.write_pubrel(out, packet_id(position), ReasonCode::SUCCESS);
+                    }
                     self.write_kept(out, &kept, packet_id(position), left, dup)?;
                     Some(kept.qos)
                 }

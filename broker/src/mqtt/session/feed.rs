@@ -4,15 +4,17 @@
 //! The packet identifier of a message follows from its position, so every connection gives it the same one. An
 //! identifier is used again only when the shard has committed the end of its last use.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use rookery_cluster::handle::{FeedOrder, QueueState};
+use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::handle::{FeedOrder, OpenPublishes, QueueState};
 use rookery_cluster::ids::GroupId;
 use rookery_cluster::queues::Positions;
-use rookery_cluster::sessions::{Progress, SEND_WINDOW, SERVED_SLACK};
+use rookery_cluster::sessions::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 
 use super::message::Kept;
 use super::window::Stage;
+use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
 
 /// The credit of a new connection, bytes. It grows up to [`MOST_CREDIT`] while the client takes all that arrives.
@@ -38,8 +40,17 @@ pub struct Feed {
     unfinished: VecDeque<Unfinished>,
     /// This connection has sent nothing from this position on.
     next: u64,
-    /// See [`QueueState::sent`].
-    sent_before: u64,
+    /// See [`QueueState::sent`], [`QueueState::maybe_sent`] and [`QueueState::unclear_before`].
+    pub(super) sent_before: u64,
+    maybe_sent_before: u64,
+    unclear_before: u64,
+    /// The unclear identifiers whose PUBREL has no answer, and whether the client has answered any.
+    clearing: BTreeSet<PacketId>,
+    can_clear: bool,
+    /// The client's own QoS 2 publishes.
+    pub(super) handshakes: Handshakes,
+    /// The retained messages for its new subscriptions.
+    pub copies: StoredCopies,
     /// All messages before this position are finished, and the shard has committed that.
     committed: u64,
     /// What the shard was not told yet, and the bytes of those messages.
@@ -60,10 +71,12 @@ pub(super) struct Arrived {
     /// What it counts in the queue, and the credit that it takes.
     pub bytes: u32,
     pub cost: u32,
-    /// `None` if it is damaged.
+    /// `None` if it is damaged, or an outdated copy of a retained message.
     pub kept: Option<Kept>,
     /// Whether the client's credential allows its topic.
     pub is_allowed: bool,
+    /// Whether it had expired when it arrived.
+    pub is_expired: bool,
 }
 
 #[derive(Debug)]
@@ -95,7 +108,7 @@ pub(super) fn is_of_feed(id: PacketId) -> bool {
 
 impl Feed {
     pub(super) fn new(shard: GroupId, queue: QueueState) -> Self {
-        let QueueState { waiting: mut wants, next, sent, releasing } = queue;
+        let QueueState { waiting: mut wants, next, sent, maybe_sent, releasing, unclear_before, .. } = queue;
         wants.push(next..u64::MAX);
         let first = |positions: &Positions| positions.ranges().first().map_or(u64::MAX, |range| range.start);
         let releasing_at = |position| Unfinished { position, bytes: 0, stage: Stage::Releasing };
@@ -108,6 +121,12 @@ impl Feed {
             unfinished: releasing.ranges().iter().cloned().flatten().map(releasing_at).collect(),
             next: first(&wants),
             sent_before: sent,
+            maybe_sent_before: maybe_sent,
+            unclear_before,
+            clearing: BTreeSet::new(),
+            can_clear: false,
+            handshakes: Handshakes::default(),
+            copies: StoredCopies::default(),
             committed: first(&wants).min(first(&releasing)),
             steps: Vec::new(),
             step_bytes: 0,
@@ -165,13 +184,30 @@ impl Feed {
         (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report())
     }
 
+    /// How the connection leaves the queue if it ends `at` this time.
+    pub fn stop(&self, at: UnixMillis, publishes: OpenPublishes) -> Stop {
+        Stop { position: self.next, at, publishes, cannot_clear: !self.clearing.is_empty() && !self.can_clear }
+    }
+
+    /// Whether a PUBREL must come before the new QoS 2 message at `position`. Its PUBCOMP is expected from now on.
+    pub(super) fn must_clear(&mut self, position: u64) -> bool {
+        position < self.unclear_before && self.clearing.insert(packet_id(position))
+    }
+
+    /// Whether a PUBCOMP answers such a PUBREL.
+    pub(super) fn is_cleared(&mut self, id: PacketId) -> bool {
+        let is_cleared = self.clearing.remove(&id);
+        self.can_clear |= is_cleared;
+        is_cleared
+    }
+
     /// The reports of a connection that ends.
-    pub fn last_reports(&mut self) -> Vec<Progress> {
+    pub fn last_reports(&mut self, stop: Stop) -> Vec<Progress> {
         let mut reports = Vec::new();
         while self.steps.len() > REPORT_STEPS {
             reports.push(self.report());
         }
-        reports.push(Progress { stopped_at: Some(self.next), ..self.report() });
+        reports.push(Progress { stop: Some(stop), ..self.report() });
         reports
     }
 
@@ -196,7 +232,7 @@ impl Feed {
             bytes,
             received: received.into(),
             completed: completed.into(),
-            stopped_at: None,
+            stop: None,
         }
     }
 
@@ -219,16 +255,24 @@ impl Feed {
     }
 
     fn may_send(&self, position: u64) -> bool {
-        position < self.committed.saturating_add(SEND_WINDOW)
+        position < self.committed.saturating_add(SEND_WINDOW) || self.is_settled()
+    }
+
+    /// Whether the shard has committed the end of all earlier messages. The next one may be beyond a wide gap.
+    fn is_settled(&self) -> bool {
+        self.unfinished.is_empty() && self.steps.is_empty() && self.reports.is_empty()
     }
 
     /// The next message to send, and whether it needs DUP. Then call [`Feed::sent`] or [`Feed::skip`].
     pub(super) fn take_next(&mut self) -> Option<(Arrived, bool)> {
         self.arrived.front().filter(|next| self.may_send(next.position))?;
         let message = self.arrived.pop_front()?;
+        if self.is_settled() {
+            self.committed = message.position;
+        }
         self.arrived_cost -= u64::from(message.cost);
         (self.freed, self.next) = (self.freed + u64::from(message.cost), message.position + 1);
-        let dup = message.position < self.sent_before;
+        let dup = message.position < self.maybe_sent_before;
         Some((message, dup))
     }
 
@@ -268,6 +312,8 @@ impl Feed {
         let Some(at) = self.find(id) else { return };
         let report = self.answered + (self.reports.len() + self.steps.len() / REPORT_STEPS) as u64 + 1;
         (self.unfinished[at].stage, self.has_received) = (Stage::Reporting(report), true);
+        // A client that ignores the PUBREL before a message would have answered it by now.
+        self.clearing.remove(&id);
         self.step(self.unfinished[at].position, Step::Received(self.unfinished[at].bytes));
     }
 

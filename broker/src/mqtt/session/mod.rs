@@ -9,12 +9,15 @@ mod alias;
 pub mod allow;
 pub mod connect;
 mod content;
+mod copies;
 mod deliver;
 mod deliver_queued;
 mod feed;
 mod forbid;
 mod group;
+mod handshakes;
 mod keepalive;
+mod loans;
 mod merge;
 mod message;
 mod out_buffer;
@@ -34,10 +37,14 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::ClientId;
 
 pub use ack::{Owed, PendingAcks};
+pub use content::{Dequeued, Marks};
+pub use copies::StoredCopies;
 pub use deliver::{Capacity, Delivery, Dropped};
-pub use deliver_queued::FedTerms;
+pub use deliver_queued::{FedTerms, Reading};
 pub use feed::Feed;
 pub use group::GroupDelivery;
+pub use handshakes::{Handshakes, Remembering};
+pub use loans::{Debt, LoanOrder};
 pub use message::{DedupKey, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use park::BadSession;
@@ -74,6 +81,7 @@ pub struct Session {
     /// Packet identifiers of QoS 2 publishes that may or may not have been delivered, see [`Session::doubt`].
     doubtful: Rare<BTreeSet<PacketId>>,
     window: SendWindow,
+    loans: Rare<loans::Loans>,
     /// See [`Session::take_unsent`]. No more than the queue held.
     unsent: Rare<Vec<Unsent>>,
     keep_alive: KeepAlive,
@@ -99,6 +107,7 @@ impl Session {
             received: Rare::default(),
             doubtful: Rare::default(),
             window,
+            loans: Rare::default(),
             unsent: Rare::default(),
             keep_alive: KeepAlive::new(connect::keep_alive(connect, settings), now),
             forgot: false,

@@ -72,6 +72,9 @@ impl Session {
         if self.forgot && repeats && self.version == Version::V5 {
             return Ok(Incoming::Doubtful);
         }
+        if let Some(id) = publish.packet_id.filter(|_| publish.qos == QoS::ExactlyOnce && again.is_none()) {
+            self.handshakes().into_iter().for_each(|handshakes| handshakes.begin(id, publish.dup));
+        }
         Ok(again.map_or(Incoming::New(aliased), |id| Incoming::Again { answer: !self.acks.owes(id) }))
     }
 
@@ -146,7 +149,13 @@ impl Session {
     /// Whether to stop reading from the client. MQTT 3.1.1 cannot announce a Receive Maximum, so the server reads no
     /// further instead. Publishes that wait for PUBREL do not count, because PUBREL comes only if the server reads.
     pub fn paused(&self) -> bool {
-        self.version == Version::V311 && self.acks.len() >= usize::from(self.receive_maximum)
+        let (most, completions) = (usize::from(self.receive_maximum), self.feed().map(|it| &it.handshakes.completions));
+        self.version == Version::V311 && self.acks.len() >= most || completions.is_some_and(|it| it.len() >= most)
+    }
+
+    /// Since when the client has waited for its oldest PUBACK, PUBREC or PUBCOMP.
+    pub fn unanswered_since(&self) -> Option<Moment> {
+        self.acks.oldest().into_iter().chain(self.feed().and_then(|it| it.handshakes.completions.oldest())).min()
     }
 
     /// Publishes that use up the client's receive window: QoS 1 until PUBACK, QoS 2 until PUBCOMP or a PUBREC that

@@ -25,7 +25,7 @@ impl Session {
             }
             Some(Stage::Releasing) => Err(contradiction("PUBACK in answer to PUBREL")),
             Some(Stage::Sent(_)) => {
-                self.window.acknowledge(packet_id);
+                self.acknowledge(packet_id);
                 self.finished = Some(now);
                 self.pump(now, out)
             }
@@ -54,7 +54,7 @@ impl Session {
                     feed.receive(packet_id);
                     return Ok(());
                 }
-                self.window.acknowledge(packet_id);
+                self.acknowledge(packet_id);
                 if refused {
                     return self.pump(now, out);
                 }
@@ -81,6 +81,9 @@ impl Session {
     /// # Errors
     /// The publish has QoS 1, or its PUBREC has not come.
     pub fn on_pubcomp(&mut self, now: Moment, out: &mut OutBuffer, packet_id: PacketId) -> Result<(), Ending> {
+        if self.feed_mut().is_some_and(|feed| feed.is_cleared(packet_id)) {
+            return Ok(());
+        }
         match self.window.stage(packet_id) {
             Some(Stage::Releasing) => {
                 self.window.released(packet_id);
@@ -91,6 +94,11 @@ impl Session {
             Some(Stage::Reporting(_)) => Err(contradiction("PUBCOMP before PUBREL")),
             None => Ok(()),
         }
+    }
+
+    fn acknowledge(&mut self, packet_id: PacketId) {
+        self.window.acknowledge(packet_id);
+        self.loans.existing().into_iter().for_each(|loans| loans.acknowledge(packet_id));
     }
 
     pub(super) fn write_pubrel(&self, out: &mut OutBuffer, packet_id: PacketId, reason: ReasonCode) {

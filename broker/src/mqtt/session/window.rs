@@ -58,7 +58,7 @@ pub(super) struct SendWindow {
     queue_bytes: usize,
     pub outbound_bytes: usize,
     /// Set if the session's queue is in its shard. The feed has the lower half of the identifiers. `inflight` and `queue`
-    /// then have only what comes past the shard, such as retained messages.
+    /// then have only what comes past the shard, such as the messages of shared subscriptions.
     pub feed: Option<Box<Feed>>,
 }
 
@@ -93,6 +93,11 @@ impl SendWindow {
         self.queue_messages = settings.queue_messages;
         self.queue_bytes = settings.queue_bytes;
         self.outbound_bytes = settings.outbound_bytes;
+    }
+
+    /// How many deliveries may be unfinished.
+    pub fn size(&self) -> usize {
+        self.size
     }
 
     /// Must be called before anything is sent.

@@ -52,7 +52,7 @@ fn has(node: &Node, queue: u64, positions: Range<u64>) -> bool {
     let most = Amount { messages: positions.clone().count(), bytes: usize::MAX };
     let read = node.store().read(key(queue, positions.start), most).unwrap_or_default();
     read.iter()
-        .map(|it| QueuedMessage::decode(it.tag, &it.body).unwrap().content)
+        .map(|it| QueuedMessage::decode(&it.body).unwrap().content)
         .eq(positions.map(|position| content(queue, position)))
 }
 

@@ -74,7 +74,7 @@ impl Shards {
             let propose =
                 async |command: Bytes| Outcome::decode(&groups.propose(group, command).await.unwrap().outcome);
             let last = stream::iter(made).map(propose).buffered(in_flight).fold(None, async |_, it| it.ok()).await;
-            assert_eq!(last, Some(Outcome::Appended { next: end, dropped: 0 }));
+            assert_eq!(last, Some(Outcome::Appended { next: end }));
         };
         self.cluster.nodes[0].on(async |groups| {
             join_all((1..).zip(&mut self.commands).map(|(group, commands)| to_shard(groups, GroupId(group), commands)))

@@ -8,14 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::clock::SystemClock;
 use rookery_cluster::disk::SystemDisk;
-use rookery_cluster::ids::{
-    BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, Sequence, WorkerId,
-};
+use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, Sequence};
 use rookery_cluster::level::Level;
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::queues::{Key, MessageStores, StoresConfig, Upkeep};
 use rookery_cluster::sessions::{
-    Append, AppendRun, ClaimKey, Command, Numbered, Progress, Proposal, Publish, QueueLimits, Receivers, retention_of,
+    Append, AppendHead, AppendRun, BrokerFill, ClaimKey, Command, Item, Matching, Numbered, Progress, Proposal,
+    Publish, QueueLimits, QueueSize, Receivers, retention_of,
 };
 
 const BROKER: BrokerId = BrokerId(1);
@@ -98,18 +97,23 @@ impl Commands {
 
     /// Publishes these contents to these topics.
     pub fn publish<'a>(&mut self, messages: impl Iterator<Item = (&'a str, &'a [u8])>) -> Bytes {
-        let publish =
-            |(topic, content)| Publish { topic, qos: 1, to: Receivers::Subscribers { publisher: None }, content };
-        let (publishes, first) = (Vec::from_iter(messages.map(publish)), self.published);
-        self.published += publishes.len() as u64;
-        let runs =
-            vec![AppendRun { broker: BROKER, limits: QueueLimits { messages: u64::MAX, bytes: u64::MAX }, publishes }];
-        Append { incarnation: INCARNATION, worker: WorkerId(0), first, runs }.encode()
+        let to = Receivers::Subscribers(Matching::default());
+        let publish = |(topic, content)| Item::Publish(Publish { topic, qos: 1, expiry: None, to, content });
+        let (items, first) = (Vec::from_iter(messages.map(publish)), self.published);
+        self.published += items.len() as u64;
+        let limits = QueueLimits { most: QueueSize { messages: u64::MAX, bytes: u64::MAX }, ..QueueLimits::default() };
+        let runs = vec![AppendRun { broker: BROKER, limits, fill: BrokerFill::Room, items }];
+        Append { head: AppendHead { incarnation: INCARNATION, first, ..AppendHead::default() }, runs }.encode()
     }
 
     /// Finishes messages of a queue.
     pub fn finish(&mut self, queue: u64, positions: Range<u64>) -> Bytes {
         let progress = Progress { finished: [positions].into_iter().collect(), ..Progress::default() };
-        self.numbered(Proposal::Progress { key: client(queue), nonce: Nonce(queue), epoch: Epoch(queue), progress })
+        self.numbered(Proposal::Progress {
+            key: client(queue),
+            nonce: Nonce(queue),
+            epoch: Epoch(queue),
+            progress: progress.into(),
+        })
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::sizes::CHANGE_OVERHEAD;
-use crate::handle::{ClaimEvent, Subscription, SubscriptionChanges};
+use crate::handle::{ClaimEvent, Membership, Subscription, SubscriptionChanges};
 use crate::ids::{Epoch, Nonce, WorkerId};
 use crate::limits::MAX_WILL_BYTES;
 use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
@@ -29,8 +29,16 @@ pub struct Query {
 
 #[derive(Debug)]
 enum Phase {
-    /// The shard stores `left`, part by part. `stored` says whether it has stored all parts so far.
-    Storing { nonce: Nonce, epoch: Epoch, token: u64, left: VecDeque<Changes>, stored: bool },
+    /// The shard stores `left`, part by part. `stored` says whether it has stored all parts so far. Then the session
+    /// joins or leaves the `shares`, in their shards.
+    Storing {
+        nonce: Nonce,
+        epoch: Epoch,
+        token: u64,
+        left: VecDeque<Changes>,
+        shares: VecDeque<(Arc<str>, Membership)>,
+        stored: bool,
+    },
     /// The shard returns the subscriptions, part by part.
     Reading { nonce: Nonce, found: Vec<Subscription> },
     /// The worker gets this answer.
@@ -50,8 +58,9 @@ impl Query {
     /// Stores changes of subscriptions. `holder` is the holder of the claim and its worker. Answered by
     /// [`ClaimEvent::Persisted`] or [`ClaimEvent::OverQuota`].
     pub fn store(holder: (Claimant, WorkerId), changes: SubscriptionChanges) -> Self {
-        let ((by, worker), SubscriptionChanges { broker, client, epoch, nonce, token, changes }) = (holder, changes);
-        let phase = Phase::Storing { nonce, epoch, token, left: parts(changes), stored: true };
+        let ((by, worker), SubscriptionChanges { broker, client, epoch, nonce, token, changes, shares }) =
+            (holder, changes);
+        let phase = Phase::Storing { nonce, epoch, token, left: parts(changes), shares: shares.into(), stored: true };
         Self { key: ClaimKey { broker, client }, by, worker, phase }
     }
 
@@ -66,13 +75,20 @@ impl Query {
     pub fn step(&mut self) -> Step {
         let (key, by) = (self.key.clone(), self.by);
         match &mut self.phase {
-            Phase::Storing { nonce, epoch, token, left, stored } => match left.pop_front() {
-                Some(changes) => Step::Propose(Proposal::Subscribe { key, nonce: *nonce, epoch: *epoch, changes }),
-                None => {
-                    let (nonce, token, stored) = (*nonce, *token, *stored);
-                    Step::Answer(self.worker, ClaimEvent::Persisted { nonce, token, stored })
+            Phase::Storing { nonce, epoch, token, left, shares, stored } => {
+                if let Some(changes) = left.pop_front() {
+                    return Step::Propose(Proposal::Subscribe { key, nonce: *nonce, epoch: *epoch, changes });
                 }
-            },
+                match shares.pop_front().filter(|_| *stored) {
+                    Some((client, membership)) => {
+                        Step::Propose(Proposal::Share { key: ClaimKey { client, ..key }, membership })
+                    }
+                    None => Step::Answer(
+                        self.worker,
+                        ClaimEvent::Persisted { nonce: *nonce, token: *token, stored: *stored },
+                    ),
+                }
+            }
             Phase::Reading { found, .. } => {
                 let after = found.last().map(|(filter, _)| filter.clone());
                 Step::Propose(Proposal::Recall { key, nonce: by.nonce, after })
@@ -100,7 +116,7 @@ impl Query {
                         }
                         Some(std::mem::take(found))
                     }
-                    Some(Outcome::Resumed { subscriptions, queue }) => {
+                    Some(Outcome::Resumed { subscriptions, queue, .. }) => {
                         let (nonce, subscriptions) = (*nonce, [std::mem::take(found), subscriptions].concat());
                         self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue });
                         return;
@@ -149,7 +165,15 @@ mod tests {
 
     fn store(changes: Changes) -> Query {
         let ClaimKey { broker, client } = key();
-        let changes = SubscriptionChanges { broker, client, epoch: Epoch(1), nonce: Nonce(2), token: 7, changes };
+        let changes = SubscriptionChanges {
+            broker,
+            client,
+            epoch: Epoch(1),
+            nonce: Nonce(2),
+            token: 7,
+            changes,
+            shares: Vec::new(),
+        };
         Query::store((BY, WORKER), changes)
     }
 

@@ -10,6 +10,8 @@ pub(super) const PROPOSAL_OVERHEAD: usize = 256;
 pub(super) const CHANGE_OVERHEAD: usize = 16;
 /// Bytes of a range of positions, at most.
 const RANGE_BYTES: usize = 20;
+/// Bytes of a range of packet identifiers, at most.
+const IDENTIFIERS_BYTES: usize = 6;
 
 const _: () = assert!(PROPOSAL_OVERHEAD < MAX_COMMAND_BYTES);
 
@@ -35,8 +37,10 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
         }
         Proposal::Progress { key, progress, .. } => {
             let ranges = [&progress.finished, &progress.received, &progress.completed].map(|it| it.ranges().len());
-            key.client.len() + ranges.iter().sum::<usize>() * RANGE_BYTES
+            let identifiers = progress.stop.as_ref().map_or(0, |stop| stop.publishes.delivered.ranges().len());
+            key.client.len() + ranges.iter().sum::<usize>() * RANGE_BYTES + identifiers * IDENTIFIERS_BYTES
         }
+        Proposal::Share { key, membership } => key.client.len() + membership.client.len(),
         Proposal::Recall { key, after, .. } | Proposal::Describe { key, after, .. } => {
             key.client.len() + after.as_ref().map_or(0, |after| after.len())
         }

@@ -1,5 +1,6 @@
 //! Reads and sets a broker's limits by their names.
 
+use crate::limits::WhenFull;
 use crate::topics::ShareStrategy;
 
 /// The value of a limit, as a number in commands and the API.
@@ -48,6 +49,16 @@ impl Value for ShareStrategy {
     fn from_number(number: u64) -> Option<Self> {
         let code = u8::try_from(number).ok()?;
         Some(Self::from_code(code)).filter(|strategy| strategy.code() == code)
+    }
+}
+
+impl Value for WhenFull {
+    const WORDS: &'static [&'static str] = &["drop_newest", "drop_oldest", "refuse"];
+    fn number(self) -> u64 {
+        self as u64
+    }
+    fn from_number(number: u64) -> Option<Self> {
+        [Self::DropNewest, Self::DropOldest, Self::Refuse].into_iter().find(|it| it.number() == number)
     }
 }
 

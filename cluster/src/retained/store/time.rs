@@ -106,6 +106,11 @@ impl Store {
         self.shared.time.now()
     }
 
+    /// The cluster time, unless it is still a guess from this node's wall clock.
+    pub fn shared_time(&self) -> Option<UnixMillis> {
+        self.shared.time.shared.load(Ordering::Acquire).then(|| self.cluster_time())
+    }
+
     /// When this node last had all messages. `None` if it never had.
     pub fn complete_at(&self) -> Option<UnixMillis> {
         if self.complete() { Some(self.cluster_time()) } else { *self.shared.caught_up.lock() }

@@ -12,12 +12,20 @@ use crate::api::{ApiError, ApiResult};
 /// Limits by name, in the order in which they are set.
 pub type Limits = Vec<(String, u64)>;
 
+/// The limits that nodes of this program can enforce.
+fn offered(limits: &BrokerLimits) -> impl Iterator<Item = LimitEntry> + use<> {
+    limits
+        .entries()
+        .into_iter()
+        .filter(|limit| BrokerLimits::level_of_key(limit.key) <= rookery_cluster::mutants::level())
+}
+
 /// Parses single limits.
 ///
 /// # Errors
 /// A name is unknown, or a value does not fit its limit.
 pub fn parse(texts: &HashMap<String, String>) -> ApiResult<Limits> {
-    let known: BTreeMap<&str, LimitEntry> = BrokerLimits::default().entries().into_iter().map(|l| (l.key, l)).collect();
+    let known: BTreeMap<&str, LimitEntry> = offered(&BrokerLimits::default()).map(|l| (l.key, l)).collect();
     let mut limits = Vec::new();
     for (key, text) in texts {
         let Some(limit) = known.get(key.trim().to_ascii_lowercase().replace('-', "_").as_str()) else {
@@ -49,6 +57,7 @@ fn range(key: &str) -> RangeInclusive<u64> {
         "retained_bytes" => 0..=RETAINED_BYTES as u64,
         "sessions" => 0..=SESSIONS.into(),
         "session_filter_bytes" => 0..=SESSION_FILTER_BYTES,
+        "queued_messages" | "queued_bytes" => 0..=i64::MAX as u64,
         "max_qos" => 0..=2,
         _ => 0..=u32::MAX.into(),
     }
@@ -85,7 +94,7 @@ pub fn texts(limits: &BrokerLimits) -> BTreeMap<&'static str, String> {
         let word = usize::try_from(limit.value).ok().and_then(|at| limit.words.get(at));
         word.map_or_else(|| limit.value.min(*range(limit.key).end()).to_string(), |word| (*word).to_owned())
     };
-    limits.entries().into_iter().map(|limit| (limit.key, text(limit))).collect()
+    offered(limits).map(|limit| (limit.key, text(limit))).collect()
 }
 
 #[cfg(test)]

@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::Moment;
+use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::Stretch;
+use rookery_cluster::sessions::QueuedMessage;
 
 use super::*;
 use crate::mqtt::codec::{Ack, Connect, Forwardable, Packet, ReasonCode, Sender, Version, decode, split};
-use crate::mqtt::session::{Dropped, FedTerms, Message, OutBuffer, Session, Settings};
+use crate::mqtt::session::{Dropped, FedTerms, Marks, Message, OutBuffer, Reading, Session, Settings};
 
 const NOW: Moment = Moment(std::time::Duration::ZERO);
 
@@ -42,12 +43,14 @@ impl Client {
 
     /// Messages to the topic `t` arrive, each of 3 bytes. Those at `forbidden` are not allowed.
     fn arrive(&mut self, at: Range<u64>, qos: QoS, forbidden: &[u64]) {
-        let mut body = BytesMut::from(&b"\0\x01t"[..]);
-        Message::own("t", qos, Forwardable::stored(&[]), b"x").encode_content(&mut body);
+        let head = QueuedMessage { queued_at: UnixMillis(0), lifetime: 0, topic: "t", content: &[] };
+        let mut body = BytesMut::from(&head.encode()[..]);
+        Message::own("t", qos, Forwardable::stored(&[]), b"x").encode_content(Marks::default(), &mut body);
         let stretch = Stretch { first: at.start, messages: vec![(qos as u64, body.freeze()); at.clone().count()] };
         let mut allowed = at.map(|position| !forbidden.contains(&position));
-        let damaged =
-            self.session.take_fed(NOW, &stretch, |_| FedTerms { is_allowed: allowed.next().unwrap(), ids: None });
+        let damaged = self
+            .session
+            .take_fed(Reading::default(), &stretch, |_, _| FedTerms { is_allowed: allowed.next().unwrap(), ids: None });
         assert_eq!(damaged, 0);
         self.session.pump(NOW, &mut self.out).unwrap();
     }
@@ -81,7 +84,14 @@ impl Client {
 
 #[test]
 fn a_resumed_queue_releases_first_and_marks_what_may_have_been_sent() {
-    let queue = QueueState { waiting: positions([5..6, 7..9]), next: 9, sent: 8, releasing: positions([3..4, 6..7]) };
+    let queue = QueueState {
+        waiting: positions([5..6, 7..9]),
+        next: 9,
+        sent: 8,
+        maybe_sent: 8,
+        releasing: positions([3..4, 6..7]),
+        ..QueueState::default()
+    };
     let mut client = Client::new(queue);
     assert_eq!(client.feed().open(), FeedOrder::Open { wants: positions([5..6, 7..u64::MAX]), credit: 16 << 10 });
     client.arrive(5..6, QoS::AtLeastOnce, &[]);
@@ -95,9 +105,16 @@ fn a_resumed_queue_releases_first_and_marks_what_may_have_been_sent() {
     [9, 6].into_iter().for_each(|packet_id| client.puback(packet_id));
     assert_eq!(client.feed().take_report(false), None, "it can wait");
     let (finished, completed) = (positions([5..6, 8..9]), positions(Some(3..4)));
+    let stop = client.feed().stop(UnixMillis(0), OpenPublishes::default());
     assert_eq!(
-        client.feed().last_reports(),
-        [Progress { finished, bytes: 6, completed, stopped_at: Some(9), ..Progress::default() }]
+        client.feed().last_reports(stop),
+        [Progress {
+            finished,
+            bytes: 6,
+            completed,
+            stop: Some(Stop { position: 9, ..Stop::default() }),
+            ..Progress::default()
+        }]
     );
 }
 
@@ -149,8 +166,13 @@ fn each_pubrel_waits_for_the_report_that_has_its_pubrec() {
 
 #[test]
 fn a_forbidden_message_is_dropped_and_released_if_the_client_may_have_it() {
-    let mut client =
-        Client::new(QueueState { waiting: positions(Some(0..3)), next: 3, sent: 1, ..QueueState::default() });
+    let mut client = Client::new(QueueState {
+        waiting: positions(Some(0..3)),
+        next: 3,
+        sent: 1,
+        maybe_sent: 1,
+        ..QueueState::default()
+    });
     client.arrive(0..3, QoS::ExactlyOnce, &[0, 1]);
     assert_eq!(client.sent(), [Sent::Publish { id: 3, dup: false }]);
     assert_eq!(Vec::from_iter(client.session.take_unsent().iter().map(|it| it.why)), [Dropped::Forbidden; 2]);
@@ -164,7 +186,7 @@ fn a_forbidden_message_is_dropped_and_released_if_the_client_may_have_it() {
 fn credit_returns_and_grows_only_as_messages_are_sent() {
     let mut client = Client::new(QueueState::default());
     client.arrive(0..1024, QoS::AtLeastOnce, &[]);
-    let cost = Stretch::cost_of(&[0; 5]);
+    let cost = Stretch::cost_of(&[0; 6]);
     assert_eq!(client.feed().take_credit(false), Some(FeedOrder::Credit((1024 * cost + 3 * FIRST_CREDIT) as u32)));
     client.arrive(1024..3000, QoS::AtLeastOnce, &[]);
     assert_eq!(
@@ -179,7 +201,7 @@ fn credit_shrinks_while_the_broker_lacks_memory() {
     let mut client = Client::new(QueueState::default());
     client.feed().credit = 3 * FIRST_CREDIT;
     client.arrive(0..1024, QoS::AtLeastOnce, &[]);
-    let more = 1024 * Stretch::cost_of(&[0; 5]) - 2 * FIRST_CREDIT;
+    let more = 1024 * Stretch::cost_of(&[0; 6]) - 2 * FIRST_CREDIT;
     assert_eq!(client.feed().take_credit(true), Some(FeedOrder::Credit(more as u32)));
 }
 

@@ -70,6 +70,9 @@ impl Revocations {
             }
             sent.since = now;
             let Some(revocation) = led.get(group).and_then(|view| view.pending.get(key)) else { continue };
+            if revocation.has_stopped {
+                continue;
+            }
             let incarnation = revocation.holder.incarnation;
             *count += 1;
             error!(%group, %incarnation, client = %key.client, "a node does not close the connection of a client that connected again elsewhere");

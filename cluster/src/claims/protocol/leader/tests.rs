@@ -50,7 +50,10 @@ fn a_revocation_is_repeated_until_it_is_carried_out_and_its_node_is_reported() {
     let (mut leader, meta, mut view) = (Leader::default(), Meta::default(), ShardView::default());
     let (holder, epoch) = (Claimant { incarnation: OTHER, nonce: Nonce(7) }, Epoch(5));
     let revoke = || Action::Notify(vec![Notice { to: holder, key: key(), kind: NoticeKind::Revoked { epoch } }]);
-    view.pending.insert(key(), Revocation { holder, epoch, next: Claimant { incarnation: OWN, nonce: Nonce(8) } });
+    view.pending.insert(
+        key(),
+        Revocation { holder, epoch, next: Claimant { incarnation: OWN, nonce: Nonce(8) }, has_stopped: false },
+    );
     check(&mut leader, 0, &ShardView::default(), &meta);
     assert_eq!(leader.next_check(), at(1000), "no shard waits");
     let effects = vec![Effect::Revoke { key: key(), holder, epoch }];

@@ -162,7 +162,8 @@ impl Registry {
                 | Outcome::Kept { .. }
                 | Outcome::Appended { .. }
                 | Outcome::Subscribed { .. }
-                | Outcome::Resumed { .. },
+                | Outcome::Resumed { .. }
+                | Outcome::NoQueuesYet,
             ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }

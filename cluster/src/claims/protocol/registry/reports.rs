@@ -27,7 +27,7 @@ impl Registry {
     pub fn progress(&mut self, nonce: Nonce, epoch: Epoch, progress: Progress) -> Vec<Action> {
         let Some(Connection { key, by, worker, .. }) = self.connections.get(&nonce) else { return Vec::new() };
         let (key, incarnation, purpose) = (key.clone(), by.incarnation, Purpose::Progress(*worker, nonce));
-        let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress };
+        let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress: progress.into() };
         vec![Action::Propose(Request { incarnation, key, proposal, urgency: Urgency::Now, purpose })]
     }
 

@@ -1,0 +1,105 @@
+//! The QoS 2 publishes of a client whose session is in a shard.
+//!
+//! Each shard that queues such a message remembers its packet identifier, and skips a repetition from any node. PUBCOMP
+//! waits until these shards have released the identifier. Otherwise they would skip the next message that has it.
+
+use std::collections::BTreeMap;
+
+use rookery_cluster::handle::OpenPublishes;
+use rookery_cluster::ids::GroupId;
+use rookery_cluster::queues::Positions;
+
+use super::{PendingAcks, Session};
+use crate::mqtt::codec::PacketId;
+
+/// Most ranges of identifiers that a report names, so that it fits into a command.
+const REPORTED_RANGES: usize = 1000;
+
+/// The shards that may remember a packet identifier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Remembering {
+    /// These.
+    Shards(Vec<GroupId>),
+    /// Any, because an earlier connection may have published the message.
+    Any,
+}
+
+/// The handshakes of one connection.
+#[derive(Debug, Default)]
+pub struct Handshakes {
+    open: BTreeMap<PacketId, Remembering>,
+    /// Whether earlier connections may have left handshakes that this one does not know.
+    has_unknown: bool,
+    /// Whether the client has sent PUBREL for a publish of this connection. By then it has repeated all old publishes.
+    has_caught_up: bool,
+    /// The PUBCOMPs that wait for releases.
+    pub completions: PendingAcks,
+    /// The shards that may have yet to commit a publish or a release of this connection.
+    owing: Vec<GroupId>,
+}
+
+impl Handshakes {
+    /// A QoS 2 publish has come. Some clients repeat one without DUP.
+    pub(super) fn begin(&mut self, id: PacketId, dup: bool) {
+        let may_repeat = self.has_unknown && (dup || !self.has_caught_up);
+        self.open.insert(id, if may_repeat { Remembering::Any } else { Remembering::Shards(Vec::new()) });
+    }
+
+    /// The handshake is over. `is_released`: by a PUBREL.
+    pub fn end(&mut self, id: PacketId, is_released: bool) -> Remembering {
+        let known = self.open.remove(&id);
+        self.has_caught_up |= is_released && known.is_some();
+        known.unwrap_or(if self.has_unknown { Remembering::Any } else { Remembering::Shards(Vec::new()) })
+    }
+}
+
+impl Session {
+    /// Its handshakes, if its queue is in its shard.
+    pub fn handshakes(&mut self) -> Option<&mut Handshakes> {
+        self.feed_mut().map(|feed| &mut feed.handshakes)
+    }
+
+    /// Goes on with what an earlier connection has left.
+    pub(super) fn resume_publishes(&mut self, publishes: &OpenPublishes) {
+        let ids = publishes.delivered.within(0..1 << 16).flatten();
+        self.received = ids.filter_map(|id| PacketId::new(id as u16)).collect();
+        let has_unknown = publishes.are_unknown || !publishes.delivered.is_empty();
+        self.handshakes().into_iter().for_each(|handshakes| handshakes.has_unknown = has_unknown);
+    }
+
+    /// A publish or a release of this connection is on its way to `shard`. `id`: the shard will remember that identifier.
+    pub fn note_appended(&mut self, shard: GroupId, id: Option<PacketId>) {
+        let Some(Handshakes { open, owing, .. }) = self.handshakes() else { return };
+        owing.extend((!owing.contains(&shard)).then_some(shard));
+        if let Some(Remembering::Shards(shards)) = id.and_then(|id| open.get_mut(&id)) {
+            shards.push(shard);
+        }
+    }
+
+    /// The shards that may have yet to commit a publish or a release of this connection.
+    pub fn owing_shards(&mut self) -> &[GroupId] {
+        let is_acknowledged = self.acks.is_empty();
+        let Some(Handshakes { completions, owing, .. }) = self.handshakes() else { return &[] };
+        if is_acknowledged && completions.is_empty() {
+            owing.clear();
+        }
+        owing
+    }
+
+    /// What the next connection must know. `are_accepted`: all have accepted the publishes whose PUBREC is still owed.
+    pub fn open_publishes(&self, are_accepted: bool) -> OpenPublishes {
+        let owed = self.acks.owed_receipts(are_accepted);
+        let delivered = self.received.iter().filter(|id| !owed.contains(id)).map(|id| u64::from(id.get()));
+        let delivered: Positions = delivered.map(|id| id..id + 1).collect();
+        let is_open = |it: &Handshakes| {
+            it.has_unknown && !it.has_caught_up
+                || !it.open.is_empty()
+                || !it.completions.is_empty()
+                || self.acks.owes_any()
+        };
+        OpenPublishes {
+            delivered: delivered.ranges().iter().take(REPORTED_RANGES).cloned().collect(),
+            are_unknown: !self.received.is_empty() || self.feed().is_some_and(|feed| is_open(&feed.handshakes)),
+        }
+    }
+}

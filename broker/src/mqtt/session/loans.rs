@@ -1,0 +1,226 @@
+//! The messages that a connection has borrowed from shared queues. Those that it has not finished when it leaves go to
+//! other members.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::{BorrowOrder, Lent, Loan, LoanCredit};
+use rookery_cluster::ids::GroupId;
+
+use super::message::Kept;
+use super::{Dropped, Ending, Message, OutBuffer, Session};
+use crate::mqtt::codec::{PacketId, QoS};
+use crate::rare::Empty;
+
+/// Bytes that one subscription may have borrowed. The last message may exceed them.
+const CREDIT_BYTES: i64 = 256 << 10;
+
+/// An order for the leader of a shard, with the number of its borrower.
+pub type LoanOrder = (GroupId, u32, BorrowOrder);
+
+/// A borrowed message, until it is finished.
+#[derive(Clone, Copy, Debug)]
+pub struct Debt {
+    /// The number of its borrower.
+    number: u32,
+    lent: Lent,
+    cost: LoanCredit,
+}
+
+impl Debt {
+    /// That of a message for the borrower `number`.
+    pub fn of(number: u32, loan: &Loan) -> Self {
+        Self { number, lent: loan.lent, cost: LoanCredit::of(&loan.body) }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Loans {
+    borrowers: BTreeMap<u32, Borrowing>,
+    numbers: BTreeMap<Arc<str>, u32>,
+    last: u32,
+    /// The borrowers that have finished messages since their last order.
+    due: Vec<u32>,
+    /// Messages that are not sent yet, and those that are not acknowledged.
+    arrived: VecDeque<(Debt, Kept)>,
+    sent: BTreeMap<PacketId, (Debt, QoS)>,
+    /// Assigned messages that are not on their way to the session's queue yet, and those that are.
+    assigned: VecDeque<(u32, Loan)>,
+    appending: VecDeque<Debt>,
+    /// Bytes of `arrived` and `assigned`.
+    pub(super) bytes: usize,
+}
+
+impl Empty for Loans {
+    const EMPTY: &'static Self = &Self {
+        borrowers: BTreeMap::new(),
+        numbers: BTreeMap::new(),
+        last: 0,
+        due: Vec::new(),
+        arrived: VecDeque::new(),
+        sent: BTreeMap::new(),
+        assigned: VecDeque::new(),
+        appending: VecDeque::new(),
+        bytes: 0,
+    };
+}
+
+#[derive(Debug)]
+struct Borrowing {
+    share: Arc<str>,
+    shard: GroupId,
+    takes_assignments: bool,
+    finished: Vec<Lent>,
+    credit: LoanCredit,
+    /// The number of the last assignment that went to the session's queue.
+    touched: u64,
+}
+
+impl Loans {
+    fn finish(&mut self, Debt { number, lent, cost }: Debt) {
+        if let Some(borrowing) = self.borrowers.get_mut(&number) {
+            self.due.extend(borrowing.finished.is_empty().then_some(number));
+            borrowing.finished.push(lent);
+            borrowing.credit.give(cost);
+        }
+    }
+
+    /// The client has acknowledged the message with this identifier.
+    pub(super) fn acknowledge(&mut self, id: PacketId) {
+        self.sent.remove(&id).into_iter().for_each(|(debt, _)| self.finish(debt));
+    }
+
+    fn order(&mut self, number: u32) -> Option<LoanOrder> {
+        let borrowing = self.borrowers.get_mut(&number).filter(|it| !it.finished.is_empty())?;
+        let (finished, credit) = (std::mem::take(&mut borrowing.finished), std::mem::take(&mut borrowing.credit));
+        Some((borrowing.shard, number, BorrowOrder::Finish { finished, credit }))
+    }
+}
+
+impl Session {
+    /// Whether it borrows for this shared subscription, and if so, whether it takes assignments.
+    pub fn borrows(&self, share: &str) -> Option<bool> {
+        self.loans.numbers.get(share).and_then(|number| self.loans.borrowers.get(number)).map(|it| it.takes_assignments)
+    }
+
+    /// The shared subscription of a borrower, and its shard.
+    pub fn borrower(&self, number: u32) -> Option<(Arc<str>, GroupId)> {
+        self.loans.borrowers.get(&number).map(|it| (it.share.clone(), it.shard))
+    }
+
+    /// Adds a borrower. Returns its number and its credit.
+    pub fn begin_borrowing(&mut self, share: Arc<str>, shard: GroupId, takes_assignments: bool) -> (u32, LoanCredit) {
+        let (loans, (finished, credit, touched)) = (self.loans.made(), Default::default());
+        loans.last = loans.last.wrapping_add(1);
+        loans.numbers.insert(share.clone(), loans.last);
+        loans.borrowers.insert(loans.last, Borrowing { share, shard, takes_assignments, finished, credit, touched });
+        (loans.last, LoanCredit { messages: self.window.size() as i64, bytes: CREDIT_BYTES })
+    }
+
+    /// Removes a borrower, and returns its last orders. `goes_on`: the connection does, so the client will finish what it has
+    /// got. Otherwise only QoS 2 messages count as finished, because no other member may get them (MQTT-4.8.2-5).
+    pub fn end_borrowing(&mut self, share: &str, goes_on: bool) -> Vec<LoanOrder> {
+        let Some((number, loans)) = self.loans.existing().and_then(|it| Some((it.numbers.remove(share)?, it))) else {
+            return Vec::new();
+        };
+        let sent = loans.sent.values().filter(|(_, qos)| goes_on || *qos == QoS::ExactlyOnce).map(|(debt, _)| debt);
+        let begun = sent.chain(loans.appending.iter().filter(|_| goes_on)).filter(|debt| debt.number == number);
+        Vec::from_iter(begun.copied()).into_iter().for_each(|debt| loans.finish(debt));
+        loans.arrived.retain(|(debt, _)| debt.number != number);
+        loans.assigned.retain(|(of, _)| *of != number);
+        let assigned = loans.assigned.iter().map(|(_, loan)| LoanCredit::of(&loan.body));
+        loans.bytes = loans.arrived.iter().map(|(debt, _)| debt.cost).chain(assigned).map(|it| it.bytes as usize).sum();
+        let finish = loans.order(number);
+        let close =
+            loans.borrowers.remove(&number).map(|it| (it.shard, number, BorrowOrder::Close { touched: it.touched }));
+        finish.into_iter().chain(close).collect()
+    }
+
+    /// How many QoS 2 messages the client has yet to answer. They are lost if its connection ends now.
+    pub fn unfinished_loans(&self) -> u64 {
+        self.loans.sent.values().filter(|(_, qos)| *qos == QoS::ExactlyOnce).count() as u64
+    }
+
+    /// Takes a borrowed message. [`Session::pump`] sends it.
+    pub fn take_loan(
+        &mut self,
+        now: Moment,
+        debt: Debt,
+        message: &mut Message<'_>,
+        (qos, retain): (QoS, bool),
+        ids: &[u32],
+    ) {
+        let loans = self.loans.made();
+        loans.bytes += debt.cost.bytes as usize;
+        loans.arrived.push_back((debt, message.keep(now, qos, retain, ids)));
+    }
+
+    /// A borrowed message needs nothing more.
+    pub fn finish_loan(&mut self, debt: Debt) {
+        self.loans.made().finish(debt);
+    }
+
+    /// Takes a message that is assigned to this session.
+    pub fn take_assigned(&mut self, number: u32, loan: Loan) {
+        let loans = self.loans.made();
+        loans.bytes += LoanCredit::of(&loan.body).bytes as usize;
+        loans.assigned.push_back((number, loan));
+    }
+
+    /// Whether the next assigned message may go into the session's queue. A slow client does not hoard them there.
+    pub fn has_room_for_assigned(&self) -> bool {
+        !self.loans.assigned.is_empty() && self.feed().is_some_and(|feed| feed.waiting().0 == 0)
+    }
+
+    /// The next assigned message. Call [`Session::assigned_is_queued`] for each, in order.
+    pub fn next_assigned(&mut self) -> Option<(u32, Loan)> {
+        let loans = self.loans.existing()?;
+        let (number, loan) = loans.assigned.pop_front()?;
+        let debt = Debt::of(number, &loan);
+        loans.bytes -= debt.cost.bytes as usize;
+        loans.appending.push_back(debt);
+        loans.borrowers.entry(number).and_modify(|it| it.touched = it.touched.max(loan.assignment.unwrap_or(0)));
+        Some((number, loan))
+    }
+
+    /// The session's shard has the oldest assigned message that was on its way. `is_last`: the newest one needs no commit.
+    pub fn assigned_is_queued(&mut self, is_last: bool) {
+        let Some(loans) = self.loans.existing() else { return };
+        let debt = if is_last { loans.appending.pop_back() } else { loans.appending.pop_front() };
+        debt.into_iter().for_each(|debt| loans.finish(debt));
+    }
+
+    /// Whether [`Session::take_loan_orders`] has something, or assigned messages may go on.
+    pub fn are_loans_due(&self) -> bool {
+        !self.loans.due.is_empty() || self.has_room_for_assigned()
+    }
+
+    /// Says what was finished since the last call.
+    pub fn take_loan_orders(&mut self) -> Vec<LoanOrder> {
+        let Some(loans) = self.loans.existing() else { return Vec::new() };
+        std::mem::take(&mut loans.due).into_iter().filter_map(|number| loans.order(number)).collect()
+    }
+
+    pub(super) fn pump_loans(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
+        while !self.loans.arrived.is_empty()
+            && self.window.idle()
+            && self.window.open(out)
+            && let Some((debt, kept)) = self.loans.made().arrived.pop_front()
+        {
+            self.loans.made().bytes -= debt.cost.bytes as usize;
+            match kept.expiry_left(now) {
+                Ok(left) if !self.outgrown(&kept) => {
+                    let id = self.window.begin(kept.qos, None);
+                    self.loans.made().sent.insert(id, (debt, kept.qos));
+                    self.write_kept(out, &kept, id, left, false)?;
+                }
+                left => {
+                    self.finish_loan(debt);
+                    self.drop_kept(if left.is_ok() { Dropped::TooLarge } else { Dropped::Expired }, kept);
+                }
+            }
+        }
+        Ok(())
+    }
+}

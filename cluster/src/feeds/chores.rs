@@ -1,0 +1,205 @@
+//! What a node does for queues from time to time. It watches its disk. For the shards that it leads, it tells the nodes what
+//! the queues hold, removes expired messages, and finds out which sessions of other shards have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::sleep;
+
+use super::replica::Replica;
+use super::{Feeds, FeedsConfig};
+use crate::blocking::spawn_blocking;
+use crate::clock::{Moment, UnixMillis};
+use crate::consensus::BoxFuture;
+use crate::ids::{GroupId, QueueId, SessionId, SessionName};
+use crate::queues::{Amount, Key, MessageStore};
+use crate::sessions::{ClaimKey, Command, Trim};
+
+/// Time between two rounds while queues change, and otherwise.
+const BUSY_EVERY: Duration = Duration::from_millis(250);
+const IDLE_EVERY: Duration = Duration::from_secs(1);
+/// Time between two searches for ended sessions and unused shared queues.
+const SWEEP_EVERY: Duration = Duration::from_secs(10);
+/// Sessions in one question to their shard.
+const ASKED_AT_ONCE: usize = 10_000;
+/// Queues, messages and bytes that are read for one [`Command::Trim`].
+const TRIMMED_QUEUES: usize = 1024;
+const TRIMMED: Amount = Amount { messages: 32_768, bytes: 16 << 20 };
+/// How long a queue waits whose oldest message cannot be read. The store copies it from another replica meanwhile.
+const UNREADABLE_MILLIS: u64 = 10_000;
+
+/// What is kept of a shard between two rounds.
+#[derive(Default)]
+struct Memory {
+    next_sweep: Moment,
+    /// The shared queues that had no members with sessions at the last sweep.
+    unused: BTreeSet<ClaimKey>,
+}
+
+enum Done {
+    Shard(GroupId, Memory),
+    Disk { is_full: bool },
+}
+
+/// Runs for ever.
+pub(super) async fn run(feeds: Feeds) {
+    let config = &feeds.0.config;
+    let mut idle: BTreeMap<GroupId, Memory> = config.shards.iter().map(|shard| (*shard, Memory::default())).collect();
+    let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
+    let (mut commands, mut disk_is_full, mut looks_at_disk) = (None, false, false);
+    let mut pause = Box::pin(sleep(Duration::ZERO));
+    loop {
+        tokio::select! {
+            Some(done) = running.next() => match done {
+                Done::Shard(shard, memory) => _ = idle.insert(shard, memory),
+                Done::Disk { is_full } => {
+                    say_if_changed(std::mem::replace(&mut disk_is_full, is_full), is_full);
+                    looks_at_disk = false;
+                    feeds.set_disk_full(is_full);
+                }
+            },
+            () = &mut pause => {
+                let replicas = config.shards.iter().filter_map(|shard| Some((*shard, config.sources.replica(*shard)?)));
+                let replicas: Vec<(GroupId, Replica)> = replicas.collect();
+                let applied = replicas.iter().map(|(_, it)| it.read(|state| state.queue_commands())).reduce(u64::wrapping_add);
+                let is_busy = std::mem::replace(&mut commands, applied) != applied;
+                if (is_busy || disk_is_full) && !std::mem::replace(&mut looks_at_disk, true) {
+                    running.push(look_at_disk(config.clone()).boxed());
+                }
+                for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
+                    replica.source.set_usage(config.clock.now(), replica.read(|state| state.queue_usage().clone()));
+                    replica.source.lend(|lendings| lendings.retry_stalled());
+                    let work = |memory| lead(config.clone(), shard, replica, memory).boxed();
+                    running.extend(idle.remove(&shard).map(work));
+                }
+                let now = config.clock.now();
+                pause.set(sleep(now.next(if is_busy { BUSY_EVERY } else { IDLE_EVERY }).lazily().since(now)));
+            }
+        }
+    }
+}
+
+async fn look_at_disk(config: Arc<FeedsConfig>) -> Done {
+    Done::Disk { is_full: spawn_blocking(move || config.host.is_disk_full()).await.unwrap_or(false) }
+}
+
+fn say_if_changed(was_full: bool, is_full: bool) {
+    match (was_full, is_full) {
+        (false, true) => tracing::error!(
+            "the disk is nearly full; messages for sessions in this node's shards are refused until it has room again"
+        ),
+        (true, false) => tracing::info!("the disk has room again; messages for sessions are accepted"),
+        _ => {}
+    }
+}
+
+/// Whatever fails is tried again in a later round.
+async fn lead(config: Arc<FeedsConfig>, shard: GroupId, replica: Replica, mut memory: Memory) -> Done {
+    for (broker, reached) in replica.read(|state| Vec::from_iter(state.refusing_brokers())) {
+        let limits = config.host.limits(broker).each;
+        if limits != reached {
+            config.propose(shard, &Command::QueueLimits(broker, limits)).await;
+        }
+    }
+    trim(&config, shard, &replica).await;
+    if config.clock.now() >= memory.next_sweep {
+        memory.next_sweep = config.clock.now() + SWEEP_EVERY;
+        end_sessions(&config, shard, &replica).await;
+        memory.unused = sweep_shared(&config, shard, &replica, &memory.unused).await;
+    }
+    Done::Shard(shard, memory)
+}
+
+async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
+    let Some(now) = config.host.time() else { return };
+    let mut last = Vec::new();
+    loop {
+        let due = replica.read(|state| Vec::from_iter(state.due_queues(now).take(TRIMMED_QUEUES)));
+        if due.is_empty() || due == last {
+            return;
+        }
+        last.clone_from(&due);
+        let store = replica.source.store.clone();
+        let Ok(trims) = spawn_blocking(move || find_expired(&store, due, now)).await else { return };
+        if !config.propose(shard, &Command::Trim(trims)).await {
+            return;
+        }
+    }
+}
+
+/// Blocks.
+fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>)>, now: UnixMillis) -> Vec<Trim> {
+    let (mut trims, mut messages, mut bytes) = (Vec::new(), 0, 0);
+    for (queue, oldest) in due {
+        let is_enough = |messages, bytes| messages >= TRIMMED.messages || bytes >= TRIMMED.bytes;
+        if is_enough(messages, bytes) {
+            break;
+        }
+        let mut trim = Trim::new(queue, oldest.start);
+        while let Some(position) = trim.wants().filter(|next| *next < oldest.end && !is_enough(messages, bytes)) {
+            // Mostly few have expired, so the reads grow with their number.
+            let count = (position - oldest.start + 2).min(oldest.end - position).min(4096) as usize;
+            match store.read(Key { queue, position }, Amount { messages: count, bytes: 1 << 20 }) {
+                Ok(read) => {
+                    (messages, bytes) =
+                        (messages + read.len(), bytes + read.iter().map(|it| it.body.len()).sum::<usize>());
+                    trim.look_at(&read, now);
+                }
+                Err(_) => trim.put_off(UnixMillis(now.0 + UNREADABLE_MILLIS)),
+            }
+        }
+        trims.push(trim);
+    }
+    trims
+}
+
+/// Tells the shard which publishers and members have ended.
+async fn end_sessions(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
+    let mut by_shard: BTreeMap<GroupId, BTreeSet<SessionId>> = BTreeMap::new();
+    for name in replica.read(|state| Vec::from_iter(state.awaited_sessions())) {
+        by_shard.entry(name.shard).or_default().insert(name.id);
+    }
+    for (of, sessions) in by_shard {
+        for some in Vec::from_iter(sessions).chunks(ASKED_AT_ONCE) {
+            let Some(ended) = config.host.ended(of, some.to_vec()).await else { break };
+            if !ended.is_empty() {
+                let ended = ended.into_iter().map(|id| SessionName { shard: of, id }).collect();
+                config.propose(shard, &Command::SessionsEnded(ended)).await;
+            }
+        }
+    }
+}
+
+/// Removes the shared queues that have been `unused` since the last sweep, unless connected members still empty them.
+/// Returns those that are unused now.
+async fn sweep_shared(
+    config: &FeedsConfig,
+    shard: GroupId,
+    replica: &Replica,
+    unused: &BTreeSet<ClaimKey>,
+) -> BTreeSet<ClaimKey> {
+    let (mut unused_now, mut ended) = (BTreeSet::new(), Vec::new());
+    replica.read(|state| {
+        for (share, shared) in state.shared_queues() {
+            let Some(queue) = state.queue(shared.id) else { continue };
+            let has_borrowers = replica.source.lend(|lendings| lendings.has_members(share));
+            if queue.is_served() && !has_borrowers {
+                // Its members have left while an earlier leader lent to them.
+                replica.source.lend(|lendings| _ = lendings.watch(share.clone()));
+            }
+            if shared.members.is_empty() {
+                let is_over = unused.contains(share) && (!has_borrowers || queue.size().messages == 0);
+                ended.extend(is_over.then(|| Command::EndShared(share.clone())));
+                unused_now.insert(share.clone());
+            }
+        }
+    });
+    for commands in ended.chunks(64) {
+        futures_util::future::join_all(commands.iter().map(|command| config.propose(shard, command))).await;
+    }
+    unused_now
+}

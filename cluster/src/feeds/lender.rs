@@ -1,0 +1,79 @@
+//! Lends the messages of a shard's shared queues, and tells the shard what the members have done. Also passes the shard's
+//! reports on to a worker.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::OptionFuture;
+use tokio::time::{Sleep, sleep};
+
+use super::FeedsConfig;
+use super::replica::Replica;
+use crate::consensus::BoxFuture;
+use crate::handle::FeedEvent;
+use crate::ids::{GroupId, WorkerId};
+use crate::sessions::{ClaimKey, Command, Settlement};
+
+/// How long finished messages wait to be committed. A new leader lends those of this time again.
+const SETTLE_EVERY: Duration = Duration::from_millis(100);
+/// Reports of one shard that a worker may have in its mailbox.
+const UNREAD_REPORTS: usize = 16;
+
+/// Runs for ever.
+pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
+    let (woken, unread) = (config.sources.waker(shard), Arc::new(()));
+    let (mut timer, mut proposal): (Option<Pin<Box<Sleep>>>, Option<BoxFuture<'static, bool>>) = (None, None);
+    loop {
+        let (mut timed, mut committed) = (false, None);
+        tokio::select! {
+            biased;
+            Some(is_committed) = OptionFuture::from(proposal.as_mut()) => (proposal, committed) = (None, Some(is_committed)),
+            Some(()) = OptionFuture::from(timer.as_mut()) => (timer, timed) = (None, true),
+            () = woken.notified() => {}
+        }
+        let Some(replica) = config.sources.replica(shard) else { continue };
+        committed.into_iter().for_each(|is_committed| replica.source.lend(|it| it.settled(is_committed)));
+        for share in replica.source.lend(|it| it.take_due()) {
+            lend(&replica, share).await;
+        }
+        if proposal.is_none() {
+            let settlements = replica.source.lend(|it| it.take_settlements(timed));
+            proposal = (!settlements.is_empty()).then(|| settle(config.clone(), shard, settlements).boxed());
+        }
+        let has_more = report(&config, shard, &replica, &unread);
+        if timer.is_none() && (has_more || replica.source.lend(|it| it.has_unsettled())) {
+            timer = Some(Box::pin(sleep(SETTLE_EVERY)));
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+async fn lend(replica: &Replica, share: ClaimKey) {
+    let Some((from, most)) = replica.read(|state| replica.source.lend(|it| it.look_at(&share, state))) else { return };
+    let messages = replica.source.read(from, most).await;
+    replica.source.send_loans(|lendings| lendings.lend(share, from, messages));
+}
+
+/// False if this node does not lead the shard any more, and the settlements may not be committed.
+async fn settle(config: Arc<FeedsConfig>, shard: GroupId, settlements: Vec<Settlement>) -> bool {
+    let command = Command::Settle(settlements).encode();
+    while config.consensus.propose(shard, command.clone()).await.is_err() {
+        if !config.consensus.status(shard).leads {
+            return false;
+        }
+        sleep(SETTLE_EVERY).await;
+    }
+    true
+}
+
+/// Returns whether reports are left, because the worker has yet to read earlier ones.
+fn report(config: &FeedsConfig, shard: GroupId, replica: &Replica, unread: &Arc<()>) -> bool {
+    while Arc::strong_count(unread) <= UNREAD_REPORTS {
+        let Some((broker, reports)) = replica.source.take_reports() else { return false };
+        let worker = WorkerId((shard.0 as usize % config.workers.len().max(1)) as u16);
+        config.post(worker, FeedEvent::Reports { shard, broker, reports, unread: unread.clone() });
+    }
+    true
+}

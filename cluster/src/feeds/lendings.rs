@@ -1,0 +1,156 @@
+//! PURE. The shared subscriptions of one shard that have borrowers at its leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::lending::{Lending, MemberKey};
+use super::wire::LinkId;
+use crate::handle::{BorrowOrder, Loan};
+use crate::ids::QueueId;
+use crate::queues::{Amount, Key, Message};
+use crate::sessions::{ClaimKey, Settlement, ShardState};
+
+/// A command takes no further settlement once it has so many items.
+const ITEMS: usize = 16_000;
+
+#[derive(Debug, Default)]
+pub(super) struct Lendings {
+    by_share: BTreeMap<ClaimKey, Lending>,
+    by_member: BTreeMap<MemberKey, ClaimKey>,
+    by_queue: BTreeMap<QueueId, ClaimKey>,
+    /// Those that must be compared with the shard's state, and may have something to lend.
+    due: BTreeSet<ClaimKey>,
+    /// Those whose next message could not be read.
+    stalled: BTreeSet<ClaimKey>,
+    /// Those with something for the shard, and those whose settlements are in flight.
+    unsettled: BTreeSet<ClaimKey>,
+    proposed: Vec<ClaimKey>,
+}
+
+impl Lendings {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_share.is_empty()
+    }
+
+    pub(super) fn are_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(super) fn has_members(&self, share: &ClaimKey) -> bool {
+        self.by_share.get(share).is_some_and(Lending::has_members)
+    }
+
+    pub(super) fn on_order(&mut self, member: MemberKey, order: BorrowOrder) {
+        match order {
+            BorrowOrder::Open { terms, credit } => {
+                let share = ClaimKey { broker: terms.broker, client: terms.share.clone() };
+                self.by_member.insert(member, share.clone());
+                let replaced = self.watch(share).open(member, terms, credit);
+                replaced.iter().for_each(|member| _ = self.by_member.remove(member));
+            }
+            BorrowOrder::Finish { finished, credit } => {
+                if let Some(share) = self.by_member.get(&member).cloned() {
+                    self.watch(share).finish(member, finished, credit);
+                }
+            }
+            BorrowOrder::Close { touched } => {
+                if let Some(share) = self.by_member.remove(&member) {
+                    self.watch(share).close(member, touched);
+                }
+            }
+        }
+    }
+
+    pub(super) fn end_link(&mut self, link: LinkId) {
+        for member in Vec::from_iter(self.by_member.keys().copied().filter(|(of, _)| *of == link)) {
+            self.on_order(member, BorrowOrder::Close { touched: u64::MAX });
+        }
+    }
+
+    /// Has a subscription looked at, also if it has no borrowers.
+    pub(super) fn watch(&mut self, share: ClaimKey) -> &mut Lending {
+        self.due.insert(share.clone());
+        self.by_share.entry(share).or_default()
+    }
+
+    /// The queue has got messages.
+    pub(super) fn touch(&mut self, queue: QueueId) {
+        if let Some(share) = self.by_queue.get(&queue).filter(|share| !self.due.contains(share)) {
+            self.due.insert(share.clone());
+        }
+    }
+
+    /// These shared queues have changed.
+    pub(super) fn changed(&mut self, shares: BTreeSet<ClaimKey>) {
+        self.due.extend(shares.into_iter().filter(|share| self.by_share.contains_key(share)));
+    }
+
+    pub(super) fn take_due(&mut self) -> BTreeSet<ClaimKey> {
+        std::mem::take(&mut self.due)
+    }
+
+    /// Compares a subscription with the shard's state. Returns what to read for [`Lendings::lend`].
+    pub(super) fn look_at(&mut self, share: &ClaimKey, state: &ShardState) -> Option<(Key, Amount)> {
+        let lending = self.by_share.get_mut(share)?;
+        lending.queue().iter().for_each(|queue| _ = self.by_queue.remove(queue));
+        lending.update(state.shared_queues().get(share).and_then(|shared| Some((shared, state.queue(shared.id)?))));
+        if lending.is_over() {
+            self.by_share.remove(share);
+            return None;
+        }
+        self.by_queue.extend(lending.queue().map(|queue| (queue, share.clone())));
+        self.unsettled.extend(lending.has_unsettled().then(|| share.clone()));
+        lending.next_turn()
+    }
+
+    /// Lends the messages that were read from `from` on.
+    pub(super) fn lend(&mut self, share: ClaimKey, from: Key, messages: Vec<Message>) -> Vec<(MemberKey, Loan)> {
+        let mut loans = Vec::new();
+        if messages.is_empty() {
+            self.stalled.insert(share);
+        } else if self.by_share.get_mut(&share).is_some_and(|lending| lending.lend(from, messages, &mut loans) > 0) {
+            self.due.insert(share);
+        }
+        loans
+    }
+
+    /// Tries again to read what could not be read.
+    pub(super) fn retry_stalled(&mut self) {
+        self.due.append(&mut self.stalled);
+    }
+
+    pub(super) fn has_unsettled(&self) -> bool {
+        !self.unsettled.is_empty()
+    }
+
+    /// What to tell the shard now. `timed`: also what could wait. [`Lendings::settled`] must follow, unless it is empty.
+    pub(super) fn take_settlements(&mut self, timed: bool) -> Vec<Settlement> {
+        let (mut settlements, mut items) = (Vec::new(), 0);
+        if !timed && !self.unsettled.iter().any(|share| self.by_share.get(share).is_some_and(Lending::is_urgent)) {
+            return settlements;
+        }
+        while items < ITEMS
+            && let Some(share) = self.unsettled.pop_first()
+        {
+            let lending = self.by_share.get_mut(&share).filter(|lending| lending.has_unsettled());
+            let Some(settlement) = lending.and_then(Lending::take_settlement) else { continue };
+            items += 1 + settlement.finished.len() + settlement.withdrawn.len() + settlement.assigned.len();
+            settlements.push(settlement);
+            self.proposed.push(share);
+        }
+        settlements
+    }
+
+    /// The settlements are committed, or were given up.
+    pub(super) fn settled(&mut self, are_committed: bool) {
+        for share in std::mem::take(&mut self.proposed) {
+            let lending = self.watch(share);
+            let queue = lending.queue();
+            if are_committed {
+                lending.settled()
+            } else {
+                lending.give_up()
+            }
+            queue.iter().filter(|_| !are_committed).for_each(|queue| _ = self.by_queue.remove(queue));
+        }
+    }
+}

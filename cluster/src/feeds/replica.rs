@@ -1,0 +1,108 @@
+//! This node's replicas of shards, as feeds read them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::source::Source;
+use crate::consensus::{Replicated, UnknownCommand};
+use crate::ids::{GroupId, LogIndex};
+use crate::queues::MessageStore;
+use crate::sessions::{Effect, Machine, News, Observer, Queued, ShardState, ShardView};
+
+/// Is told what a replica has applied, see [`Observer::applied`].
+pub type OnApplied = Box<dyn FnMut(ShardView, Vec<Effect>) + Send>;
+
+/// The replicas of this node. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Sources(Arc<Mutex<BTreeMap<GroupId, Slot>>>);
+
+#[derive(Default)]
+struct Slot {
+    replica: Option<Replica>,
+    /// Wakes the shard's lender.
+    woken: Arc<Notify>,
+}
+
+/// One replica: a state machine for Raft, whose state others can read. Cheap to clone.
+#[derive(Clone)]
+pub struct Replica {
+    /// Whoever needs both locks takes this one before that of the source.
+    pub(super) machine: Arc<Mutex<Machine<Watcher>>>,
+    pub(super) source: Arc<Source>,
+}
+
+pub(super) struct Watcher {
+    source: Arc<Source>,
+    on_applied: OnApplied,
+}
+
+impl Sources {
+    /// Adds an empty replica, in place of an earlier one of its shard. See [`Machine::new`] for `seed`.
+    pub fn add(&self, shard: GroupId, store: Arc<MessageStore>, seed: u64, on_applied: OnApplied) -> Replica {
+        let source = Arc::new(Source::new(store, self.waker(shard)));
+        let machine = Arc::new(Mutex::new(Machine::new(Watcher { source: source.clone(), on_applied }, seed)));
+        self.0.lock().entry(shard).or_default().replica.insert(Replica { machine, source }).clone()
+    }
+
+    /// Removes a replica that has left this node.
+    pub fn remove(&self, shard: GroupId) {
+        self.0.lock().entry(shard).or_default().replica = None;
+    }
+
+    pub(super) fn replica(&self, shard: GroupId) -> Option<Replica> {
+        self.0.lock().get(&shard)?.replica.clone()
+    }
+
+    pub(super) fn waker(&self, shard: GroupId) -> Arc<Notify> {
+        self.0.lock().entry(shard).or_default().woken.clone()
+    }
+}
+
+impl Replica {
+    /// Reads the state, which may be in the middle of an entry. The replica applies nothing in the meantime.
+    pub(super) fn read<T>(&self, read: impl FnOnce(&ShardState) -> T) -> T {
+        read(self.machine.lock().state())
+    }
+}
+
+impl Replicated for Replica {
+    fn apply(&mut self, index: LogIndex, command: &[u8]) -> Result<Bytes, UnknownCommand> {
+        self.machine.lock().apply(index, command)
+    }
+
+    fn applied(&mut self, index: LogIndex) {
+        self.machine.lock().applied(index);
+    }
+
+    fn snapshot(&self) -> Bytes {
+        self.machine.lock().snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), UnknownCommand> {
+        self.machine.lock().restore(snapshot)
+    }
+}
+
+impl Observer for Watcher {
+    fn applied(&mut self, _index: LogIndex, view: ShardView, effects: Vec<Effect>) {
+        self.source.set_filters(view.filters.as_ref());
+        (self.on_applied)(view, effects);
+    }
+
+    fn queued(&mut self, queued: &Queued, state: &ShardState) {
+        self.source.store.add_all(queued.by_body());
+        self.source.queued(queued, state);
+    }
+
+    fn changed(&mut self, news: News) {
+        self.source.changed(news);
+    }
+
+    fn finished(&mut self) {
+        self.source.store.note_finished();
+    }
+}

@@ -1,0 +1,37 @@
+//! What commands have done to queues that the shard's leader must act on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ClaimKey;
+pub(super) use crate::handle::{Fate, ReportedMessages as Messages};
+use crate::handle::{QueueReport, QueueReports};
+use crate::ids::BrokerId;
+
+/// It is no part of the replicated state, so all are equal.
+#[derive(Clone, Debug, Default)]
+pub struct News {
+    /// The messages that were dropped.
+    pub dropped: BTreeMap<BrokerId, QueueReports>,
+    /// The shared queues that have changed otherwise than by getting messages.
+    pub shared: BTreeSet<ClaimKey>,
+}
+
+impl News {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.dropped.is_empty() && self.shared.is_empty()
+    }
+
+    pub(super) fn add(&mut self, owner: &ClaimKey, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {
+        let report = || QueueReport { owner: owner.client.clone(), fate, messages: messages() };
+        self.dropped.entry(owner.broker).or_default().add(fate, count, report);
+    }
+}
+
+impl PartialEq for News {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for News {}

@@ -1,0 +1,230 @@
+//! All queues of a shard.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::news::{Fate, Messages, News};
+use super::once::Seen;
+use super::queue::{Progress, Queue};
+use super::queue_limits::{QueueLimits, QueueSize};
+use super::shared::SharedQueue;
+use super::{ClaimKey, Claimant, Outcome, Refusal, ShardState};
+use crate::clock::UnixMillis;
+use crate::ids::{BrokerId, Epoch, Incarnation, QueueId, SessionId, WorkerId};
+use crate::queues::{Key, Retention};
+
+/// What the queues of each broker hold in a shard. Only brokers that have messages there. Cheap to clone.
+pub type QueueUsage = OrdMap<BrokerId, QueueSize>;
+
+/// Consecutive messages of a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueSpan {
+    /// The client, or the shared subscription.
+    pub owner: ClaimKey,
+    /// The first message.
+    pub from: Key,
+    /// The position after the last one.
+    pub end: u64,
+    /// The position of the queue's next message.
+    pub next: u64,
+}
+
+/// The queues of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Queues {
+    /// Those of all sessions and shared subscriptions. Change them with [`Queues::change`].
+    pub(super) by_id: BTreeMap<QueueId, Queue>,
+    /// The shared subscriptions that have a queue, by their whole filters.
+    pub(super) shared: BTreeMap<ClaimKey, SharedQueue>,
+    /// The number of each worker's next item.
+    pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
+    pub(super) seen: Seen,
+    /// The full queues for which publishes are refused, and the limits that they have reached.
+    pub(super) refusing: BTreeMap<BrokerId, (QueueLimits, BTreeSet<QueueId>)>,
+    /// Whether a backup is being restored. Its sessions keep their IDs, so any queue may be yet to come.
+    pub(super) is_restoring: bool,
+    /// Changes whenever messages are finished.
+    pub(super) finishes: u64,
+    /// See [`super::ShardView::queue_commands`].
+    pub(super) commands: u64,
+    /// See [`super::QueuedFilters::version`].
+    pub(super) filters_version: u64,
+    /// Derived from `by_id`.
+    #[serde(skip)]
+    pub(super) usage: QueueUsage,
+    /// When queues may have an expired message. Derived from `by_id`.
+    #[serde(skip)]
+    pub(super) due: BTreeSet<(UnixMillis, QueueId)>,
+    #[serde(skip)]
+    pub(super) news: News,
+}
+
+impl Queues {
+    /// Whether the shard has never had a queue, or taken a publish.
+    pub(super) fn are_unused(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn note_command(&mut self) {
+        self.commands = self.commands.wrapping_add(1);
+    }
+
+    pub(super) fn add(&mut self, id: QueueId, owner: &ClaimKey) {
+        self.by_id.entry(id).or_insert_with(|| Queue::new(owner.clone()));
+    }
+
+    /// Changes a queue, and what is derived from it. `None` if there is no such queue.
+    pub(super) fn change<T>(&mut self, id: QueueId, change: impl FnOnce(&mut Queue) -> T) -> Option<T> {
+        let queue = self.by_id.get_mut(&id)?;
+        let (size, due, next) = (queue.size(), queue.due(), queue.next());
+        let result = change(queue);
+        if queue.size() != size {
+            let held = self.usage.entry(queue.owner.broker).or_default();
+            *held = *held + queue.size() - size;
+            if held.messages == 0 {
+                self.usage.remove(&queue.owner.broker);
+            }
+        }
+        if queue.size().messages < size.messages.saturating_add(queue.next() - next) {
+            self.finishes = self.finishes.wrapping_add(1);
+        }
+        if queue.due() != due {
+            due.into_iter().for_each(|at| _ = self.due.remove(&(at, id)));
+            self.due.extend(queue.due().map(|at| (at, id)));
+        }
+        Some(result)
+    }
+
+    /// Notes what has become of `count` messages of a queue.
+    pub(super) fn report(&mut self, id: QueueId, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {
+        if let Some(queue) = self.by_id.get(&id) {
+            self.news.add(&queue.owner, fate, count, messages);
+        }
+    }
+}
+
+impl ShardState {
+    /// The queue of a session or of a shared subscription.
+    pub fn queue(&self, id: impl Into<QueueId>) -> Option<&Queue> {
+        self.queues.by_id.get(&id.into())
+    }
+
+    /// What the queues of each broker hold.
+    pub fn queue_usage(&self) -> &QueueUsage {
+        &self.queues.usage
+    }
+
+    /// See [`super::ShardView::queue_commands`].
+    pub fn queue_commands(&self) -> u64 {
+        self.queues.commands
+    }
+
+    /// The first messages from `from` on, in any queue.
+    pub fn next_span(&self, from: Key) -> Option<QueueSpan> {
+        self.queues.by_id.range(from.queue..).find_map(|(id, queue)| {
+            let first = if *id == from.queue { from.position } else { 0 };
+            let Range { start, end } = queue.waiting().within(first..u64::MAX).find(|range| !range.is_empty())?;
+            Some(QueueSpan {
+                owner: queue.owner.clone(),
+                from: Key { queue: *id, position: start },
+                end,
+                next: queue.next(),
+            })
+        })
+    }
+
+    /// Changes a queue in a way that may leave it room for further publishes.
+    pub(super) fn change_queue<T>(
+        &mut self,
+        id: impl Into<QueueId>,
+        change: impl FnOnce(&mut Queue) -> T,
+    ) -> Option<T> {
+        let id = id.into();
+        let result = self.queues.change(id, change);
+        self.admit_if_room(id);
+        result
+    }
+
+    /// Gives a session its queue, if the shard has queues.
+    pub(super) fn add_queue(&mut self, key: &ClaimKey, session: SessionId) {
+        if self.has_queues() {
+            self.queues.add(session.into(), key);
+        }
+    }
+
+    /// Removes a queue. `fate` is that of its messages.
+    pub(super) fn end_queue(&mut self, id: QueueId, fate: Fate) {
+        let Some(waiting) = self.queue(id).map(|queue| queue.waiting().clone()) else { return };
+        for positions in waiting.ranges() {
+            self.queues.report(id, fate, positions.end - positions.start, || Messages::Stored(id, positions.clone()));
+        }
+        self.queues.change(id, |queue| queue.finish(&waiting, 0));
+        self.stop_refusing(id);
+        self.queues.by_id.remove(&id);
+    }
+
+    /// Forgets what the shard remembers for a broker's queues, if it has none any more.
+    pub(super) fn forget_if_no_queues(&mut self, broker: BrokerId) {
+        if !self.tally(broker).has_queues() {
+            self.subscribers.forget(broker);
+            self.queues.seen.forget(broker);
+        }
+    }
+
+    /// Takes the report of `by`, which counts only while `by` serves the client under `epoch`. A late one could
+    /// otherwise finish the messages of the client's next session.
+    pub(super) fn progress(&mut self, key: &ClaimKey, by: Claimant, epoch: Epoch, progress: &Progress) -> Outcome {
+        let serves = self.records.get(key).is_some_and(|it| it.held.claim.by == by && it.held.epoch == epoch);
+        let Some(session) = self.sessions.get(key).filter(|_| serves) else {
+            return Outcome::Refused(Refusal::Superseded);
+        };
+        if self.change_queue(session.id, |queue| queue.advance(progress)).is_some() {
+            self.queues.note_command();
+        }
+        let has_stopped = self.has_stopped(key);
+        if let Some(revocation) = self.pending.get_mut(key) {
+            revocation.has_stopped = has_stopped;
+        }
+        Outcome::Done
+    }
+
+    /// See [`super::Revocation::has_stopped`].
+    pub(super) fn has_stopped(&self, key: &ClaimKey) -> bool {
+        self.sessions.get(key).and_then(|session| self.queue(session.id)).is_some_and(Queue::has_stopped)
+    }
+
+    /// Derives what a snapshot lacks of the queues. False if no shard can have made them.
+    pub(super) fn derive_queues(&mut self) -> bool {
+        let sessions = self.sessions.iter().map(|(key, session)| (QueueId::from(session.id), key));
+        let Queues { by_id, shared, streams, usage, due, .. } = &mut self.queues;
+        let owners: BTreeMap<QueueId, &ClaimKey> =
+            sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).collect();
+        for (id, queue) in by_id {
+            let Some(owner) = owners.get(id).filter(|_| queue.is_sound()) else { return false };
+            queue.owner = (*owner).clone();
+            if queue.size().messages > 0 {
+                let held = usage.entry(owner.broker).or_default();
+                *held = *held + queue.size();
+            }
+            due.extend(queue.due().map(|at| (at, *id)));
+        }
+        streams.values().all(|next| *next < u64::MAX / 2)
+    }
+
+    /// Tells the message store which messages it must keep, and which it may delete.
+    pub(super) fn retention(&self) -> Retention {
+        let keys = |queue, positions: &Range<u64>| {
+            Key { queue, position: positions.start }..Key { queue, position: positions.end }
+        };
+        let queues = self.queues.by_id.iter();
+        let needed = queues.flat_map(|(id, queue)| queue.waiting().ranges().iter().map(move |range| keys(*id, range)));
+        let first_of = |queue: u64| Key { queue: QueueId(queue), position: 0 };
+        let to_come = self.queues.by_id.iter();
+        let to_come = to_come.map(|(id, queue)| first_of(id.0).plus(queue.next())..first_of(id.0.saturating_add(1)));
+        let later = first_of(if self.queues.is_restoring { 0 } else { self.last_epoch.0 + 1 })..Key::END;
+        Retention::new(needed.collect(), to_come.chain([later]))
+    }
+}
