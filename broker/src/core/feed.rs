@@ -129,7 +129,7 @@ impl Core {
         later
     }
 
-    /// Queues a message for those of the named clients that get it from their shards, or are not connected here.
+    /// Sends a message to the shard of each named client, unless that client is connected here and gets it directly.
     pub(super) fn append_for(&mut self, tenant: TenantIndex, to: &[(ClientId, QoS)], message: &Message<'_>) {
         let (now, broker) = (self.clock, self.tenants[tenant].broker());
         for (client, qos) in to.iter().filter(|(_, qos)| message.qos.min(*qos) != QoS::AtMostOnce) {

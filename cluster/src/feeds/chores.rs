@@ -1,5 +1,5 @@
-//! What a node does for queues from time to time. It watches its disk. For the shards that it leads, it tells the nodes what
-//! the queues hold, removes expired messages, and finds out which sessions of other shards have ended.
+//! A node's periodic work for queues. Every node watches its disk. A shard's leader also announces how full the queues
+//! are, removes expired messages, and asks other shards which sessions have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -17,7 +17,7 @@ use crate::sessions::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, StoredM
 
 /// What one part of a backup holds. The last message may exceed it.
 const PART_BYTES: usize = 1 << 20;
-/// What one of its entries holds, which must fit into a command.
+/// The size of one backup entry. An entry must fit into a command.
 const ENTRY: Amount = Amount { messages: 1024, bytes: 64 << 10 };
 /// Queues that are looked at for one part.
 const PART_QUEUES: usize = 10_000;

@@ -30,7 +30,7 @@ struct Slot {
 /// One replica: a state machine for Raft, whose state others can read. Cheap to clone.
 #[derive(Clone)]
 pub struct Replica {
-    /// Whoever needs both locks takes this one before that of the source.
+    /// Lock order: this lock first, then the lock of `source`.
     pub(super) machine: Arc<Mutex<Machine<Watcher>>>,
     pub(super) source: Arc<Source>,
 }

@@ -32,7 +32,7 @@ pub enum FeedEvent {
 /// The publishes that must not go to queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refusals {
-    /// Those of these brokers, whose queues hold as much as they may.
+    /// All publishes for queues of these brokers, which have reached their total limit.
     pub brokers: BTreeSet<BrokerId>,
     /// Those for these shards. One of their replicas has reached the reserve of its disk.
     pub shards: BTreeSet<GroupId>,
@@ -89,14 +89,14 @@ pub struct QueueState {
     pub next: u64,
     /// Earlier connections have sent the messages before this position.
     pub sent: u64,
-    /// They may have sent those before this position, so these need DUP. After a crash, it is beyond `sent`.
+    /// Messages before this position may have been sent, and need DUP. After a crash, it is beyond `sent`.
     pub maybe_sent: u64,
     /// The positions of the QoS 2 messages that the client has received, and whose PUBCOMP is missing.
     pub releasing: Positions,
     /// The client's own QoS 2 publishes.
     pub publishes: OpenPublishes,
-    /// The client may take the packet identifiers of the positions before this one for those of messages that it has. A
-    /// PUBREL before a QoS 2 message clears its identifier.
+    /// Before this position, the client may mistake a new QoS 2 message for a repetition, because it still remembers the
+    /// packet identifier. A PUBREL before the message makes it forget the identifier.
     pub unclear_before: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Between workers and shared queues. A member of a shared subscription *borrows* messages: those that it does not finish
-//! go to another member.
+//! Between workers and shared queues. A member of a shared subscription *borrows* messages. If it leaves, its unfinished
+//! messages go to another member.
 
 use std::sync::Arc;
 

@@ -21,8 +21,7 @@ pub const SEND_WINDOW: u64 = 1 << 15;
 /// What a queue may hold beyond its limits while a connection serves it. That is room for the messages that are on
 /// their way to the client, and for those that the client has finished and the shard has yet to hear of.
 pub const SERVED_SLACK: QueueSize = QueueSize { messages: 2 * SEND_WINDOW, bytes: 16 << 20 };
-/// What a queue may hold beyond that if publishes are refused. That is room for those which workers accept before they
-/// hear that the queue is full.
+/// Further room in a full queue that refuses publishes. Workers go on accepting messages until they hear that it is full.
 const REFUSING_SLACK: QueueSize = QueueSize { messages: 1 << 20, bytes: 256 << 20 };
 /// The shared queues whose last assignment a session remembers.
 const ASSIGNERS: usize = 4096;
@@ -319,7 +318,7 @@ impl Queue {
         })
     }
 
-    /// It is unknown which packet identifiers the client takes for those of messages that it has.
+    /// From now on, the shard does not know which QoS 2 packet identifiers the client still remembers.
     pub(super) fn lose_identifiers(&mut self) {
         let end = self.next.saturating_add(SEND_WINDOW);
         self.change_handshakes(|it| it.unclear_before = end);

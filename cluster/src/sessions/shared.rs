@@ -20,7 +20,7 @@ pub struct SharedQueue {
     /// Its queue.
     pub id: QueueId,
     /// The members with sessions. Without any, the shard does not ask for messages any more. The queue stays for a while,
-    /// so that connected members without a session get what it has and what is on its way.
+    /// so that members without a session can still get the last messages.
     pub members: BTreeMap<ClientId, SessionName>,
     /// QoS 2 messages that only one member may get (MQTT-4.8.2-4), by rising numbers.
     pub assigned: BTreeMap<u64, Assignment>,

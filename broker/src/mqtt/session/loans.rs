@@ -1,5 +1,5 @@
-//! The messages that a connection has borrowed from shared queues. Those that it has not finished when it leaves go to
-//! other members.
+//! The messages that a connection has borrowed from shared queues. When the connection ends, its unfinished messages
+//! go to other members.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
