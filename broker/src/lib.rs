@@ -17,6 +17,7 @@ pub mod worker;
 
 pub use accountant::Accountant;
 pub use mailbox::{Answer, ClientsAnswer, CopyAnswer, Drained, LocalBatch, Mail, Mailbox, Published, Save, Stop};
+pub use mqtt::session::import_parts;
 pub use quota::SharedQuota;
 pub use seats::{Counted, Seat, Seats, Source, Tally};
 pub use services::Services;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::handle::{
-    ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked, SessionOffer,
-    WorkerPort,
+    ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked,
+    SessionOffer, Sharding, WorkerPort,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
@@ -96,7 +96,7 @@ pub enum Mail {
     /// Ends a session that is in its shard, and has no connection.
     Evict {
         /// The client.
-        client: rookery_cluster::handle::ClientKey,
+        client: ClientKey,
         /// Gets the outcome.
         answer: ClientsAnswer,
     },
@@ -107,6 +107,12 @@ pub enum Mail {
     /// Calls back with `true` once `to` has accepted all earlier publishes of `broker` from this worker, or with
     /// `false` if too many callers wait.
     Drain { broker: BrokerId, to: Holder, answer: Drained },
+    /// See [`super::core::Input::Hold`].
+    Hold(Drained),
+    /// Calls back with the next sessions, see [`super::core::Core::export`].
+    Export { after: Option<ClientKey>, answer: Box<dyn FnOnce(Option<Vec<SavedSession>>) + Send> },
+    /// See [`super::core::Input::ShardQueues`].
+    ShardQueues(Box<dyn Sharding + Send>),
     /// The answer of a session's home.
     Fetched { conn: ConnKey, reply: Fetched },
     /// The answer to [`super::Services::count_subscribers`].
@@ -124,8 +130,8 @@ pub enum Mail {
     /// A program publishes a message without a connection. `answer` gets a reason code once a PUBACK would be sent. (QoS
     /// 0: once the message is on its way.) If the node stops, `answer` is dropped.
     Publish { publish: ProgramPublish, answer: Published },
-    /// See [`super::core::Input::Address`]. The sender waits for a [`Mail::Sync`] before it sends more.
-    Address { broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes },
+    /// See [`super::core::Input::Address`]. `answer` gets a reason code once the clients or their shards have it.
+    Address { broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes, answer: Published },
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed.
     Recheck { broker: Option<BrokerId> },
     /// A broker's limits changed.

@@ -388,9 +388,6 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
     if let Some(bulletin) = config.services.bulletin() {
         core.publish_figures(bulletin);
     }
-    if let Some(feeds) = config.services.feeds() {
-        core.use_shard_queues(Box::new(feeds.clone()));
-    }
     if let Some(keeper) = Keeper::of(&config) {
         core.retain(Arc::new(keeper));
     }

@@ -49,12 +49,17 @@ impl Level {
     pub const TAGGED_RECORDS: Level = Level(10);
     /// A backup contains the certificate authority.
     pub const AUTHORITY_IN_BACKUPS: Level = Level(10);
-    /// The queues of sessions are in their shards. It is incomplete: only tests reach it, see `mutants::level`.
+    /// The last level at which homes keep the queues of sessions. The next three are the steps of one switch, which the
+    /// node's module `switch` drives.
+    pub const BEFORE_QUEUES: Level = Level(10);
+    /// Shards have queues. Publishes of QoS 1 and 2 wait, and clients with sessions do.
     pub const REPLICATED_QUEUES: Level = Level(11);
+    /// Homes give their sessions to the shards.
+    pub const QUEUE_IMPORT: Level = Level(12);
+    /// Workers use the queues in the shards.
+    pub const QUEUES_IN_USE: Level = Level(13);
     /// The highest level that this binary supports.
-    pub const LATEST: Level = Level(10);
-    /// The highest level that this binary can apply. In a release, that is [`Level::LATEST`].
-    pub const KNOWN: Level = if cfg!(feature = "mutants") { Self::REPLICATED_QUEUES } else { Self::LATEST };
+    pub const LATEST: Level = Level(13);
 }
 
 impl fmt::Display for Level {

@@ -1,13 +1,14 @@
 //! Deliberate bugs. The chaos suite must catch each of them, which shows that its checks can fail.
 //!
 //! They exist only with the build feature `mutants`, which tests have and releases do not. The variable `CHAOS_MUTANT`
-//! then turns one of them on. The same feature lets tests run a level that is not finished.
+//! then turns one of them on. The same feature lets a node stand in for one of an earlier release.
 
 use crate::level::Level;
 
-/// The level that this node offers. With the build feature and the variable `CHAOS_QUEUES`, it has replicated queues.
+/// The level that this node offers. With the build feature, the variable `CHAOS_LEVEL` can lower it.
 pub fn level() -> Level {
-    if cfg!(feature = "mutants") && std::env::var_os("CHAOS_QUEUES").is_some() { Level::KNOWN } else { Level::LATEST }
+    let chosen = cfg!(feature = "mutants").then(|| std::env::var("CHAOS_LEVEL").ok()?.parse().ok()).flatten();
+    chosen.map_or(Level::LATEST, Level).min(Level::LATEST)
 }
 
 /// One deliberate fault.
@@ -23,6 +24,8 @@ pub enum Mutant {
     PassHookOnTimeout,
     /// Retained messages are acknowledged without a sync.
     SkipSync,
+    /// The log of the shards is not synced, so queued messages are acknowledged before they are on disk.
+    AcknowledgeBeforeSync,
 }
 
 impl Mutant {
@@ -49,6 +52,7 @@ impl Mutant {
             "forget-revocation" => Some(Self::ForgetRevocation),
             "pass-hook-on-timeout" => Some(Self::PassHookOnTimeout),
             "skip-sync" => Some(Self::SkipSync),
+            "acknowledge-before-sync" => Some(Self::AcknowledgeBeforeSync),
             _ => None,
         })
     }

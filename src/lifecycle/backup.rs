@@ -81,6 +81,11 @@ impl Backups {
                     .to_owned(),
             );
         }
+        // Its sessions may have left their homes since.
+        let is_outdated = matches!(stage, Stage::Queues(..)) && state.level() > Level::BEFORE_QUEUES;
+        if is_outdated || (Level::REPLICATED_QUEUES..Level::QUEUES_IN_USE).contains(&state.level()) {
+            return Err("the cluster is finishing an upgrade: begin the backup again in a few seconds".to_owned());
+        }
         let (items, next) = match stage {
             Stage::Metadata(from) => {
                 let (entries, next) = state.entries(from);

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::disk::write_atomic;
@@ -21,6 +22,7 @@ use rookery_cluster::metadata::{CommandBody, DEFAULT_MAX_NAMESPACES, Level, Meta
 use rookery_cluster::net::Net;
 use rookery_cluster::pki::{ClusterCa, request_key_hash};
 use rookery_cluster::rng::Rng;
+use rookery_cluster::sessions::Command;
 use rookery_raft::{Groups, InitError};
 
 use super::founding::{FORMAT, Founding, RESTORED};
@@ -185,7 +187,13 @@ pub fn hosts(config: &Config) -> Vec<String> {
 ///
 /// # Errors
 /// The node cannot serve. The file stays for the next start.
-pub async fn complete(data: &Path, files: &NodeFiles, groups: &Groups, metadata: &Metadata) -> Result<(), NodeError> {
+pub async fn complete(
+    data: &Path,
+    files: &NodeFiles,
+    level: Level,
+    groups: &Groups,
+    metadata: &Metadata,
+) -> Result<(), NodeError> {
     let path = data.join(FOUNDING);
     let json = match fs::read(&path) {
         Ok(json) => json,
@@ -195,11 +203,13 @@ pub async fn complete(data: &Path, files: &NodeFiles, groups: &Groups, metadata:
         Err(error) => return Err(NodeError::Files(error)),
     };
     let founding = Founding::parse(&json).map_err(NodeError::Files)?;
+    // A backup may have queues that homes have kept. The node imports them before the last level of the switch.
+    let level = if founding.format == RESTORED { level.min(Level::QUEUE_IMPORT) } else { level };
     match groups.initialize(GroupId::METADATA, &[files.node]).await {
         Ok(()) | Err(InitError::Already(_)) => {}
         Err(error) => return Err(NodeError::Founding(error.to_string())),
     }
-    for (step, body) in proposals(&founding, files).into_iter().enumerate() {
+    for (step, body) in proposals(&founding, files, level).into_iter().enumerate() {
         let request = RequestId(founding.request.0.wrapping_add(step as u128));
         let invites = matches!(body, CommandBody::AddJoinToken { .. });
         match propose(metadata, request, body).await? {
@@ -212,17 +222,19 @@ pub async fn complete(data: &Path, files: &NodeFiles, groups: &Groups, metadata:
         }
     }
     found_shards(files, &founding, groups, metadata).await?;
+    let raise = Command::Level { to: level };
+    try_join_all((1..=founding.shards).map(|shard| restore::propose_to_shard(groups, GroupId(shard), &raise))).await?;
     if founding.format == RESTORED {
         restore::complete(data, &founding, groups, metadata).await?;
     }
     fs::remove_file(&path).and_then(|()| restore::forget(data)).map_err(NodeError::Files)
 }
 
-fn proposals(founding: &Founding, files: &NodeFiles) -> Vec<CommandBody> {
+fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<CommandBody> {
     let replicas = (1..=founding.shards).map(|group| (GroupId(group), vec![files.node])).collect();
     let first = match founding.format {
         // The accounts are in the backup, which may have records of any level.
-        RESTORED => CommandBody::RaiseLevel { to: Level::LATEST },
+        RESTORED => CommandBody::RaiseLevel { to: level },
         _ => CommandBody::CreateAccount {
             id: founding.account,
             name: "default".to_owned(),
@@ -254,7 +266,7 @@ fn proposals(founding: &Founding, files: &NodeFiles) -> Vec<CommandBody> {
         CommandBody::AddJoinToken { hash: founding.join_hash, expires: founding.join_expires, uses: JOIN_TOKEN_USES },
         CommandBody::SetReplicas { groups: replicas },
         // So the cluster has all features from the moment that it is ready.
-        CommandBody::RaiseLevel { to: rookery_cluster::mutants::level() },
+        CommandBody::RaiseLevel { to: level },
     ]
 }
 

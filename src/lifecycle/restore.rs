@@ -23,7 +23,6 @@ use rookery_cluster::ids::{
     BrokerId, ClientId, ClusterId, GroupId, Incarnation, IncarnationNumber, NodeId, RequestId, WorkerId,
 };
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::level::Level;
 use rookery_cluster::metadata::{CommandBody, Entry, Metadata, Outcome};
 use rookery_cluster::pki::ClusterCa;
 use rookery_cluster::retained::store::{Store, StoreConfig, Write};
@@ -297,7 +296,7 @@ pub(super) async fn complete(
                 let key = kept.key();
                 let group = metadata.view().group_of_client(key.broker, &key.client);
                 if let Some(some) = sessions.entry(group).or_default().add(kept) {
-                    restore_sessions(groups, metadata, group, some).await?;
+                    restore_sessions(groups, group, some).await?;
                 }
             }
             Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
@@ -308,7 +307,7 @@ pub(super) async fn complete(
     }
     for (group, mut packer) in sessions {
         if let Some(some) = packer.rest() {
-            restore_sessions(groups, metadata, group, some).await?;
+            restore_sessions(groups, group, some).await?;
         }
     }
     Ok(())
@@ -321,25 +320,12 @@ async fn restore_metadata(metadata: &Metadata, request: RequestId, entries: Vec<
     }
 }
 
-async fn restore_sessions(
-    groups: &Groups,
-    metadata: &Metadata,
-    group: GroupId,
-    entries: Vec<BackupEntry>,
-) -> Result<(), NodeError> {
-    let to = metadata.view().level();
-    let needs_queues = |entry: &BackupEntry| matches!(entry, BackupEntry::Shared { .. } | BackupEntry::Messages { .. });
-    if entries.iter().any(needs_queues) {
-        if to < Level::REPLICATED_QUEUES {
-            return Err(NodeError::Founding("the backup has queues that only a later release can restore".to_owned()));
-        }
-        propose_to_shard(groups, group, &Command::Level { to }).await?;
-    }
+async fn restore_sessions(groups: &Groups, group: GroupId, entries: Vec<BackupEntry>) -> Result<(), NodeError> {
     let home = Home { incarnation: ON_DISK, worker: WorkerId(0) };
     propose_to_shard(groups, group, &Command::Restore { home, entries }).await
 }
 
-async fn propose_to_shard(groups: &Groups, group: GroupId, command: &Command) -> Result<(), NodeError> {
+pub(super) async fn propose_to_shard(groups: &Groups, group: GroupId, command: &Command) -> Result<(), NodeError> {
     let command = command.encode();
     let mut tries = 1;
     loop {

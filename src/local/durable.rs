@@ -2,21 +2,18 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::num::NonZeroU16;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_broker::Mail;
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
-use rookery_cluster::handle::{ClientKey, ClientsAsked};
-use tokio::sync::oneshot;
+use rookery_cluster::handle::ClientKey;
 
 use super::subscriber::Subscriber;
 use super::{Local, Refused};
 
 /// What administrators see: the connection comes from nowhere, and its messages leave in HTTP requests.
 const NOWHERE: (SocketAddr, Transport) = (SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0), Transport::Http);
-/// How long a worker may take to say how many messages wait.
+/// How long the nodes may take to say how many messages wait.
 const COUNT_WITHIN: Duration = Duration::from_secs(1);
 
 /// The connection of such a session. When it is dropped, the session stays.
@@ -84,15 +81,14 @@ impl Durable {
         self.local.worker(self.key.0, &self.key.1).map(drop)
     }
 
-    /// How many messages the session has that are not acknowledged. `None`: its worker did not answer in time.
+    /// How many messages the session has that are not acknowledged. The shard hears of acknowledgements up to a second
+    /// late. `None`: a node did not answer in time.
     ///
     /// # Errors
     /// The connection has ended. So a caller that reads no messages learns it too.
     pub async fn count(&mut self) -> Result<Option<u64>, Refused> {
-        let (tell, told) = oneshot::channel();
-        let asked = Arc::new(ClientsAsked::Describe(self.key.clone()));
-        self.subscriber.client.worker.post(Mail::Clients { asked, answer: Box::new(|found| drop(tell.send(found))) });
-        let Ok(Ok(found)) = tokio::time::timeout(COUNT_WITHIN, told).await else { return Ok(None) };
+        let found = tokio::time::timeout(COUNT_WITHIN, self.local.node().describe(self.key.clone())).await;
+        let Ok(Some(found)) = found else { return Ok(None) };
         let seen = found.clients.first().filter(|seen| seen.connection.is_some());
         let seen = seen.ok_or_else(|| Refused::busy("the node ended the connection to its worker"))?;
         Ok(Some(u64::from(seen.queued) + u64::from(seen.unacknowledged)))

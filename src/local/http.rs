@@ -20,6 +20,8 @@ const KEEP_ALIVE: u16 = 60;
 /// It counts for the limits of the node and of the client as long as it exists.
 pub(super) struct HttpConnection {
     pub subscriber: Subscriber,
+    /// The user properties of its CONNACK.
+    pub properties: Vec<(String, String)>,
     _permit: Permit,
     _session: Option<InUse>,
 }
@@ -46,7 +48,12 @@ impl Local {
             session.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());
         }
         let subscriber = Subscriber::new(client, connack.properties.server_keep_alive.unwrap_or(KEEP_ALIVE));
-        Ok(HttpConnection { subscriber, _permit: permit, _session: session })
+        Ok(HttpConnection {
+            subscriber,
+            properties: connack.properties.user_properties,
+            _permit: permit,
+            _session: session,
+        })
     }
 }
 

@@ -35,6 +35,7 @@ use rookery_broker::Mailbox;
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::handle::{ClientKey, ClientsFound};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::quota::{Holder, Quota};
@@ -58,6 +59,9 @@ pub trait Node: Send + Sync + 'static {
     fn still_admits(&self, by: &Admitted) -> bool;
     /// The worker for all that this client does. `None` if the node serves no clients now.
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
+
+    /// What this node and the client's shard know of a client. `None` if the answer is incomplete.
+    fn describe(&self, client: ClientKey) -> BoxFuture<'_, Option<ClientsFound>>;
 }
 
 /// Connects and publishes for clients inside the node. Cheap to clone.

@@ -11,6 +11,7 @@ use std::num::NonZeroU16;
 
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{PacketId, Publish, QoS, RetainHandling, SubscribeFilter};
+use rookery_broker::mqtt::session::POSITION;
 
 use super::http::HttpConnection;
 use super::{Local, Refused};
@@ -63,6 +64,22 @@ pub struct Subscription {
     hold: usize,
     /// The node does not know the last message that the program has.
     gap: bool,
+    /// The session, and the first position that the program does not have. `None` while homes have the queues.
+    wanted: Option<Place>,
+}
+
+/// A position in the queue of a session. As text, it is the ID of the message there.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    session: u64,
+    position: u64,
+}
+
+impl Place {
+    fn parse(text: &str) -> Option<Self> {
+        let (session, position) = text.split_once('.')?;
+        Some(Self { session: session.parse().ok()?, position: position.parse().ok()? })
+    }
 }
 
 impl Local {
@@ -87,21 +104,36 @@ impl Local {
                 connect.clean_start = wanted.kept.is_none();
                 connect.properties.session_expiry = wanted.kept.as_ref().map(|kept| kept.expiry);
                 connect.properties.receive_maximum = NonZeroU16::new(hold + WINDOW);
+                connect.properties.user_properties.extend((hold > 0).then(|| (POSITION.to_owned(), String::new())));
             })
             .await?;
         // After a break, the program need not get all retained messages again.
         let retain_handling = if wanted.kept.is_some() { RetainHandling::IfNew } else { RetainHandling::Always };
         let filter = |filter: &String| SubscribeFilter { retain_handling, ..SubscribeFilter::new(filter, wanted.qos) };
         connection.subscriber.subscribe(wanted.filters.iter().map(filter).collect()).await?;
-        let mut subscription =
-            Subscription { connection, given: VecDeque::new(), held: VecDeque::new(), hold: hold.into(), gap: false };
-        subscription.skip_known(wanted.kept.as_ref().and_then(|kept| kept.last.as_deref()));
+        let first =
+            connection.properties.iter().find(|(name, _)| name == POSITION).and_then(|(_, it)| Place::parse(it));
+        let (given, held, gap, wanted_from) = Default::default();
+        let mut subscription = Subscription { connection, given, held, hold: hold.into(), gap, wanted: wanted_from };
+        let last = wanted.kept.as_ref().and_then(|kept| kept.last.as_deref());
+        match first {
+            Some(first) => subscription.go_on_after(last, first),
+            None => subscription.skip_known(last),
+        }
         Ok(subscription)
     }
 }
 
 impl Subscription {
-    /// Skips the messages up to `last`, which the program has. The others that came already are next.
+    /// The program has the messages up to `last`, and the queue has those from `first` on.
+    fn go_on_after(&mut self, last: Option<&str>, first: Place) {
+        let known = last.and_then(Place::parse).filter(|last| last.session == first.session);
+        let next = known.map(|last| Place { position: last.position.saturating_add(1), ..last });
+        self.gap = last.is_some() && next.is_none_or(|next| next.position < first.position);
+        self.wanted = next.or(Some(first));
+    }
+
+    /// The same while homes have the queues. They repeat their messages before the SUBACK.
     fn skip_known(&mut self, last: Option<&str>) {
         let messages = &mut self.connection.subscriber.early;
         let is_last = |message: &Publish| message.dup && last.is_some_and(|last| id(message).as_deref() == Some(last));
@@ -132,13 +164,27 @@ impl Subscription {
     /// # Errors
     /// The subscription has ended.
     pub async fn next(&mut self) -> Result<Arrived, Refused> {
-        let message = self.connection.subscriber.next().await?;
-        self.given.extend(message.packet_id);
-        Ok(Arrived { id: if self.hold > 0 { id(&message) } else { None }, message })
+        loop {
+            let mut message = self.connection.subscriber.next().await?;
+            let id = match self.wanted.zip(message.packet_id) {
+                Some((Place { session, position: wanted }, packet_id)) => {
+                    let position = message.properties.user_properties.pop().and_then(|(_, it)| it.parse::<u64>().ok());
+                    // Only a message that was sent before can be one that the program has.
+                    if message.dup && position.is_some_and(|position| position < wanted) {
+                        self.connection.subscriber.acknowledge(packet_id);
+                        continue;
+                    }
+                    position.map(|position| format!("{session}.{position}"))
+                }
+                None => id(&message).filter(|_| self.hold > 0),
+            };
+            self.given.extend(message.packet_id);
+            return Ok(Arrived { id, message });
+        }
     }
 }
 
-/// The ID of a message: its packet identifier, which stays the same if it comes again, and a hash. The identifier alone
+/// The ID of a message from a home: its packet identifier, which stays the same if it comes again, and a hash. The identifier alone
 /// would take a new message for an old one if the session was lost meanwhile.
 fn id(message: &Publish) -> Option<String> {
     let packet_id = message.packet_id?;

@@ -10,6 +10,7 @@ use rookery_broker::mqtt::codec::{
     Connect, Disconnect, MAX_PACKET, Packet, Publish, ReasonCode, Sender, Suback, Version, decode, split,
 };
 use rookery_cluster::clock::SystemClock;
+use rookery_cluster::handle::{ClientKey, ClientsFound};
 use rookery_cluster::ids::{AccountId, NamespaceId};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::Acl;
@@ -178,5 +179,9 @@ impl Node for Fake {
 
     fn worker(&self, _: BrokerId, _: &ClientId) -> Option<Arc<Mailbox>> {
         (!self.rests.load(Ordering::Relaxed)).then(|| self.mailbox.clone())
+    }
+
+    fn describe(&self, _: ClientKey) -> BoxFuture<'_, Option<ClientsFound>> {
+        Box::pin(async { None })
     }
 }

@@ -19,13 +19,15 @@ use crate::listeners::{Counters, ListenerStats};
 use crate::telemetry::Page;
 
 /// Every reason is reported from 0 on. Prometheus sees no increase in a counter that appears with its first value.
-const DROP_REASONS: [DropReason; 19] = [
+const DROP_REASONS: [DropReason; 21] = [
     DropReason::Subscriber(Dropped::TooLarge),
     DropReason::Subscriber(Dropped::SlowSubscriber),
     DropReason::Subscriber(Dropped::QueueFull),
     DropReason::Subscriber(Dropped::Expired),
     DropReason::Subscriber(Dropped::Offline),
     DropReason::Subscriber(Dropped::Forbidden),
+    DropReason::Displaced,
+    DropReason::QueuesFull,
     DropReason::BrokerMemory,
     DropReason::NodeMemory,
     DropReason::DestinationStuck,

@@ -14,11 +14,12 @@ use rookery_broker::core::{Admitted, Entrusted, Principal, Whereabouts};
 use rookery_cluster::claims::Rehomed;
 use rookery_cluster::handle::{Home, KeptSession, SessionOffer, Subscription};
 use rookery_cluster::ids::WorkerId;
+use rookery_cluster::metadata::Level;
 
-pub(super) use self::lost::look_after;
+pub(super) use self::lost::{look_after, shards_here};
 use self::offers::offer_to;
 pub(super) use self::offers::{leave, offered};
-pub(super) use self::saved::{SessionSaver, take_up};
+pub(super) use self::saved::{SessionSaver, open_saved, read_saved, remove_saved, take_up};
 use super::services::NodeServices;
 use crate::admission::settings_of;
 
@@ -36,6 +37,11 @@ struct Coming {
     state: Whereabouts,
     /// Its home until now.
     from: Option<Home>,
+}
+
+/// Whether sessions may get a new home at this level.
+fn may_move(level: Level) -> bool {
+    (Level::SESSION_HANDOVER..=Level::BEFORE_QUEUES).contains(&level)
 }
 
 /// Makes `worker` the home of a session if the session's shard agrees.

@@ -7,7 +7,7 @@ use rookery_broker::{Worker, WorkerConfig};
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::control::SharedControl;
 use rookery_cluster::log::LogOpenError;
-use rookery_cluster::metadata::Metadata;
+use rookery_cluster::metadata::{Level, Metadata};
 use rookery_cluster::net::{SharedNet, TokioNet};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::threads::Threads;
@@ -43,6 +43,11 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// A log is damaged, or the disk fails.
     fn stores(&self, config: &Config) -> Result<Arc<Stores>, LogOpenError>;
+
+    /// The highest level that the node offers.
+    fn level(&self) -> Level {
+        rookery_cluster::mutants::level()
+    }
 
     /// Sees each replica before it starts, and may change its settings.
     fn replica(&self, config: GroupConfig) -> GroupConfig {

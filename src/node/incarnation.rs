@@ -7,19 +7,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
-use rookery_cluster::feeds::{Feeds, FeedsConfig};
+use rookery_cluster::feeds::FeedsConfig;
 use rookery_cluster::forward::{Forward, ForwardConfig};
 use rookery_cluster::handle::SharedWorkerPort;
 use rookery_cluster::ids::{Incarnation, WorkerId};
 use rookery_cluster::leases::driver::LeaseStatus;
-use rookery_cluster::metadata::{Lease, Level, State};
+use rookery_cluster::metadata::{Lease, State};
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
-use super::queues::QueueHost;
-use super::{End, Node, follow, homes};
+use super::queues::{QueueHost, Queues};
+use super::{End, Node, follow, switch};
 use crate::client_tls::ClientCertificates;
 use crate::config::Config;
 use crate::lifecycle::NodeError;
@@ -58,6 +58,7 @@ impl Node {
             }
             tokio::time::sleep(READ_PAUSE).await;
         };
+        let level = view.level();
         let running = self.begin(incarnation, view).await?;
         self.serving = Some(running);
         // An error means that the lease's driver has ended, and then nothing renews the lease.
@@ -68,8 +69,7 @@ impl Node {
         // Loading sessions takes long, and cannot succeed once the incarnation has ended.
         let over = tokio::select! {
             over = &mut ended => over,
-            () = homes::take_up(&self.services, &self.stores.disk, &self.config.node.data_dir) => {
-                self.services.has_loaded.store(true, Ordering::Relaxed);
+            () = switch::may_open(&self.services, level) => {
                 self.open(incarnation).await?;
                 ended.await
             }
@@ -100,10 +100,7 @@ impl Node {
         );
         self.services.begin(incarnation, forward.clone());
         let mut tasks = JoinSet::new();
-        if view.level() >= Level::REPLICATED_QUEUES {
-            let feeds = self.feeds(incarnation, &view, ports);
-            tasks.spawn_on(feeds.run(forward.clone().heard_from_all()), &self.shard_threads.handle());
-        }
+        let (level, queues) = (view.level(), self.queues(incarnation, &view, ports, forward.clone()));
         let seed = self.rng.u64();
         let accountant = Arc::new(Accountant::new(self.config.limits.buffers));
         mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
@@ -136,11 +133,12 @@ impl Node {
             self.stores.retained.clone(),
         ));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
+        tasks.spawn(switch::run(self.services.clone(), level, queues));
+        tasks.spawn(switch::raise_levels(self.services.clone(), Arc::new(self.groups.clone())));
         Ok(Running { workers, forward, accountant, listeners: None, members, swim, tasks })
     }
 
-    /// Lets the workers use the queues in the shards.
-    fn feeds(&self, own: Incarnation, view: &State, workers: Vec<SharedWorkerPort>) -> Feeds {
+    fn queues(&self, own: Incarnation, view: &State, workers: Vec<SharedWorkerPort>, forward: Forward) -> Queues {
         let host = QueueHost {
             metadata: self.metadata.clone(),
             retained: self.stores.retained.clone(),
@@ -159,15 +157,13 @@ impl Node {
             sources: self.sessions.sources(),
             host: Box::new(host),
         };
-        let feeds = Feeds::new(config, self.shard_threads.handle());
-        self.sessions.attach_feeds(feeds.clone());
-        self.services.feeds.get_or_init(|| feeds).clone()
+        let folder = (self.stores.disk.clone(), self.config.node.data_dir.clone());
+        Queues { config, forward, threads: self.shard_threads.handle(), folder }
     }
 
     /// Starts the features, and opens the ports for clients.
     async fn open(&mut self, incarnation: Incarnation) -> Result<(), NodeError> {
         let Self { serving: Some(running), services, config, .. } = self else { return Ok(()) };
-        running.tasks.spawn(homes::look_after(services.clone()));
         let local = || services.local(&self.rng);
         let visits =
             services.features.start(&mut running.tasks, incarnation, local).await.map_err(NodeError::Feature)?;

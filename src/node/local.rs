@@ -1,5 +1,6 @@
 //! Connects local clients with this node: checks the credentials of HTTP requests, and chooses workers.
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,11 +8,13 @@ use std::sync::atomic::Ordering;
 use rookery_broker::core::{Admitted, AuthRequest, Principal, View as _};
 use rookery_broker::{Mailbox, Services as _};
 use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::quota::Holder;
 use tokio::sync::Semaphore;
 
+use super::clients;
 use super::services::NodeServices;
 use crate::admission::settings_of;
 use crate::auth::Denied;
@@ -75,6 +78,18 @@ impl Node for LocalNode {
 
     fn still_admits(&self, by: &Admitted) -> bool {
         self.services.admits(by).is_ok()
+    }
+
+    fn describe(&self, client: ClientKey) -> BoxFuture<'_, Option<ClientsFound>> {
+        Box::pin(async move {
+            let (services, view) = (&self.services, self.services.metadata.view());
+            let replicas = services.meta.replicas(view.group_of_client(client.0, &client.1));
+            let live = replicas.into_iter().filter(|node| view.live_set().contains_key(node));
+            let nodes = BTreeSet::from_iter(live.chain([services.incarnation()?.node]));
+            let (found, silent) =
+                clients::everywhere(services, Vec::from_iter(nodes), &ClientsAsked::Describe(client)).await;
+            silent.is_empty().then_some(found)
+        })
     }
 
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>> {

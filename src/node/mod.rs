@@ -26,6 +26,7 @@ mod queues;
 mod services;
 mod start;
 mod stop;
+mod switch;
 
 use std::sync::Arc;
 

@@ -13,8 +13,9 @@ use rookery_cluster::control::{KeptSessions, SessionCopies, SessionReply, drain,
 use rookery_cluster::handle::{
     ClaimEvent, ClientsAsked, ClientsFound, ClusterEvent, Holder, Home, SessionAsked, SessionOffer,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, Nonce, WorkerId};
 use rookery_cluster::limits::SESSION_DRAIN_TIMEOUT;
+use rookery_cluster::metadata::Level;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -146,6 +147,10 @@ impl KeptSessions for NodeServices {
 
     fn clients(&self, asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
         Box::pin(clients::here(self, asked))
+    }
+
+    fn ready_for(&self, incarnation: Incarnation) -> Option<Level> {
+        (self.incarnation() == Some(incarnation)).then(|| self.ready_level())
     }
 
     fn drained(&self, broker: BrokerId, home: Home) -> BoxFuture<'_, bool> {

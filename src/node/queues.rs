@@ -1,19 +1,42 @@
-//! What the queues in shards need from the rest of the node.
+//! Connects the queues in shards with the rest of the node.
 
 use std::path::PathBuf;
 
+use rookery_broker::Mail;
 use rookery_cluster::claims::Claims;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::feeds::{BrokerQueueLimits, FeedsHost};
+use rookery_cluster::feeds::{BrokerQueueLimits, Feeds, FeedsConfig, FeedsHost};
+use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, SessionId};
 use rookery_cluster::limits::{DISK_RESERVE_BYTES, QUEUED_BYTES};
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::sessions::{QueueLimits, QueueSize};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::services::NodeServices;
+
+/// The queues in shards, before this incarnation uses them.
+pub(super) struct Queues {
+    pub config: FeedsConfig,
+    pub forward: Forward,
+    /// The threads of the shards.
+    pub threads: Handle,
+    /// The data folder.
+    pub folder: (SharedDisk, PathBuf),
+}
+
+impl Queues {
+    pub fn start(self, services: &NodeServices, tasks: &mut JoinSet<()>) {
+        let feeds = services.feeds.get_or_init(|| Feeds::new(self.config, self.threads.clone()));
+        services.sessions.attach_feeds(feeds.clone());
+        services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::ShardQueues(Box::new(feeds.clone()))));
+        tasks.spawn_on(feeds.clone().run(self.forward.heard_from_all()), &self.threads);
+    }
+}
 
 pub(super) struct QueueHost {
     pub metadata: Metadata,

@@ -33,6 +33,7 @@ use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::local::LocalNode;
 use super::moves;
+use super::switch::Stage;
 use crate::admission::Admission;
 use crate::features::Features;
 use crate::local::Local;
@@ -47,9 +48,10 @@ pub struct NodeServices {
     pub(super) me: Weak<Self>,
     /// The node is stopping, so it accepts no more sessions.
     pub(super) stops: AtomicBool,
-    /// Whether the workers have the sessions that were saved on disk. Until then, the node saves none, which would replace
-    /// that file. So it takes none over either.
-    pub(super) has_loaded: AtomicBool,
+    /// Whether the workers keep sessions, and have those that were saved on disk. Until then, the node saves none, which
+    /// would replace that file. So it takes none over either.
+    pub(super) is_home: AtomicBool,
+    pub(super) stage: watch::Sender<Stage>,
     pub lease: Lease,
     pub metadata: Metadata,
     pub sessions: Claims,
@@ -67,7 +69,7 @@ pub struct NodeServices {
     figures: Option<NodeFigures>,
     pub(super) drains: moves::Drains,
     mailboxes: Vec<Arc<Mailbox>>,
-    store: Store,
+    pub(super) store: Store,
     forward: OnceLock<Forward>,
     /// Set if shards have the queues of sessions.
     pub(super) feeds: Arc<OnceLock<Feeds>>,
@@ -102,7 +104,8 @@ impl NodeServices {
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
             stops: AtomicBool::new(false),
-            has_loaded: AtomicBool::new(false),
+            is_home: AtomicBool::new(false),
+            stage: watch::Sender::default(),
             lease,
             metadata,
             sessions,

@@ -105,7 +105,8 @@ impl Node {
         let folder = Arc::new(folder.map_err(NodeError::Files)?);
         let begin = folder.clone();
         let begin = Arc::new(move |last, next| begin.begin(last, next));
-        let own_metadata = Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config), begin));
+        let own_metadata =
+            Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config, host.level()), begin));
         let meta: SharedMeta = own_metadata.clone();
         let local_shards = LocalShards::default();
         let mut tasks = JoinSet::new();
@@ -118,7 +119,7 @@ impl Node {
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
         let links = links(files.node, &clock, &metadata, &peers, shards);
-        bootstrap::complete(data, &files, &groups, &metadata).await?;
+        bootstrap::complete(data, &files, host.level(), &groups, &metadata).await?;
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
         let retained = stores.retained.clone();
         lease.watch_disk(Box::new(move || retained.disk_wait()));

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::homes::{self, SessionSaver};
 use super::incarnation::Running;
+use super::switch::Stage;
 use super::{End, Node};
 use crate::lifecycle::NodeError;
 use crate::listeners::Listeners;
@@ -47,11 +48,12 @@ impl Node {
             }
             Ok(End::Stopped) | Err(_) => ReasonCode::SERVER_SHUTTING_DOWN,
         };
-        let has_loaded = self.services.has_loaded.load(Ordering::Relaxed);
-        if has_loaded && matches!(end, Ok(End::Stopped)) {
+        self.services.stops.store(true, Ordering::Relaxed);
+        if *self.services.stage.borrow() > Stage::Loading && matches!(end, Ok(End::Stopped)) {
             homes::leave(&self.services, reason).await;
         }
-        let session_saver = if has_loaded { self.session_saver(end) } else { SessionSaver::nowhere() };
+        let is_home = self.services.is_home.load(Ordering::Relaxed);
+        let session_saver = if is_home { self.session_saver(end) } else { SessionSaver::nowhere() };
         for worker in &running.workers {
             worker.mailbox().post(Mail::Stop(Stop { reason, save: session_saver.save() }));
         }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use rookery_cluster::ids::Incarnation;
 use rookery_cluster::membership;
-use rookery_cluster::metadata::{Addresses, NodeCard};
+use rookery_cluster::metadata::{Addresses, Level, NodeCard};
 
 use crate::config::Config;
 
@@ -39,13 +39,13 @@ fn client_address(peer: &str, at: SocketAddr) -> String {
 }
 
 /// The card that the node registers with.
-pub fn card(config: &Config) -> NodeCard {
+pub fn card(config: &Config, level: Level) -> NodeCard {
     NodeCard {
         addresses: addresses(config),
         region: config.node.region.clone(),
         zone: config.node.zone.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        level: rookery_cluster::mutants::level(),
+        level,
     }
 }
 

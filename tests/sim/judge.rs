@@ -60,11 +60,7 @@ impl World {
 
     /// Judges a random run.
     pub fn judge(&self) -> Summary {
-        let mut known: KnownFile =
-            toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
-        if std::env::var_os(crate::QUEUES.0).is_some() {
-            known.violation.retain(|it| !["queues-in-memory", "qos2-state-in-memory"].contains(&it.name.as_str()));
-        }
+        let known: KnownFile = toml::from_str(include_str!("../../jepsen/known.toml")).expect("the known violations");
         let (verdict, mut failures) = self.verdict(&known.violation, &[]);
         let (history, mut counts) = (self.history.borrow(), BTreeMap::new());
         let mut count = |what: String, count: u64| *counts.entry(what).or_default() += count;

@@ -17,6 +17,7 @@ use rookery::node::{Administration, Stores};
 use rookery_check::history::Node;
 use rookery_cluster::clock::{Clock, Moment};
 use rookery_cluster::disk::MemDisk;
+use rookery_cluster::level::Level;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::LocalSet;
@@ -57,6 +58,8 @@ pub struct Machine {
     pub config: Config,
     pub clock: Arc<MachineClock>,
     pub disk: MemDisk,
+    /// The level that its next process offers. A lower one stands for an earlier release.
+    pub level: Cell<Level>,
     /// For each [`Writer`], the longest time that a sync takes.
     pub sync_time: Cell<[Duration; 3]>,
     /// For each [`Writer`], whether its sync does not end.

@@ -30,9 +30,6 @@ const SEEDS: u64 = 16;
 /// The process of a run prints its summary after this word.
 const SUMMARY: &str = "summary ";
 
-/// Gives the nodes of a run the level at which shards have the queues of sessions.
-const QUEUES: (&str, &str) = ("CHAOS_QUEUES", "1");
-
 /// If this is the process of a run, plays its seed and returns `true`.
 fn plays_own_seed() -> bool {
     let Some(seed) = own_seed() else { return false };
@@ -87,33 +84,11 @@ fn random_runs() {
     );
     if seeds >= SEEDS {
         let promises = "P1 P2 P3 P4 P5 P6 P7 P8 P9 P10 P14 Shared Availability Health";
-        let events = ["snapshots installed", "fault members-grow", "fault power-one"];
+        let events = ["snapshots installed", "fault members-grow", "fault power-one", "fault upgrade"];
         for what in promises.split(' ').map(|promise| format!("checked {promise}")).chain(events.map(str::to_owned)) {
             assert!(counts.contains_key(what.as_str()), "no run has counted `{what}`");
         }
     }
-}
-
-/// With such queues, no loss of a session or of its messages counts as known.
-#[test]
-fn random_runs_with_queues_in_shards() {
-    if plays_own_seed() {
-        return;
-    }
-    let seeds = (number("SIM_FIRST").unwrap_or(0)..).filter(|seed| Plan::of(*seed).workloads.contains(&"queue"));
-    let seeds = number("SIM_SEED")
-        .map_or_else(|| seeds.take(number("SIM_SEEDS").unwrap_or(3) as usize).collect(), |one| vec![one]);
-    let mut failed = Vec::new();
-    for seed in &seeds {
-        let (summary, printed) = play(&this_test(), *seed, &[QUEUES]);
-        if seeds.len() == 1 || !summary.failures.is_empty() {
-            eprintln!("seed {seed}: {printed}  {}", summary.failures.join("\n  "));
-        }
-        if !summary.failures.is_empty() || summary.counts.get("checked P5").is_none_or(|checked| *checked == 0) {
-            failed.push(seed);
-        }
-    }
-    assert!(failed.is_empty(), "seeds {failed:?} of {} failed", seeds.len());
 }
 
 /// The second run prints a trace, which must change nothing either.

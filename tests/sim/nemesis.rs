@@ -2,6 +2,7 @@
 
 mod faults;
 mod members;
+mod upgrade;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -42,15 +43,15 @@ impl Nemesis {
         let one_after_another = async |_| {
             loop {
                 nemesis.pause(100, 3000).await;
-                if nemesis.now() >= nemesis.until {
+                if nemesis.now() >= nemesis.until || faults.is_empty() {
                     return;
                 }
                 let fault = nemesis.rng().pick(&faults);
                 nemesis.inject(fault).await;
             }
         };
-        let faults = futures_util::future::join_all((0..at_once).map(one_after_another));
-        futures_util::future::join(faults, nemesis.change_members()).await;
+        let all = futures_util::future::join_all((0..at_once).map(one_after_another));
+        futures_util::future::join3(all, nemesis.change_members(), nemesis.upgrade(!faults.is_empty())).await;
     }
 
     /// Records the beginning of a fault, and returns its number.

@@ -56,11 +56,11 @@ pub fn run(test: &str, seed: u64, environment: &[(&str, &str)]) -> Ran {
 }
 
 /// Runs `body` in a process of its own, as the calling test. `SIM_SEED` chooses its seed.
-pub fn isolated(environment: &[(&str, &str)], body: impl FnOnce(u64)) {
+pub fn isolated(body: impl FnOnce(u64)) {
     if let Some(seed) = own_seed() {
         return body(seed);
     }
-    let ran = run(&this_test(), number("SIM_SEED").unwrap_or(1), environment);
+    let ran = run(&this_test(), number("SIM_SEED").unwrap_or(1), &[]);
     eprint!("{}", ran.stderr);
     assert!(ran.passed, "the run failed, see above");
 }

@@ -2,6 +2,7 @@
 //! cluster's shape, a few workloads and a few kinds of faults. With all of them at once, none would get far.
 
 use rookery_check::RECOVERY;
+use rookery_cluster::level::Level;
 
 use crate::judge::Summary;
 use crate::machine::host::Sizes;
@@ -26,6 +27,7 @@ pub struct Plan {
 impl Plan {
     pub fn of(seed: u64) -> Self {
         let mut dice = Rng::new(seed ^ 0x5eed << 32);
+        let upgrades = seed % 4 == 3;
         let sizes = Sizes {
             snapshot_bytes: dice.pick(&[1 << 10, 4 << 10, 1 << 20]),
             kept_bytes: dice.pick(&[0, 300, 2000]),
@@ -37,13 +39,17 @@ impl Plan {
             shards: dice.pick(&[1, 2, 2, 3]),
             sizes,
             sync_time: ms(dice.pick(&[1, 4, 20])),
+            level: if upgrades { Level::BEFORE_QUEUES } else { Level::LATEST },
             distance: ms(dice.pick(&[0, 0, 0, 5, 40])),
         };
         let mut workloads: Vec<_> =
             (0..2).map(|_| WORKLOADS[dice.below(WORKLOADS.len() as u64) as usize].name).collect();
+        workloads.extend(upgrades.then_some("queue"));
         workloads.dedup();
-        let faults = (0..dice.range(1, 4)).map(|_| dice.pick(&FAULTS)).collect();
-        let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30));
+        let mut faults: Vec<_> = (0..dice.range(1, 4)).map(|_| dice.pick(&FAULTS)).collect();
+        // Half of the upgrades meet no fault, so they may lose nothing.
+        faults.retain(|_| seed % 8 != 3);
+        let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30) && !upgrades);
         Self { shape, workloads, faults, faults_at_once, changes_members, millis: dice.range(8000, 16_000) }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_check::history::{Entry, Event, Node, Setup};
+use rookery_cluster::level::Level;
 
 use crate::client::Clients;
 use crate::machine::calls::LostCalls;
@@ -33,6 +34,8 @@ pub struct Shape {
     pub workers: u32,
     pub shards: u32,
     pub sizes: Sizes,
+    /// The level that the nodes offer at first.
+    pub level: Level,
     /// The longest time that a sync takes on a healthy disk.
     pub sync_time: Duration,
     /// The machines are in three regions, with this delay between them. Zero: they are in one.

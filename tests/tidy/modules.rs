@@ -186,7 +186,7 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/placement/plan", &[], &[IDS, LIMITS, METADATA]),
     // cluster: the drivers
     driver(THREADS, &["parking_lot", "tokio"], &[]),
-    driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, PANICS, RNG]),
+    driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, MUTANTS, PANICS, RNG]),
     driver(
         "cluster/src/retained/store",
         &["crc32c", "parking_lot"],
@@ -974,6 +974,7 @@ pub const MODULES: &[Module] = &[
             LIMITS,
             LOG,
             METADATA,
+            MUTANTS,
             NAMES,
             NET,
             PKI,

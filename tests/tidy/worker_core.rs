@@ -27,6 +27,7 @@ const HANDLERS: &[&str] = &[
     "end",
     "connack",
     "moving",
+    "switch",
     "from_shard",
     "roster",
     "connect",

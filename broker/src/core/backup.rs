@@ -14,7 +14,7 @@ const PART_BYTES: usize = 1 << 20;
 /// Most table slots or sessions that are examined for one part, because the worker's clients wait in the meantime.
 const LOOK_AT: usize = 2000;
 /// Size of a session besides its queue and filters.
-const SESSION_BYTES: usize = 256;
+pub(super) const SESSION_BYTES: usize = 256;
 
 /// Where the next part begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

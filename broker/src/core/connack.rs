@@ -2,9 +2,9 @@
 
 use super::clients::Client;
 use super::read::Fault;
-use super::{ConnKey, Core, Effect};
-use crate::mqtt::codec::{Connect, PacketId};
-use crate::mqtt::session::connect;
+use super::{ConnKey, Core, Effect, Transport};
+use crate::mqtt::codec::{Connect, Packet, PacketId};
+use crate::mqtt::session::{POSITION, connect};
 
 impl Core {
     /// Sends CONNACK, and then the session's waiting messages. `present`: the client resumes a session.
@@ -12,12 +12,21 @@ impl Core {
         &mut self,
         key: ConnKey,
         connect: &Connect,
-        client: Box<Client>,
+        mut client: Box<Client>,
         present: bool,
         out: &mut Vec<Effect>,
     ) {
         let now = self.clock;
-        let connack = connect::connack(connect, client.id(), client.settings(), present);
+        let mut connack = connect::connack(connect, client.id(), client.settings(), present);
+        // A stream of server-sent events asks for positions. It makes the IDs of its events from them.
+        if connect.properties.user_properties.iter().any(|(name, _)| name == POSITION)
+            && self.clients.line(key).is_some_and(|line| line.transport == Transport::Http)
+            && let (Some(session), Packet::Connack(connack)) = (client.durable(), &mut connack)
+            && let Some(feed) = client.session_mut().feed_mut()
+        {
+            let next = format!("{}.{}", session.id.0, feed.name_positions());
+            connack.properties.user_properties.push((POSITION.to_owned(), next));
+        }
         self.report_connected(key, &client, present, out);
         self.clients.activate(key, connect.version, &connack, client);
         self.stats.clients_admitted += 1;

@@ -7,6 +7,7 @@ use rookery_cluster::ids::{Epoch, Nonce};
 
 use super::clients::{Client, Clients, Credentials, Durable, Importing};
 use super::read::Fault;
+use super::switch::SWITCHING;
 use super::tenants::{of_session, of_will};
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
@@ -88,17 +89,9 @@ impl Core {
             return self.stats.impossible("a claim for a connect that was not checked");
         };
         let worker = self.worker;
-        out.push(Effect::Claim(ClaimRequest {
-            broker,
-            client,
-            nonce,
-            worker,
-            clean_start,
-            session_expiry,
-            will,
-            watched,
-            patient: true,
-        }));
+        let claim =
+            ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient: true };
+        out.extend(self.switch.pass(claim).map(Effect::Claim));
     }
 
     pub(super) fn on_claim(&mut self, now: Moment, event: ClaimEvent, view: &dyn View, out: &mut Vec<Effect>) {
@@ -166,6 +159,8 @@ impl Core {
         // and not always valid in CONNACK, so it is not used here.
         let refusal = if view.admits(admitted).is_err() {
             Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
+        } else if self.switch.is_on() && grant.is_some() {
+            Some(SWITCHING)
         } else if !self.tenants.may_keep(admitted.broker, more) {
             Some(NO_MEMORY)
         } else if !self.tenants.take_connection(admitted.broker, admitted.settings.connections) {
@@ -245,7 +240,7 @@ impl Core {
         // Only the shard knows the session's home. This worker may have a copy of the session, but perhaps an old one,
         // so it first asks a home elsewhere. If that home has not fetched the session yet, it says so, and the copy
         // here is used.
-        let home = home.filter(|home| *home != self.here());
+        let home = home.filter(|home| *home != self.here() && !self.feeds.are_on());
         self.clients.import(key, Importing::new(connect, client, home, self.clock));
         self.fetch_session(key, out);
     }

@@ -6,9 +6,10 @@ use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, WorkerId};
 use super::clients::Skipped;
 use super::keys::TenantIndex;
 use super::publish::publish_in;
+use super::routes::Waiter;
 use super::tenants::Receiver;
-use super::{ConnKey, Core, DropReason};
-use crate::mqtt::codec::{PacketId, QoS};
+use super::{ConnKey, Core, DropReason, Effect};
+use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 use crate::mqtt::session::{DedupKey, Delivery, Message};
 
 impl Core {
@@ -57,9 +58,22 @@ impl Core {
         self.tenants[tenant].count_delivered(delivered);
     }
 
-    /// Delivers a message to those of the named clients that are here, connected or not.
-    pub(super) fn on_address(&mut self, now: Moment, broker: BrokerId, to: &[(ClientId, QoS)], packet: &[u8]) {
-        let Some((tenant, publish)) = self.tenants.find(broker).zip(publish_in(packet)) else { return };
+    /// Delivers a message to those of the named clients that are here, and queues it for their sessions.
+    pub(super) fn on_address(
+        &mut self,
+        ticket: u64,
+        (broker, to): (BrokerId, &[(ClientId, QoS)]),
+        packet: &[u8],
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(publish) = publish_in(packet) else {
+            return out.push(Effect::Published { ticket, reason: ReasonCode::IMPLEMENTATION_SPECIFIC });
+        };
+        let queued = match self.queued_for(broker, to, publish.qos) {
+            Ok(queued) => queued,
+            Err(reason) => return out.push(Effect::Published { ticket, reason }),
+        };
+        let (now, tenant) = (self.clock, self.tenants.of(broker));
         let receivers = to.iter().filter_map(|(id, qos)| {
             let conn = self.clients.serving_or_parked(&(broker, id.clone()))?;
             Some(Receiver { conn, qos: *qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
@@ -68,9 +82,9 @@ impl Core {
         let mut message = Message::new(publish.topic, &publish);
         message.dedup_key = self.next_dedup_key(publish.qos);
         self.deliver(now, tenant, &receivers, None, &mut message);
-        if self.feeds.are_on() {
-            self.append_for(tenant, to, &message);
-        }
+        let waiting = self.append_for(broker, &queued, &message, Waiter::Program(ticket));
+        out.extend(self.held.await_acceptance(now, ticket, (ReasonCode::SUCCESS, publish.qos), waiting, 0));
+        self.tenants.drop_idle(tenant);
     }
 
     /// The deduplication key of a new publish. Empty at QoS 0, which is never queued.

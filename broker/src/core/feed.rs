@@ -12,10 +12,10 @@ use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::sessions::{Addressed, Progress, Receivers};
 
 use super::clients::Client;
-use super::dropped::Missed;
-use super::keys::{RouteIndex, TenantIndex};
-use super::{ConnKey, Core, DropReason, Effect};
-use crate::mqtt::codec::QoS;
+use super::keys::RouteIndex;
+use super::routes::Waiter;
+use super::{ConnKey, Core, Effect};
+use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Marks, Message};
 
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
@@ -98,10 +98,10 @@ fn order(client: &Client, order: FeedOrder) -> Option<Effect> {
 }
 
 impl Core {
-    /// Leaves the queues of sessions to their shards. Must be called before the first connection.
-    pub fn use_shard_queues(&mut self, sharding: Box<dyn Sharding>) {
+    /// Leaves the queues of sessions to their shards. No client with a session may be connected.
+    pub(super) fn use_shard_queues(&mut self, sharding: Box<dyn Sharding>) {
         self.feeds.unknown = sharding.shards().into_iter().map(|shard| self.routes.to(Holder::Shard(shard))).collect();
-        self.feeds.sharding = Some(sharding);
+        (self.feeds.sharding, self.feeds.began) = (Some(sharding), None);
     }
 
     /// Asks for the messages of a client that is served from now on.
@@ -129,21 +129,54 @@ impl Core {
         later
     }
 
-    /// Sends a message to the shard of each named client, unless that client is connected here and gets it directly.
-    pub(super) fn append_for(&mut self, tenant: TenantIndex, to: &[(ClientId, QoS)], message: &Message<'_>) {
-        let (now, broker) = (self.clock, self.tenants[tenant].broker());
-        for (client, qos) in to.iter().filter(|(_, qos)| message.qos.min(*qos) != QoS::AtMostOnce) {
+    /// Those of the named clients that get a message of this QoS through their shards, with the routes to these.
+    ///
+    /// # Errors
+    /// The message cannot be queued now.
+    pub(super) fn queued_for<'a>(
+        &mut self,
+        broker: BrokerId,
+        to: &'a [(ClientId, QoS)],
+        qos: QoS,
+    ) -> Result<Vec<(RouteIndex, &'a (ClientId, QoS))>, ReasonCode> {
+        let mut queued = Vec::new();
+        for receiver @ (client, _) in to.iter().filter(|(_, most)| qos.min(*most) != QoS::AtMostOnce) {
             let served = self.clients.serving(&(broker, client.clone())).and_then(|key| self.clients.served(key));
-            let is_direct = served.is_some_and(|served| served.session().feed().is_none());
-            let Some(shard) = self.feeds.shard_of(broker, client).filter(|_| !is_direct) else { continue };
-            let route = self.routes.to(Holder::Shard(shard));
-            let to = Receivers::Session { client, options: *qos as u64, reason: Addressed::Private };
-            if self.routes.is_crowded(route, broker, now) || self.routes.is_stuck(route, now) {
-                self.drop_message(tenant, DropReason::DestinationStuck, Missed::By(client), message);
-            } else {
-                self.routes.append(route, broker, |body| body.put_queued(message, Marks::default(), to));
+            if served.is_some_and(|served| served.session().feed().is_none()) {
+                continue;
             }
+            if self.switch.is_on() {
+                return Err(ReasonCode::SERVER_BUSY);
+            }
+            let Some(shard) = self.feeds.shard_of(broker, client) else { continue };
+            let route = self.routes.to(Holder::Shard(shard));
+            if self.feeds.refusals.brokers.contains(&broker) || self.feeds.refusals.shards.contains(&shard) {
+                return Err(ReasonCode::QUOTA_EXCEEDED);
+            }
+            if self.routes.is_congested(route) && self.routes.is_crowded(route, broker, self.clock)
+                || self.routes.is_stuck(route, self.clock)
+            {
+                return Err(ReasonCode::SERVER_BUSY);
+            }
+            queued.push((route, receiver));
         }
+        Ok(queued)
+    }
+
+    /// Sends a message to the shards of these clients. Returns for how many commits `waiter` waits.
+    pub(super) fn append_for(
+        &mut self,
+        broker: BrokerId,
+        to: &[(RouteIndex, &(ClientId, QoS))],
+        message: &Message<'_>,
+        waiter: Waiter,
+    ) -> u16 {
+        for (route, (client, qos)) in to {
+            let to = Receivers::Session { client, options: *qos as u64, reason: Addressed::Private };
+            self.routes.append(*route, broker, |body| body.put_queued(message, Marks::default(), to));
+        }
+        let routes = BTreeSet::from_iter(to.iter().map(|(route, _)| *route));
+        routes.into_iter().filter(|route| self.routes.await_all(*route, broker, waiter)).count() as u16
     }
 
     /// The connection may have something for a shard.

@@ -43,7 +43,8 @@ impl Core {
             let ids = if delivery.has_more_ids { all_ids() } else { None };
             FedTerms { is_allowed: acl.may_receive(topic), ids }
         };
-        let reading = Reading { now, time: self.feeds.time(), reads_retained: client.reads_retained() };
+        let (time, is_traced) = (self.feeds.time(), self.traces.are_on());
+        let reading = Reading { now, time, reads_retained: client.reads_retained(), is_traced };
         let damaged = client.session_mut().take_fed(reading, stretch, terms);
         let pumped = client.session_mut().pump(now, output);
         let delivered = stretch.messages.len() as u64 - damaged;

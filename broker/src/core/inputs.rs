@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_cluster::handle::{
     BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
     FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, QueueReport, Reader, Report, Run,
-    SessionAsked, SessionOffer, SubscriptionChanges,
+    SessionAsked, SessionOffer, Sharding, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
@@ -71,6 +71,11 @@ pub enum Input<'a> {
     Home { session: &'a KeptSession, epoch: Option<Epoch> },
     /// Asks to be told when `to` has accepted all earlier publishes of `broker`; answered by [`Effect::Drained`].
     Drain { ticket: u64, broker: BrokerId, to: Holder },
+    /// The switch to queues in shards begins. Clients with sessions are disconnected, and publishes of QoS 1 and 2 wait.
+    /// Answered by [`Effect::Drained`] once all earlier publishes are accepted.
+    Hold { ticket: u64 },
+    /// From now on, shards have the queues of all sessions.
+    ShardQueues(Box<dyn Sharding>),
     /// A will is to be published.
     Will { token: u64, broker: BrokerId, will: &'a FiringWill },
     /// Client events are to be published; answered by [`Effect::EventsPublished`].
@@ -105,7 +110,8 @@ pub enum Input<'a> {
     /// A program publishes a message without a connection. Answered by [`Effect::Published`].
     Publish { ticket: u64, publish: ProgramPublish },
     /// Delivers a PUBLISH of MQTT 5 to the named clients only, each with at most its QoS. They need no subscription.
-    Address { broker: BrokerId, to: &'a [(ClientId, QoS)], packet: &'a [u8] },
+    /// Answered by [`Effect::Published`].
+    Address { ticket: u64, broker: BrokerId, to: &'a [(ClientId, QoS)], packet: &'a [u8] },
     /// This node stops serving. Closes every connection with `reason`.
     CloseAll { reason: ReasonCode },
     /// Time passed.
@@ -161,7 +167,7 @@ pub enum Effect {
     Entrusted { ticket: u64, kept: bool },
     /// The answer to [`Input::Kick`].
     Kicked { ticket: u64, kicked: Kicked },
-    /// The answer to [`Input::Drain`].
+    /// The answer to [`Input::Drain`] and [`Input::Hold`].
     Drained { ticket: u64 },
     /// All workers and nodes that must accept a will have accepted it.
     WillPublished { token: u64 },
@@ -188,7 +194,7 @@ pub enum Effect {
     AskHook(Vec<HookMessage>),
     /// Append messages to the log of an ingest; answered by [`Input::Ingested`].
     Ingest { ingest: IngestId, token: u64, batch: IngestBatch },
-    /// The answer to [`Input::Publish`]: the reason code that a PUBACK would have.
+    /// The answer to [`Input::Publish`] and [`Input::Address`]: the reason code that a PUBACK would have.
     Published { ticket: u64, reason: ReasonCode },
     /// Close the socket once its output is flushed or a time limit is over; then comes [`Input::Closed`].
     Close { conn: ConnKey },

@@ -18,5 +18,8 @@ pub const TO_SHARD: RouteIndex = 1 << 15;
 /// Marks the routes that stand for a shard's full queues. Nothing is sent on them.
 pub const TO_FULL_QUEUES: RouteIndex = 1 << 14;
 
+/// In place of a route: what publishers wait for while they cannot know which shards need their messages.
+pub const FOR_SHARDS: RouteIndex = RouteIndex::MAX;
+
 /// A tenant's index in the worker's table.
 pub type TenantIndex = usize;

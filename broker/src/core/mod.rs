@@ -44,6 +44,7 @@ mod routes;
 mod share;
 mod stats;
 mod subscribe;
+mod switch;
 mod sys_topics;
 mod tenants;
 #[cfg(test)]
@@ -88,6 +89,7 @@ pub use self::routes::Batch;
 use self::routes::Routes;
 pub use self::stats::{DropReason, Dropped, Stats};
 use self::subscribe::Barriers;
+use self::switch::Switch;
 use self::sys_topics::System;
 pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
@@ -111,6 +113,7 @@ pub struct Core {
     // State that only one of the other modules uses.
     feeds: Feeds,
     moves: Moves,
+    switch: Switch,
     wills: Wills,
     events: Events,
     notices: Notices,
@@ -157,6 +160,7 @@ impl Core {
             routes: Routes::default(),
             feeds: Feeds::default(),
             moves: Moves::default(),
+            switch: Switch::default(),
             wills: Wills::default(),
             events: Events::default(),
             notices: Notices::default(),
@@ -267,6 +271,8 @@ impl Core {
             Input::Offered { ticket, offer } => self.on_offered(ticket, offer, out),
             Input::Home { session, epoch } => self.on_home(session, epoch, out),
             Input::Drain { ticket, broker, to } => self.on_drain(ticket, broker, to),
+            Input::Hold { ticket } => self.on_hold(ticket, out),
+            Input::ShardQueues(sharding) => self.on_shard_queues(sharding, out),
             Input::Will { token, broker, will } => {
                 let hook = view.settings(broker).and_then(|settings| settings.hook.clone());
                 self.on_will(now, token, broker, will, hook.as_deref(), out);
@@ -276,14 +282,14 @@ impl Core {
             Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),
             Input::IngestReady(ingest) => self.on_ingest_room(ingest),
             Input::Publish { ticket, publish } => self.on_program(now, ticket, &publish, view, out),
-            Input::Address { broker, to, packet } => self.on_address(now, broker, to, packet),
+            Input::Address { ticket, broker, to, packet } => self.on_address(ticket, (broker, to), packet, out),
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
             Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page),
             Input::InterestComplete => self.on_interest_complete(true, self.awaits_homes),
             Input::AwaitHomes(awaits) => self.on_interest_complete(false, awaits),
             Input::Kick { ticket, client, session } => self.on_kick(ticket, client, (session, false), out),
-            Input::Evict { ticket, client } => self.on_kick(ticket, client, (true, true), out),
+            Input::Evict { ticket, client } => self.on_kick(ticket, client, (true, self.feeds.are_on()), out),
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
             Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),

@@ -77,6 +77,11 @@ impl Moves {
         self.entrusted.contains_key(&key)
     }
 
+    /// Whether all sessions that are kept here have their state.
+    pub fn are_settled(&self) -> bool {
+        self.awaited.is_empty() && self.entrusted.is_empty()
+    }
+
     /// Removes and returns an entrusted session.
     pub fn take_entrusted(&mut self, key: ConnKey) -> Option<Pending> {
         self.entrusted.remove(&key)

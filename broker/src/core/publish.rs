@@ -110,7 +110,7 @@ impl Core {
         let plan = match self.plan(now, &origin, matches, &message) {
             Ok(plan) => plan,
             Err(Obstacle::Wait(blocked)) => {
-                self.stats.publishers_paused += u64::from(blocked != Blocked::Store);
+                self.stats.publishers_paused += u64::from(matches!(blocked, Blocked::Route(_)));
                 let route = self.wait_for(blocked);
                 self.clients.block(key, route);
                 return Ok(Taken::NotYet);

@@ -7,6 +7,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
 
 use super::clients::Client;
+use super::keys::FOR_SHARDS;
 use super::{ConnKey, Core, Effect, Settings, View};
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
@@ -24,7 +25,11 @@ impl Core {
         let overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
         self.end_all(overdue, out);
         self.discard_overdue(now, out);
-        self.drop_expired(now);
+        // An import that is repeated counts on the same messages.
+        if !self.switch.is_on() {
+            self.drop_expired(now);
+        }
+        self.tick_switch();
         self.tick_feeds(now, out);
         self.ask_again(out);
         self.find_ended(now, out);
@@ -38,7 +43,10 @@ impl Core {
         self.retain_again(now);
         self.tenants.repay();
         self.clients.resume_paced(now);
-        for route in [&self.routes.stuck(now), self.feeds.unknown_shards()].concat() {
+        if !self.feeds.unknown_shards().is_empty() && self.feeds.has_waited_too_long(now) {
+            self.clients.unblock(FOR_SHARDS);
+        }
+        for route in self.routes.stuck(now) {
             // Reads from the route's publishers again, and refuses their publishes (R10): QoS 0 is dropped, QoS 1 and 2
             // end the connection.
             self.unblock(route);

@@ -43,6 +43,12 @@ impl Shared {
         self.step(Input::Drain { ticket, broker, to });
     }
 
+    pub(super) fn hold(&self, answer: Drained) {
+        let ticket = self.ticket();
+        self.drains.borrow_mut().insert(ticket, answer);
+        self.step(Input::Hold { ticket });
+    }
+
     pub(super) fn entrust(&self, entrusted: Entrusted, answer: Drained) {
         let ticket = self.ticket();
         self.drains.borrow_mut().insert(ticket, answer);

@@ -49,7 +49,7 @@ pub(super) async fn ticker(shared: Rc<Shared>, stats: Arc<Mutex<(Stats, usize)>>
 const DRAIN: Duration = Duration::from_secs(2);
 
 /// Approximate bytes of sessions that are handed over at one time.
-const SAVE_BYTES: usize = 4 << 20;
+pub(super) const SAVE_BYTES: usize = 4 << 20;
 
 /// Waits until the sockets of a stopping worker are closed, then hands over the sessions that it keeps. Until then, the
 /// worker still accepts messages for these sessions.

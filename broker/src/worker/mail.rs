@@ -8,6 +8,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClusterEvent, FeedEvent, Holder};
 use rookery_cluster::ids::WorkerId;
 
+use super::loops::SAVE_BYTES;
 use super::{Shared, spawn};
 use crate::core::{Input, Via, origin};
 use crate::mailbox::{Mail, Stop};
@@ -61,6 +62,9 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Home { session, epoch } => shared.step(Input::Home { session: &session, epoch }),
             Mail::AwaitHomes(awaits) => shared.step(Input::AwaitHomes(awaits)),
             Mail::Drain { broker, to, answer } => shared.drain(broker, to, answer),
+            Mail::Hold(answer) => shared.hold(answer),
+            Mail::Export { after, answer } => answer(shared.core.borrow_mut().export(after.as_ref(), SAVE_BYTES)),
+            Mail::ShardQueues(sharding) => shared.step(Input::ShardQueues(sharding)),
             Mail::Fetched { conn, reply } => shared.step(Input::Fetched { conn, reply }),
             Mail::Counted { conn, elsewhere } => shared.step(Input::Counted { conn, elsewhere }),
             Mail::Stored { batches, through } => shared.stored(batches, through),
@@ -69,7 +73,14 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Ingested { ingest, token, logged } => shared.step(Input::Ingested { ingest, token, logged }),
             Mail::IngestReady(ingest) => shared.step(Input::IngestReady(ingest)),
             Mail::Publish { publish, answer } => shared.publish(publish, answer),
-            Mail::Address { broker, to, packet } => shared.step(Input::Address { broker, to: &to, packet: &packet }),
+            Mail::Address { broker, to, packet, answer } => {
+                shared.step(Input::Address {
+                    ticket: shared.await_published(answer),
+                    broker,
+                    to: &to,
+                    packet: &packet,
+                });
+            }
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
             Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),

@@ -7,9 +7,14 @@ use crate::mqtt::codec::ReasonCode;
 
 impl Shared {
     pub(super) fn publish(&self, publish: ProgramPublish, answer: Published) {
+        self.step(Input::Publish { ticket: self.await_published(answer), publish });
+    }
+
+    /// Keeps the callback for a message, and returns its ticket.
+    pub(super) fn await_published(&self, answer: Published) -> u64 {
         let ticket = self.ticket();
         self.programs.borrow_mut().insert(ticket, answer);
-        self.step(Input::Publish { ticket, publish });
+        ticket
     }
 
     /// The message was accepted or refused.

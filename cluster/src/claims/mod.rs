@@ -10,6 +10,7 @@
 
 mod ended;
 mod homes;
+mod import;
 mod lead;
 mod local_shards;
 pub mod protocol;

@@ -68,7 +68,9 @@ impl Claims {
     /// Waits until all nodes have this version of the filters of the client's shard. `None` at the timeout.
     async fn await_filters(&self, key: &ClaimKey, version: u64) -> Option<Outcome> {
         let shard = self.0.meta.group_of(key.broker, &key.client);
-        self.0.feeds.get()?.await_filters(shard, version).await.then_some(Outcome::Done)
+        // Before the switch to queues has ended, no node has the filters of any shard.
+        let Some(feeds) = self.0.feeds.get() else { return Some(Outcome::Done) };
+        feeds.await_filters(shard, version).await.then_some(Outcome::Done)
     }
 
     /// Proposes something to the shard of `key`, in this node's stream, and waits for the outcome.

@@ -245,7 +245,7 @@ impl MetaPort for SharedMetadata {
         .boxed()
     }
     fn level(&self) -> Level {
-        Level::LATEST
+        Level::BEFORE_QUEUES
     }
     fn live(&self) -> Vec<Incarnation> {
         let meta = self.0.meta.borrow();

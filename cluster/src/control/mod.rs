@@ -12,6 +12,7 @@ mod handover;
 mod metadata;
 mod offers;
 mod ports;
+mod readiness;
 mod service;
 
 pub use census::subscribers_elsewhere;

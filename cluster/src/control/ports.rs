@@ -184,6 +184,10 @@ pub trait KeptSessions: Send + Sync + 'static {
     fn clients(&self, _asked: ClientsAsked) -> BoxFuture<'_, Option<ClientsFound>> {
         Box::pin(async { None })
     }
+    /// The highest level to which the cluster may rise for `incarnation`. `None` if that is not this node's.
+    fn ready_for(&self, _incarnation: Incarnation) -> Option<Level> {
+        None
+    }
     /// Waits until all workers except `home` have handed their messages of `broker` over to `home`. False if one
     /// cannot.
     fn drained(&self, broker: BrokerId, home: Home) -> BoxFuture<'_, bool>;

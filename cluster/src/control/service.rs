@@ -138,6 +138,15 @@ impl Control for ControlService {
         Ok(Response::new(clients::found_to_wire(found)))
     }
 
+    async fn ready_level(
+        &self,
+        request: Request<wire::ReadyLevelRequest>,
+    ) -> Result<Response<wire::ReadyLevelResponse>, Status> {
+        peer(&request)?;
+        let level = self.kept.ready_for(incarnation_from_wire(request.into_inner().incarnation)?);
+        Ok(Response::new(wire::ReadyLevelResponse { level: level.map_or(0, |level| level.0.into()) }))
+    }
+
     async fn ended_sessions(
         &self,
         request: Request<wire::EndedSessionsRequest>,

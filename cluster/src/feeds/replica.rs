@@ -53,6 +53,11 @@ impl Sources {
         self.0.lock().entry(shard).or_default().replica = None;
     }
 
+    /// Reads the state of a shard. `None` if this node has no replica of it.
+    pub fn read<T>(&self, shard: GroupId, read: impl FnOnce(&ShardState) -> T) -> Option<T> {
+        self.replica(shard).map(|replica| replica.read(read))
+    }
+
     pub(super) fn replica(&self, shard: GroupId) -> Option<Replica> {
         self.0.lock().get(&shard)?.replica.clone()
     }

@@ -98,6 +98,9 @@ pub struct QueueState {
     /// Before this position, the client may mistake a new QoS 2 message for a repetition, because it still remembers the
     /// packet identifier. A PUBREL before the message makes it forget the identifier.
     pub unclear_before: u64,
+    /// The packet identifiers of the first positions, if an import has brought deliveries in flight. Later messages wait
+    /// until these are finished.
+    pub first_ids: Vec<u16>,
 }
 
 /// The QoS 2 publishes of a client whose PUBREL has not come. Any shard may remember them until their release.

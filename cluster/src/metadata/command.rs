@@ -287,9 +287,9 @@ impl Command {
     pub fn decode(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         let command: Command = decode_record(bytes, "metadata command")?;
         match command.body {
-            CommandBody::RaiseLevel { to } if to > Level::KNOWN => Err(UnknownCommand(format!(
+            CommandBody::RaiseLevel { to } if to > Level::LATEST => Err(UnknownCommand(format!(
                 "the cluster uses level {to}, but this version of Rookery supports {} at most; install a newer one",
-                Level::KNOWN
+                Level::LATEST
             ))),
             _ => Ok(command),
         }

@@ -26,7 +26,7 @@ impl State {
             [TAGGED, rest @ ..] => encoding::read(rest, Layout::Tagged, WHAT)?,
             _ => released::read_snapshot(bytes, WHAT)?,
         };
-        if state.level > Level::KNOWN {
+        if state.level > Level::LATEST {
             return Err(UnknownCommand(format!("metadata snapshot of level {}", state.level)));
         }
         state.rebuild();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupEntry, Bounded, Cursor, Numbered, QueueLimits, Settlement, Trim};
+use super::{BackupEntry, Bounded, Cursor, Import, Numbered, QueueLimits, Settlement, Trim};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, QueueState, SessionGrant, Subscription};
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId, SessionName};
@@ -134,6 +134,8 @@ pub enum Command {
     SessionsEnded(BTreeSet<SessionName>),
     /// A broker whose publishes are refused has other limits now.
     QueueLimits(BrokerId, QueueLimits),
+    /// Adds the queues that a home has kept.
+    Import(Import),
 }
 
 /// What a command did.
@@ -211,7 +213,7 @@ pub enum Outcome {
         /// The last incarnation of each node that has ended, see [`super::AppendHead::ended`].
         ended: Vec<Incarnation>,
     },
-    /// Nothing changed, because the shard has yet to learn that the cluster has queues. The proposer may ask again.
+    /// Nothing changed, because the shard or a session has yet to switch to queues. The proposer may ask again.
     NoQueuesYet,
 }
 

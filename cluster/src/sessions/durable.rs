@@ -162,7 +162,7 @@ impl ShardState {
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
     fn lost(&self, key: &ClaimKey, incarnation: Incarnation, expiry: u32) -> Leave {
         let mut home = self.sessions.get(key).and_then(|session| session.home);
-        if self.level >= Level::SESSION_HANDOVER && !self.has_queues() {
+        if (Level::SESSION_HANDOVER..Level::QUEUES_IN_USE).contains(&self.level) {
             // A home that is alive may still have the queue, because it has not handed it over. Otherwise the ended
             // incarnation had it, and may have left it on its disk.
             let served_there = Home { incarnation, worker: WorkerId(0) };
@@ -298,7 +298,8 @@ impl ShardState {
         };
         match (session.id, session.page(after)) {
             (id, Outcome::Subscriptions { subscriptions, more: false }) if self.has_queues() => {
-                // Only a session from a backup has a home here. Its client may have used any identifiers since.
+                // A session that still has a home is from a backup, or its home has ended before the import. Its client
+                // may remember any identifiers.
                 if self.sessions.get_mut(key).and_then(|session| session.home.take()).is_some() {
                     self.queues.change(id.into(), Queue::lose_identifiers);
                 }

@@ -5,10 +5,10 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::ClaimKey;
 use super::news::Fate;
 use super::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 use super::queued::QueuedMessage;
+use super::{ClaimKey, ImportHead};
 use crate::clock::UnixMillis;
 use crate::handle::{OpenPublishes, QueueState};
 use crate::ids::{GroupId, QueueId};
@@ -59,6 +59,10 @@ struct Handshakes {
     unclear_before: u64,
     /// The number of the last message that each shared queue has assigned to the session.
     assigned: BTreeMap<(GroupId, QueueId), u64>,
+    /// See [`QueueState::first_ids`].
+    first_ids: Vec<u16>,
+    /// While an import is unfinished, the number of messages that it has brought.
+    imported: Option<u64>,
 }
 
 /// The connection of a queue's session. For a shared queue: whether any member is connected.
@@ -161,10 +165,10 @@ impl Queue {
 
     /// What a connection needs to go on with it.
     pub fn state(&self) -> QueueState {
-        let Handshakes { releasing, publishes, unclear_before, .. } =
+        let Handshakes { releasing, publishes, unclear_before, first_ids, .. } =
             self.handshakes.as_deref().cloned().unwrap_or_default();
         let (waiting, next, sent, maybe_sent) = (self.waiting.clone(), self.next, self.sent, self.maybe_sent);
-        QueueState { waiting, next, sent, maybe_sent, releasing, publishes, unclear_before }
+        QueueState { waiting, next, sent, maybe_sent, releasing, publishes, unclear_before, first_ids }
     }
 
     fn change_handshakes<T>(&mut self, change: impl FnOnce(&mut Handshakes) -> T) -> T {
@@ -290,6 +294,14 @@ impl Queue {
     pub(super) fn advance(&mut self, progress: &Progress) {
         self.finish(&progress.finished, progress.bytes);
         self.release(&progress.received, &progress.completed);
+        if let Some(Handshakes { first_ids, releasing, .. }) = self.handshakes.as_deref()
+            && !first_ids.is_empty()
+            && [&self.waiting, releasing]
+                .iter()
+                .all(|open| open.within(0..first_ids.len() as u64).all(|it| it.is_empty()))
+        {
+            self.change_handshakes(|it| it.first_ids = Vec::new());
+        }
         if let Some(Stop { position, at, publishes, cannot_clear }) = &progress.stop {
             self.keep_before((*position).min(self.next));
             (self.left_at, self.connection) = (*at, Connection::Stopped);
@@ -322,6 +334,47 @@ impl Queue {
     pub(super) fn lose_identifiers(&mut self) {
         let end = self.next.saturating_add(SEND_WINDOW);
         self.change_handshakes(|it| it.unclear_before = end);
+    }
+
+    /// See [`Handshakes::imported`].
+    pub(super) fn imported(&self) -> Option<u64> {
+        self.handshakes.as_ref()?.imported
+    }
+
+    /// The deliveries in flight keep their packet identifiers, unless the queue has had other messages already.
+    pub(super) fn begin_import(&mut self, head: &ImportHead) {
+        if self.imported().is_some() {
+            return;
+        }
+        let first_ids = if self.next == 0 { head.releasing.clone() } else { Vec::new() };
+        let (is_late, count) = (self.next > 0, first_ids.len() as u64);
+        let delivered = head.published.iter().map(|id| u64::from(*id)..u64::from(*id) + 1);
+        let publishes = OpenPublishes { delivered: Vec::from_iter(delivered).into(), are_unknown: false };
+        let releasing = (count > 0).then_some(0..count).into_iter().collect();
+        self.handshakes =
+            Some(Handshakes { releasing, publishes, first_ids, imported: Some(0), ..<_>::default() }.into());
+        self.next += count;
+        self.keep_before(count);
+        if is_late || head.has_lost_identifiers {
+            self.lose_identifiers();
+        }
+    }
+
+    /// Adds a message whatever the limits are, and returns its position.
+    pub(super) fn import(&mut self, message: &QueuedMessage<'_>, packet_id: Option<u16>) -> u64 {
+        let position = self.next;
+        self.put(position, message);
+        let handshakes = self.handshakes.get_or_insert_default();
+        handshakes.imported = handshakes.imported.map(|count| count + 1);
+        if let Some(id) = packet_id.filter(|_| handshakes.first_ids.len() as u64 == position) {
+            handshakes.first_ids.push(id);
+            self.keep_before(position + 1);
+        }
+        position
+    }
+
+    pub(super) fn end_import(&mut self) {
+        self.change_handshakes(|it| it.imported = None);
     }
 
     /// A connection has got the session. For a shared queue: a member is connected.

@@ -20,7 +20,7 @@ const QOS: u64 = 0b11;
 pub(super) const NO_LOCAL: u64 = 1 << 2;
 const RETAIN_AS_PUBLISHED: u64 = 1 << 3;
 /// The session has yet to get the retained messages for the subscription.
-pub(super) const UNREAD: u64 = 1 << 4;
+pub const UNREAD: u64 = 1 << 4;
 const ID_SHIFT: u32 = 8;
 // Only in a tag.
 const MORE_IDS: u64 = 1 << 5;

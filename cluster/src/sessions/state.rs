@@ -15,7 +15,7 @@ use super::queues::Queues;
 use super::subscribers::Subscribers;
 use super::tick::Timer;
 use super::wills::DueWill;
-use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, SWEEP_STEP, Tally};
+use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, Queue, SWEEP_STEP, Tally};
 use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Sequence, SessionId};
 use crate::level::Level;
 
@@ -244,7 +244,12 @@ impl ShardState {
                 let had_queues = self.has_queues();
                 self.level = self.level.max(to);
                 if self.has_queues() && !had_queues {
-                    self.sessions.iter().for_each(|(key, session)| self.queues.add(session.id.into(), key));
+                    for (key, session) in &self.sessions {
+                        self.queues.add(session.id.into(), key);
+                        if session.home.is_none() {
+                            self.queues.change(session.id.into(), Queue::lose_identifiers);
+                        }
+                    }
                     self.count_filters();
                     self.homeless.clear();
                 }
@@ -262,6 +267,7 @@ impl ShardState {
             Command::EndShared(key) => self.end_shared_if_unused(&key),
             Command::SessionsEnded(ended) => self.end_awaited(&ended),
             Command::QueueLimits(broker, limits) => self.change_limits(broker, limits),
+            Command::Import(import) => self.import(import, queued, out),
         };
         self.sweep_step();
         outcome

@@ -385,7 +385,7 @@ proptest! {
 
 #[test]
 fn the_filters_are_those_that_a_session_has_at_qos_1_or_2() {
-    let mut shard = Shard::at(Level::LATEST, 1);
+    let mut shard = Shard::at(Level::BEFORE_QUEUES, 1);
     let one = shard.subscriber("one", &[("a", 1), ("b", 0), ("$share/g/c", 1)]);
     assert_eq!(shard.state().view().filters, None);
     shard.apply(&Command::Level { to: Level::REPLICATED_QUEUES }.encode());

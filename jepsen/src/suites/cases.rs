@@ -10,19 +10,20 @@ use crate::report::Summary;
 use crate::workloads::Workload;
 
 /// Each mutant, the promise that it breaks, and a run that shows it.
-const MUTANTS: [(&str, Promise, &str); 5] = [
+const MUTANTS: [(&str, Promise, &str); 6] = [
     ("skip-lease-check", Promise::P13, "--workload minority,takeover --faults partition-one --hold 10"),
     ("drop-barrier", Promise::P8, "--workload subscribe --faults network-delay --hold 4"),
     ("forget-revocation", Promise::P2, "--workload revoke --faults none"),
     ("pass-hook-on-timeout", Promise::P11, "--workload hook --faults server-slow --hold 14"),
     ("skip-sync", Promise::P9, "--workload retained --faults power-all --hold 0"),
+    ("acknowledge-before-sync", Promise::P5, "--workload queue --faults power-all --hold 0"),
 ];
 const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --rate 40 --time 4 --seed 1";
 
 /// Short runs with five nodes. The load is light, because CI runs them with a debug build on two cores.
 const QUICK: [&str; 2] = [
     "--workload metadata,takeover,live,subscribe,will --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
-    "--workload revoke,retained,hook,ingest --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
+    "--workload revoke,retained,hook,ingest,queue,qos2,shared --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
 /// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have
@@ -108,7 +109,7 @@ pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
         for fault in by_turns(&dice) {
             let shape = match (family(fault.name), round) {
                 ("upgrade", _) => UPGRADE_SHAPE.to_owned(),
-                // These make nodes hand over their sessions, which gets harder with each session.
+                // Sessions must go on elsewhere, which gets harder with each session.
                 ("stop" | "members", 0) => format!("{FIRST_SHAPE} --sessions 5000"),
                 (_, 0) => format!("{FIRST_SHAPE} --sessions 300"),
                 _ => "--time 40".to_owned(),

@@ -1,15 +1,15 @@
 //! A value of a limit is in force, or it is refused.
 
-use rookery_cluster::level::Level;
 use rookery_cluster::metadata::{BrokerLimits, BrokerPatch};
 
 use super::*;
 
 const U16: u64 = u16::MAX as u64;
+const I64: u64 = i64::MAX as u64;
 const U32: u64 = u32::MAX as u64;
 
 /// Each limit that is a number, whether it can be 0, and its maximum.
-const LIMITS: [(&str, bool, u64); 24] = [
+const LIMITS: [(&str, bool, u64); 27] = [
     ("packet_bytes", false, 1 << 20),
     ("client_id_bytes", false, 1024),
     ("username_bytes", true, U16),
@@ -24,7 +24,7 @@ const LIMITS: [(&str, bool, u64); 24] = [
     ("packets_per_s", true, U32),
     ("bytes_per_s", true, U32),
     ("queue_messages", false, U32),
-    ("queue_bytes", false, 512 << 20),
+    ("queue_bytes", false, I64),
     ("subscriptions_per_client", true, U32),
     ("subscribers_per_filter", true, U32),
     ("connections_per_node", true, U32),
@@ -34,6 +34,9 @@ const LIMITS: [(&str, bool, u64); 24] = [
     ("max_qos", true, 2),
     ("sessions", true, 1_000_000),
     ("session_filter_bytes", true, 1 << 30),
+    ("queue_age_s", true, U32),
+    ("queued_messages", true, I64),
+    ("queued_bytes", true, I64),
 ];
 
 impl World {
@@ -47,7 +50,6 @@ impl World {
 #[tokio::test]
 async fn each_limit_at_zero_at_its_maximum_and_above() {
     let numbers = BrokerLimits::default().entries().into_iter().filter(|limit| limit.words.is_empty());
-    let numbers = numbers.filter(|limit| BrokerLimits::level_of_key(limit.key) <= Level::LATEST);
     assert_eq!(numbers.count(), LIMITS.len(), "a limit is missing in the table");
     let world = World::at_latest_level().await;
     for (key, may_be_zero, most) in LIMITS {

@@ -91,7 +91,7 @@ impl Link {
                 Effect::Buffer(bytes) => self.memory_fits.0 = self.socket.hold_input(bytes).is_ok(),
                 Effect::Address(packet, qos) => {
                     let (broker, to) = (self.member.broker, vec![(self.member.id.clone(), qos)]);
-                    self.client.worker.post(Mail::Address { broker, to, packet });
+                    self.client.worker.post(Mail::Address { broker, to, packet, answer: Box::new(drop) });
                 }
             }
         }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use hyper::upgrade::OnUpgrade;
-use rookery_broker::Mail;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, ConnectReturnCode, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
 };
+use rookery_broker::{ClientsAnswer, Mail};
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::limits::{CONNECT_DEADLINE, MAX_PACKET_BYTES};
 use rookery_webpubsub::events::{MqttConnect, Source};
@@ -253,8 +253,8 @@ async fn start(admission: Admission, socket: Socket, input: BytesMut) -> Box<(Li
     let mut session = MqttSession::new(terms, input);
     link.socket = socket;
     if connack.session_present {
-        let found =
-            ask_worker(&link.member, ClientsAsked::Describe((link.member.broker, link.member.id.clone()))).await;
+        let asked = Arc::new(ClientsAsked::Describe((link.member.broker, link.member.id.clone())));
+        let found = ask_worker(&link.member, |answer| Mail::Clients { asked, answer }).await;
         let subscriptions: Vec<_> =
             found.into_iter().flat_map(|it| it.clients).flat_map(|it| it.subscriptions).collect();
         link.step(|step| session.reconcile(step, &subscriptions, &groups));
@@ -292,8 +292,8 @@ async fn run(mut parts: Box<(Link, MqttSession)>) {
     tokio::join!(close, away.run(client, expiry));
 }
 
-async fn ask_worker(member: &Member, asked: ClientsAsked) -> Option<ClientsFound> {
+async fn ask_worker(member: &Member, mail: impl FnOnce(ClientsAnswer) -> Mail) -> Option<ClientsFound> {
     let (tell, told) = oneshot::channel();
-    member.worker.post(Mail::Clients { asked: Arc::new(asked), answer: Box::new(|found| drop(tell.send(found))) });
+    member.worker.post(mail(Box::new(|found| drop(tell.send(found)))));
     timeout(WORKER_ANSWERS, told).await.ok()?.ok()
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
-use rookery_broker::mqtt::codec::QoS;
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::ids::{BrokerId, ClientId, NodeId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
@@ -156,10 +156,16 @@ pub(crate) fn report_of(refusal: Refusal) -> Bytes {
     encoded(&Report { refusals: vec![refusal], ..Report::default() })
 }
 
-/// Delivers `packet` to clients of one worker. Resolves with whether the worker has done so.
-async fn address(worker: &Mailbox, broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes) -> bool {
-    worker.post(Mail::Address { broker, to, packet });
-    worker.ask(|done| Mail::Sync(Box::new(|| done(true)))).await.is_ok()
+/// Delivers `packet` to clients of one worker. Resolves once they or their sessions have it, or with why they may not.
+async fn address(worker: &Mailbox, broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes) -> Option<&'static str> {
+    let (tell, told) = oneshot::channel();
+    worker.post(Mail::Address { broker, to, packet, answer: Box::new(|reason| _ = tell.send(reason)) });
+    match told.await {
+        Ok(ReasonCode::SUCCESS) => None,
+        Ok(ReasonCode::QUOTA_EXCEEDED) => Some("the queues of the hub, or a node's disk, are full"),
+        Ok(_) => Some("the sessions of some clients cannot store the message now"),
+        Err(_) => Some("a node is stopping"),
+    }
 }
 
 impl Hubs {
@@ -293,7 +299,7 @@ async fn send(broker: BrokerId, members: &[Arc<Member>], which: &Selection, pack
         }
     }
     let sent = workers.into_iter().map(|(worker, to)| address(worker, broker, to, packet.clone())).chain(own);
-    let failure = futures_util::future::join_all(sent).await.contains(&false).then(|| "a node is stopping".to_owned());
+    let failure = futures_util::future::join_all(sent).await.into_iter().flatten().next().map(str::to_owned);
     Report { found: !members.is_empty(), failure, ..Report::default() }
 }
 

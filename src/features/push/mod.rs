@@ -29,7 +29,7 @@ use std::time::Duration;
 use rookery_broker::core::Settings;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::{Broker, State};
+use rookery_cluster::metadata::{Broker, Level, State};
 use rookery_cluster::quota::Quota;
 use rookery_cluster::threads::LazyHandle;
 use tokio::sync::watch;
@@ -40,8 +40,8 @@ use crate::auth::Sealer;
 use crate::local::Local;
 use crate::outbound::Notifier;
 
-/// How long a node that has started waits before it runs the subscriptions that existed. After a restart of the whole
-/// cluster, another node may have a saved queue. That queue is dropped if the subscription connects first (P5).
+/// How long a node that has started waits before it runs the subscriptions that existed, until shards have the queues.
+/// Another node may have a saved queue, which is dropped if the subscription connects first.
 const START_WAIT: Duration = Duration::from_secs(10);
 
 /// What push subscriptions need from the rest of the node.
@@ -73,7 +73,8 @@ pub struct Parts {
 pub async fn run(parts: Parts, threads: LazyHandle) {
     let (mut views, parts) = (parts.state.clone(), Arc::new(parts));
     let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
-    let mut wait = if views.borrow().nodes().count() > 1 { START_WAIT } else { Duration::ZERO };
+    let may_be_saved = |state: &State| state.level() < Level::QUEUES_IN_USE && state.nodes().count() > 1;
+    let mut wait = if may_be_saved(&views.borrow()) { START_WAIT } else { Duration::ZERO };
     loop {
         let state = views.borrow_and_update().clone();
         for push in state.pushes().filter(|push| known.insert((push.broker, push.id))) {

@@ -14,7 +14,7 @@ use rookery_cluster::metadata::Level;
 use tokio::task::JoinSet;
 
 use super::super::services::NodeServices;
-use super::{AT_ONCE, Coming, take_in, worker_for};
+use super::{AT_ONCE, Coming, may_move, take_in, worker_for};
 
 /// How often this node looks for such sessions.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -25,10 +25,10 @@ const SETTLE_EVERY: Duration = Duration::from_millis(50);
 const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 const _: () = assert!(SETTLE_WITHIN.as_millis() < PUBLISH_TIMEOUT.as_millis());
 
-/// Takes over such sessions for as long as this node serves. Its workers accept publishes after the first round.
+/// Takes over such sessions for as long as they have homes. Its workers accept publishes after the first round.
 pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
     let settled = async {
-        if services.metadata.view().level() < Level::SESSION_HANDOVER {
+        if !may_move(services.metadata.view().level()) {
             return;
         }
         services.sessions.catch_up(shards_here(&services)).await;
@@ -43,7 +43,7 @@ pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
         );
     }
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(false)));
-    while !services.stops.load(Ordering::Relaxed) {
+    while !services.stops.load(Ordering::Relaxed) && services.metadata.view().level() <= Level::BEFORE_QUEUES {
         let all = take_in_some(&services).await < AT_ONCE;
         let now = services.clock.now();
         tokio::time::sleep(now.next(if all { LOOK_EVERY } else { SETTLE_EVERY }).lazily().since(now)).await;
@@ -51,7 +51,7 @@ pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
 }
 
 /// The session shards of which this node has a replica.
-fn shards_here(services: &NodeServices) -> Vec<GroupId> {
+pub(in super::super) fn shards_here(services: &NodeServices) -> Vec<GroupId> {
     let (view, own) = (services.metadata.view(), services.incarnation().map(|incarnation| incarnation.node));
     let here = |replicas: &[NodeId]| own.is_some_and(|own| replicas.contains(&own));
     let all = view.all_replicas().iter().filter(|(group, replicas)| **group != GroupId::METADATA && here(replicas));
@@ -60,7 +60,7 @@ fn shards_here(services: &NodeServices) -> Vec<GroupId> {
 
 /// Takes over up to [`AT_ONCE`] sessions. Returns how many it tried.
 async fn take_in_some(services: &Arc<NodeServices>) -> usize {
-    if services.metadata.view().level() < Level::SESSION_HANDOVER {
+    if !may_move(services.metadata.view().level()) {
         return 0;
     }
     let found = services.sessions.homeless(AT_ONCE);

@@ -15,13 +15,12 @@ use rookery_cluster::claims::Rehomed;
 use rookery_cluster::control::{KeptSessions, SessionReply};
 use rookery_cluster::handle::{Home, KeptSession, SessionAsked, SessionOffer};
 use rookery_cluster::ids::{Epoch, NodeId, WorkerId};
-use rookery_cluster::metadata::Level;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use super::super::moves::fetched;
 use super::super::services::NodeServices;
-use super::{Coming, take_in};
+use super::{Coming, may_move, take_in};
 
 /// How long a stopping node waits for others to take its sessions over. It writes the rest to its disk. A container is
 /// killed ten seconds after it was told to stop.
@@ -44,12 +43,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Ends all connections when this node stops, and hands over as many sessions as other nodes accept.
 pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: ReasonCode) {
-    services.stops.store(true, Ordering::Relaxed);
     let away = kept(services).await;
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::CloseAll { reason }));
     let _ = tokio::time::timeout(REPORTED_WITHIN, reported(services)).await;
     let state = services.metadata.view();
-    let Some(incarnation) = services.incarnation().filter(|_| state.level() >= Level::SESSION_HANDOVER) else { return };
+    let Some(incarnation) = services.incarnation().filter(|_| may_move(state.level())) else { return };
     let others: Vec<NodeId> = state.live_set().keys().copied().filter(|node| *node != incarnation.node).collect();
     if others.is_empty() || kept(services).await.is_empty() {
         return;
@@ -140,7 +138,7 @@ pub(in super::super) async fn offered(services: Arc<NodeServices>, offer: Sessio
         let Some(mailbox) = services.mailboxes().get(usize::from(worker.0)) else { return false };
         return mailbox.ask(|answer| Mail::Offered { offer, answer }).await == Ok(true);
     }
-    if !services.has_loaded.load(Ordering::Relaxed) {
+    if !services.is_home.load(Ordering::Relaxed) || !may_move(services.metadata.view().level()) {
         return false;
     }
     let worker = super::worker_for(&services, &offer.session);

@@ -73,19 +73,13 @@ fn not_saved(error: &io::Error) {
 
 /// Loads the sessions that this node saved when it last stopped. To be called before clients are admitted.
 pub(in super::super) async fn take_up(services: &Arc<NodeServices>, disk: &SharedDisk, data: &Path) {
-    let saved = match Saved::open(disk, data) {
-        Ok(Some(saved)) => saved,
-        Ok(None) => return,
-        Err(error) => {
-            return tracing::error!(%error, "saved sessions cannot be read: messages that were queued in them are lost");
-        }
-    };
+    let Some(saved) = open_saved(disk, data) else { return };
     let SavedBy { incarnation, at } = saved.by();
     let away = Duration::from_millis(services.clock.wall().0.saturating_sub(at.0));
     let (mut found, mut coming) = (Found::default(), JoinSet::new());
     let mut rest = Some(saved);
     while let Some(saved) = rest.take() {
-        let Ok((part, more)) = spawn_blocking(move || read(saved)).await else { break };
+        let Ok((part, more)) = spawn_blocking(move || read_saved(saved)).await else { break };
         rest = more;
         for session in part {
             while coming.len() >= AT_ONCE {
@@ -106,6 +100,18 @@ pub(in super::super) async fn take_up(services: &Arc<NodeServices>, disk: &Share
         );
         return;
     }
+    remove_saved(disk, data);
+}
+
+/// The file of saved sessions, if there is one that can be read.
+pub(in super::super) fn open_saved(disk: &SharedDisk, data: &Path) -> Option<Saved> {
+    Saved::open(disk, data).unwrap_or_else(|error| {
+        tracing::error!(%error, "saved sessions cannot be read: messages that were queued in them are lost");
+        None
+    })
+}
+
+pub(in super::super) fn remove_saved(disk: &SharedDisk, data: &Path) {
     if let Err(error) = Saved::remove(disk, data) {
         tracing::warn!(%error, "the file of saved sessions could not be deleted; this node will ignore it");
     }
@@ -131,12 +137,12 @@ impl Found {
 }
 
 /// The next sessions of the file. Also returns the file if it has more.
-fn read(mut saved: Saved) -> (Vec<SavedSession>, Option<Saved>) {
+pub(in super::super) fn read_saved(mut saved: Saved) -> (Vec<SavedSession>, Option<Saved>) {
     let (mut part, mut bytes) = (Vec::new(), 0);
     while bytes < READ_BYTES {
         match saved.next_session() {
             Ok(Some(session)) => {
-                bytes += session.state.len();
+                bytes += size_of::<SavedSession>() + session.state.len();
                 part.push(session);
             }
             Ok(None) => return (part, None),

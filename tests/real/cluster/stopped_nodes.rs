@@ -38,13 +38,7 @@ async fn a_session_whose_node_died_goes_on_queueing() {
     cluster.kill(1).await.expect("is killed");
     cluster.restart(1).await.expect("starts again");
     let mut publisher = connect(&cluster, 1, other).await;
-    // P5 lets messages be lost until another node keeps the queue. Until then, PUBACK says that nobody subscribes.
-    let queued = async {
-        while publisher.publish("news/a", "meanwhile", QoS::AtLeastOnce, false).await.expect("is acknowledged")
-            == ReasonCode::NO_MATCHING_SUBSCRIBERS
-        {}
-    };
-    tokio::time::timeout(crate::dev::DEADLINE, queued).await.expect("a node keeps the queue");
+    assert_eq!(publisher.publish("news/a", "meanwhile", QoS::AtLeastOnce, false).await.ok(), Some(ReasonCode::SUCCESS));
     let (mut held, connack) = session(&cluster, 2, who, |_| {}).await;
     assert!(connack.session_present);
     assert_eq!(next_message(&mut held).await, ("news/a".into(), "meanwhile".into()));

@@ -167,6 +167,9 @@ async fn a_push_subscription_retries_in_order_and_goes_on_after_its_idle_node_is
     assert_eq!(next_message(&mut reader).await, ("dead".to_owned(), "poison".to_owned()));
     takes(&server, &["before", "after"]).await;
 
+    // The shard hears of acknowledgements up to a second late, and would send those messages again.
+    let is_empty = async || cli(&cluster, other, &format!("client describe {id}")).await["queued"] == 0;
+    until("the shard knows that they are delivered", is_empty).await.expect("it does");
     cluster.kill(runner).await.expect("is killed");
     described(&cluster, other, "another node runs it", |it| it["state"] == "running" && it["node"] != made["node"])
         .await;

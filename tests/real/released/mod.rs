@@ -161,10 +161,7 @@ async fn administration_is_as_it_was(cluster: &Cluster, expected: &Value) {
 async fn clients_go_on(cluster: &Cluster, tokens: &Value) {
     let who = |client: &str| (client.to_owned(), tokens[client].as_str().expect("a token").to_owned());
     let (mut dash, connack) = session(cluster, 1, &who("dash"), |_| {}).await;
-    // Release 0.0.1 lost open handshakes when it stopped. One subscription is at QoS 2, so the session begins anew
-    // (P5).
-    assert!(!connack.session_present);
-    dash.subscribe(&[("alerts/#", QoS::AtLeastOnce)]).await.expect("subscribes");
+    assert!(connack.session_present);
     let mut meter = connect(cluster, 3, &who("meter-1")).await;
     meter.publish("alerts/fire/1", "live", QoS::AtLeastOnce, false).await.expect("is acknowledged");
     assert_eq!(next_message(&mut dash).await, ("alerts/fire/1".into(), "live".into()));

@@ -15,6 +15,7 @@ use rookery_cluster::clock::SharedClock;
 use rookery_cluster::control::SharedControl;
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::GroupId;
+use rookery_cluster::level::Level;
 use rookery_cluster::log::{FatalHook, LogOpenError, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
 use rookery_cluster::net::SharedNet;
 use rookery_cluster::retained::store::{Store, StoreConfig};
@@ -40,6 +41,7 @@ pub struct SimulatedHost {
     pub net: SharedNet,
     pub disk: SharedDisk,
     pub sizes: Sizes,
+    pub level: Level,
     pub replicas: Replicas,
     pub lost_calls: LostCalls,
     pub parts: Arc<Mutex<Parts>>,
@@ -154,6 +156,10 @@ impl Host for SimulatedHost {
         };
         drop(earlier);
         Ok(stores)
+    }
+
+    fn level(&self) -> Level {
+        self.level
     }
 
     fn replica(&self, config: GroupConfig) -> GroupConfig {

@@ -72,7 +72,7 @@ impl Nemesis {
         self.taken.borrow_mut().retain(|node| !nodes.contains(node));
     }
 
-    async fn end_processes(&self, kind: &str, nodes: &[Node]) -> u64 {
+    pub(super) async fn end_processes(&self, kind: &str, nodes: &[Node]) -> u64 {
         let effect = match kind {
             "kill-by-failed-sync" => Effect::Failing,
             "stop-one" | "stop-all" => Effect::Unreliable,

@@ -31,8 +31,9 @@ use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_check::Promise;
 use rookery_check::history::{Conn, Message, Node};
 use rookery_cluster::ids::GroupId;
+use rookery_cluster::level::Level;
 
-use self::scene::{Scene, scene, scene_of};
+use self::scene::{Scene, scene, scene_of, scene_with_homes};
 use crate::client::{Phase, Terms};
 use crate::machine::Writer;
 use crate::machine::calls::Call;

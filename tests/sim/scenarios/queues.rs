@@ -1,5 +1,6 @@
 //! Sessions whose queues are in their shards.
 
+mod import;
 mod limits;
 mod publishers;
 mod shared;
@@ -8,15 +9,6 @@ use rookery_broker::mqtt::codec::QoS;
 use rookery_check::history::{Entry, Event};
 
 use super::*;
-
-/// Plays a scenario at the level that has such queues.
-fn queues_of(change: impl FnOnce(&mut crate::world::Shape), play: impl FnOnce(Scene)) {
-    scene::scene_with(&[crate::QUEUES], &[], change, play);
-}
-
-fn queues(play: impl FnOnce(Scene)) {
-    queues_of(|_| {}, play);
-}
 
 impl Scene {
     /// A session that is subscribed to `t`, and has no connection.
@@ -54,7 +46,7 @@ impl Scene {
 
 #[test]
 fn acknowledged_messages_outlive_a_power_failure_of_all_nodes() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", A, AtLeastOnce);
         let publisher = s.up("ann", A);
         // So many that some are in files, and others only in the log.
@@ -74,7 +66,7 @@ fn acknowledged_messages_outlive_a_power_failure_of_all_nodes() {
 
 #[test]
 fn no_puback_leaves_before_a_majority_has_synced_and_others_do_not_wait() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", A, AtLeastOnce);
         let (publisher, other, clean) = (s.up("ann", A), s.up("bob", A), s.subscribed("cid", B, "u"));
         s.hang(Writer::Shards, &[A, B]);
@@ -90,7 +82,7 @@ fn no_puback_leaves_before_a_majority_has_synced_and_others_do_not_wait() {
 /// The leader commits publishes whose answers never arrive, and dies. Its filters must not go with it.
 #[test]
 fn publishes_are_queued_once_and_in_order_through_a_change_of_the_leader() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", C, AtLeastOnce);
         let publisher = s.up("ann", A);
         s.cut(&[C], &[A], true);
@@ -110,7 +102,7 @@ fn publishes_are_queued_once_and_in_order_through_a_change_of_the_leader() {
 
 #[test]
 fn suback_waits_until_every_node_has_the_shards_filter() {
-    queues(|s| {
+    scene(|s| {
         let (kay, lou, publisher) = (s.kept("kay", A), s.subscribed("lou", A, "t"), s.up("ann", B));
         // B learns the filter of the shard only from C.
         s.cut(&[C], &[B], true);
@@ -128,7 +120,7 @@ fn suback_waits_until_every_node_has_the_shards_filter() {
 /// Two nodes have no replica, and the leader changes while messages flow.
 #[test]
 fn a_connected_session_gets_each_message_once_from_changing_leaders() {
-    queues_of(
+    scene_of(
         |shape| shape.nodes = 5,
         |s| {
             let (replicas, others): (Vec<Node>, Vec<Node>) =
@@ -149,7 +141,7 @@ fn a_connected_session_gets_each_message_once_from_changing_leaders() {
 
 #[test]
 fn a_takeover_repeats_only_what_was_sent_and_not_acknowledged() {
-    queues(|s| {
+    scene(|s| {
         let first = s.subscribes(s.admitted("kay", A, Terms { window: 2, ..Terms::KEEP }), "t", AtLeastOnce);
         let publisher = s.up("ann", C);
         let done = s.many(publisher, 3);
@@ -167,7 +159,7 @@ fn a_takeover_repeats_only_what_was_sent_and_not_acknowledged() {
 
 #[test]
 fn after_a_crash_the_unreported_messages_come_again_with_dup() {
-    queues(|s| {
+    scene(|s| {
         let (first, publisher) = (s.subscribes(s.kept("kay", A), "t", AtLeastOnce), s.up("ann", B));
         let reported = s.many(publisher, 3);
         s.run(1500);
@@ -187,7 +179,7 @@ fn after_a_crash_the_unreported_messages_come_again_with_dup() {
 /// With a PUBREL before the commit, the client would forget the message, and get it again after the crash.
 #[test]
 fn pubrel_waits_until_the_shard_has_the_pubrec() {
-    queues(|s| {
+    scene(|s| {
         let (first, publisher) = (s.subscribes(s.kept("kay", A), "t", ExactlyOnce), s.kept("ann", B));
         s.conn_mut(first).is_deaf = true;
         let message = s.publish(publisher, "t", ExactlyOnce);
@@ -207,7 +199,7 @@ fn pubrel_waits_until_the_shard_has_the_pubrec() {
 
 #[test]
 fn a_new_session_has_none_of_the_old_ones_messages_or_filters() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", A, AtLeastOnce);
         let publisher = s.up("ann", B);
         s.must_accept(&s.many(publisher, 3));
@@ -226,7 +218,7 @@ fn a_new_session_has_none_of_the_old_ones_messages_or_filters() {
 
 #[test]
 fn a_retained_message_for_a_new_subscription_outlives_the_subscribers_node() {
-    queues(|s| {
+    scene(|s| {
         let retained = [s.publish_sized(s.up("ann", B), "t", 0, true)];
         s.must_accept(&retained);
         s.run(200);

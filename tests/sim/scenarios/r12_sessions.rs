@@ -29,7 +29,7 @@ fn r12_what_comes_while_a_client_is_away_waits_for_it() {
 /// subscription of QoS 2 begins anew, as nobody knows its packet identifiers.
 #[test]
 fn r12_a_session_whose_home_died_goes_on_with_its_subscriptions() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let publisher = s.up("bob", B);
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
         s.hang_up(s.subscribes(s.kept("lou", A), "t", ExactlyOnce));
@@ -66,7 +66,7 @@ fn r12_a_session_ends_in_its_time() {
 /// A clean start ends what was there, wherever it was kept.
 #[test]
 fn r12_a_clean_start_ends_the_session_at_its_home() {
-    scene(|s| {
+    scene_with_homes(|s| {
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
         s.run(50);
         assert_eq!(s.sessions_at(A), 1);
@@ -80,7 +80,7 @@ fn r12_a_clean_start_ends_the_session_at_its_home() {
 /// its group. Messages go to the member that is connected.
 #[test]
 fn r12_a_session_whose_end_was_not_heard_ends_all_the_same() {
-    scene(|s| {
+    scene_with_homes(|s| {
         s.subscribed("gil", B, "$share/two/t");
         s.hang_up(s.subscribes(s.kept("ned", A), "$share/two/t", AtLeastOnce));
         s.run(50);

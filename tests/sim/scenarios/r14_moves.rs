@@ -21,7 +21,7 @@ impl Scene {
 /// Three publishers at three nodes, and a subscriber that keeps changing its node.
 #[test]
 fn r14_nothing_is_lost_and_nothing_comes_twice_while_a_session_moves() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let publishers = [s.up("ann", A), s.up("bob", B), s.up("cid", C)];
         s.subscribes(s.kept("kay", A), "t", ExactlyOnce);
         let mut messages = Vec::new();
@@ -41,7 +41,7 @@ fn r14_nothing_is_lost_and_nothing_comes_twice_while_a_session_moves() {
 /// A peer's message to the old home is delayed. The session's state must not leave before the message has arrived.
 #[test]
 fn r14_the_state_waits_for_what_is_on_its_way_to_its_home() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let publisher = s.up("bob", C);
         s.hang_up(s.subscribes(s.kept("kay", A), "t", AtLeastOnce));
         s.run(50);
@@ -61,7 +61,7 @@ fn r14_the_state_waits_for_what_is_on_its_way_to_its_home() {
 /// its way: the client must not get that one, too.
 #[test]
 fn r14_what_the_client_had_before_does_not_come_again_from_its_new_node() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let (other, publisher) = (s.subscribed("ann", B, "t"), s.kept("lou", C));
         let old = s.subscribes(s.kept("kay", A), "t", ExactlyOnce);
         s.net.lock().hold_publishes(C, B);
@@ -82,7 +82,7 @@ fn r14_what_the_client_had_before_does_not_come_again_from_its_new_node() {
 /// The old home's answers are lost in every moment of a move, also the one with the state. The new home asks again.
 #[test]
 fn r14_a_state_whose_answer_is_lost_is_not() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let (publisher, mut messages) = s.away_with_a_queue();
         s.net.lock().link(A, B).distance = ms(4);
         s.net.lock().link(B, A).distance = ms(4);
@@ -115,7 +115,7 @@ fn r14_a_state_whose_answer_is_lost_is_not() {
 /// the new home has all messages.
 #[test]
 fn r14_a_state_that_has_come_is_not_lost_with_its_home() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let (_, messages) = s.away_with_a_queue();
         s.lost_calls.lose(Call::Drain, A, AFTER_THE_STATE..u32::MAX);
         let kay = s.connect("kay", B, Terms::KEEP);
@@ -136,7 +136,7 @@ fn r14_a_state_that_has_come_is_not_lost_with_its_home() {
 #[test]
 fn r14_a_session_that_did_not_move_goes_on_where_it_is_and_nowhere_else() {
     scene_of(
-        |shape| shape.workers = 1,
+        |shape| (shape.workers, shape.level) = (1, Level::BEFORE_QUEUES),
         |s| {
             let (publisher, mut messages) = s.away_with_a_queue();
             s.lost_calls.lose(Call::Drain, A, BEFORE_THE_STATE..u32::MAX);

@@ -32,22 +32,23 @@ pub fn scene(play: impl FnOnce(Scene)) {
     scene_of(|_| {}, play);
 }
 
-/// The same in a changed shape. Nodes do not relay for each other, so a cut link stays cut.
-pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
-    scene_with(&[], &[], change, play);
+/// The same at the level at which homes have the queues, as in a cluster that still has a node of 0.1.0.
+pub fn scene_with_homes(play: impl FnOnce(Scene)) {
+    scene_of(|shape| shape.level = Level::BEFORE_QUEUES, play);
 }
 
-/// The same with further variables in the environment of the nodes, and limits of the broker.
-pub fn scene_with(
-    environment: &[(&str, &str)],
-    limits: &'static [(&str, &str)],
-    change: impl FnOnce(&mut Shape),
-    play: impl FnOnce(Scene),
-) {
+/// The same in a changed shape. Nodes do not relay for each other, so a cut link stays cut.
+pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
+    scene_with(&[], change, play);
+}
+
+/// The same with limits of the broker.
+pub fn scene_with(limits: &'static [(&str, &str)], change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
     let sizes = Sizes { snapshot_bytes: 16 << 10, kept_bytes: 2 << 10, segment_bytes: 1 << 20 };
-    let mut shape = Shape { nodes: 3, workers: 2, shards: 1, sizes, sync_time: ms(1), distance: ms(0) };
+    let mut shape =
+        Shape { nodes: 3, workers: 2, shards: 1, sizes, level: Level::LATEST, sync_time: ms(1), distance: ms(0) };
     change(&mut shape);
-    isolated(environment, |seed| {
+    isolated(|seed| {
         let s = Scene(World::new(seed, shape));
         s.net.lock().holds_relays = true;
         let clients =

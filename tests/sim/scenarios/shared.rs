@@ -115,7 +115,7 @@ fn shared_a_member_leaves_in_the_turn_that_it_is_given_something() {
 /// is unknown.
 #[test]
 fn shared_a_session_that_goes_on_is_one_member() {
-    scene(|s| {
+    scene_with_homes(|s| {
         let ned = s.subscribes(s.kept("ned", B), GROUP, ExactlyOnce);
         s.conn_mut(ned).is_mute = true;
         let lou = s.subscribes(s.kept("lou", A), "u", AtLeastOnce);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClientKey, Holder};
 use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
+use rookery_cluster::limits::PUBLISH_TIMEOUT;
 
 use super::{Core, Effect};
 use crate::core::routes::Waiter;
@@ -95,7 +96,8 @@ impl Core {
         if waiting + committing == 0 {
             return out.extend(report.into_iter().chain([release]));
         }
-        let until = self.clock + HELD_AT_MOST;
+        // Without the report, the client repeats QoS 2 publishes, and subscribers without a session get them twice.
+        let until = self.clock + if report.is_some() { PUBLISH_TIMEOUT } else { HELD_AT_MOST };
         self.held_claims.held.insert(number, Held { broker, nonce, release, report, waiting, committing, until });
     }
 

@@ -19,7 +19,7 @@ pub(in crate::core) struct Evictions(BTreeMap<Nonce, u64>);
 
 impl Core {
     /// Disconnects a client. With `session`, its session ends too, whether the client is connected or not.
-    /// `is_in_shard`: its shard has a session without a connection.
+    /// `is_in_shard`: its shard may have a session without a connection.
     pub(in crate::core) fn on_kick(
         &mut self,
         ticket: u64,

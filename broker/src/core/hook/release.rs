@@ -20,7 +20,7 @@ impl Core {
             let still_blocked = match self.held.blocked(broker) {
                 Some(Blocked::Route(route)) => self.routes.is_crowded(route, broker, now),
                 Some(Blocked::Store) => self.is_behind_store(),
-                None => false,
+                Some(Blocked::Shards) | None => false,
             };
             while !still_blocked && let Some(held) = self.held.next_ready(broker) {
                 if let Some((held, on)) = self.publish_held(now, held, out) {

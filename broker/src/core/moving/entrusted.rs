@@ -14,6 +14,7 @@ use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce};
 
 use super::awaited::Awaited;
 use super::{Core, Effect};
+use crate::core::backup::SESSION_BYTES;
 use crate::core::clients::{Client, Durable, Importing};
 use crate::core::keys::ConnKey;
 use crate::core::tenants::Options;
@@ -144,7 +145,7 @@ impl Core {
         for ((broker, client), key, kept) in self.clients.kept_after(after) {
             let Some(Durable { id: session, .. }) = kept.durable() else { continue };
             let (subscriptions, state) = (self.subscriptions(key, kept), kept.session().export(self.clock));
-            size += state.len();
+            size += SESSION_BYTES + state.len();
             let (broker, client, worker) = (*broker, client.clone(), self.worker);
             saved.push(SavedSession { broker, client, session, worker, subscriptions, state });
             if size >= bytes {

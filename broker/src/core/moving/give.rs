@@ -63,7 +63,7 @@ impl Core {
 
     /// As [`Core::has_unaccepted`]. Takes back QoS 2 publishes about which the hook has not decided yet: nobody has them,
     /// and the client repeats them.
-    fn has_unaccepted_after_withdrawing(&mut self, broker: BrokerId, client: &ClientId) -> bool {
+    pub(in crate::core) fn has_unaccepted_after_withdrawing(&mut self, broker: BrokerId, client: &ClientId) -> bool {
         if let Some(key) = self.clients.parked_key(broker, client) {
             let Self { held, clients, .. } = self;
             held.withdraw(&(broker, client.clone()), |conn, ack| {

@@ -41,13 +41,11 @@ impl Core {
             self.routes.find(Holder::Shard(shard)).filter(|route| self.feeds.unknown_shards().contains(route))
         };
         // A member must not get the message directly if the subscription has a queue.
-        if !self.feeds.unknown_shards().is_empty()
-            && let Some(route) = plan.matches.groups.iter().copied().find_map(route_of)
-        {
+        if !self.feeds.unknown_shards().is_empty() && plan.matches.groups.iter().any(|it| route_of(*it).is_some()) {
             return Err(if self.feeds.has_waited_too_long(now) {
                 Obstacle::Stuck
             } else {
-                Obstacle::Wait(Blocked::Route(route))
+                Obstacle::Wait(Blocked::Shards)
             });
         }
         // Nobody could be told, and a client's next connection waits for its will.

@@ -129,6 +129,10 @@ impl Core {
                     self.drained.push(ticket);
                     continue;
                 }
+                Waiter::Switch(ticket) => {
+                    self.drained.extend(self.switch.accepted(ticket));
+                    continue;
+                }
                 Waiter::Claim(number) => {
                     self.held_claims.accepted(number);
                     continue;

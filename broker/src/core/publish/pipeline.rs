@@ -14,7 +14,7 @@ use rookery_cluster::ids::ClientId;
 use rookery_cluster::retained::Time;
 use rookery_cluster::topics::ShareStrategy;
 
-use crate::core::keys::{RouteIndex, TenantIndex};
+use crate::core::keys::{FOR_SHARDS, RouteIndex, TenantIndex};
 use crate::core::retain::{Publisher, ReplicaRoutes};
 use crate::core::routes::Blocked;
 use crate::core::share::{Chosen, Selection};
@@ -161,6 +161,9 @@ impl Core {
         matches: Rc<Matches>,
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
+        if self.switch.is_on() && message.qos != QoS::AtMostOnce {
+            return Err(Obstacle::Wait(Blocked::Shards));
+        }
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
         let other_shards = self.other_shards(&matches, message.qos);
         let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), other_shards };
@@ -196,6 +199,7 @@ impl Core {
                 route
             }
             Blocked::Store => self.routes.to(Holder::Store),
+            Blocked::Shards => FOR_SHARDS,
         }
     }
 

@@ -28,6 +28,8 @@ pub enum Blocked {
     Route(RouteIndex),
     /// Its time could be older than that of an acknowledged retained message (R15).
     Store,
+    /// The filters of a shard are not known yet, or the cluster is switching to queues in shards.
+    Shards,
 }
 
 /// All routes of a worker: one to each other worker and node, and one to the store.

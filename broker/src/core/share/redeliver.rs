@@ -24,7 +24,7 @@ impl Core {
     /// The session of `key` has lost its connection. Other members, if there are any, get its unacknowledged messages
     /// at once.
     pub(in crate::core) fn redeliver_parked(&mut self, key: ConnKey) {
-        let Some(client) = self.clients.publisher(key) else { return };
+        let Some(client) = self.clients.publisher(key).filter(|_| !self.switch.is_on()) else { return };
         let (tenant, strategy, mut shares) =
             (client.tenant(), client.settings().shared_strategy, client.session().shares());
         shares.retain(|share| self.has_others(tenant, share));
@@ -59,6 +59,10 @@ impl Core {
 
     /// Offers the message to the members; `false` if it has to wait.
     fn offer_again(&mut self, now: Moment, tenant: TenantIndex, strategy: ShareStrategy, left: &Undelivered) -> bool {
+        // The member could be one whose queue has moved to its shard already.
+        if self.switch.is_on() {
+            return false;
+        }
         let Some(mut message) = left.message(now) else {
             self.drop_message(tenant, DropReason::Subscriber(Dropped::Expired), Missed::BySome, &left.without_expiry());
             return true;

@@ -4,6 +4,7 @@ use rookery_cluster::handle::{Holder, InterestChange};
 use rookery_cluster::ids::GroupId;
 
 use super::{Core, Effect};
+use crate::core::keys::FOR_SHARDS;
 
 impl Core {
     pub(in crate::core) fn on_interest(&mut self, token: u64, changes: &[InterestChange], out: &mut Vec<Effect>) {
@@ -16,7 +17,7 @@ impl Core {
         let route = self.routes.to(Holder::Shard(shard));
         if self.feeds.unknown_shards().contains(&route) {
             self.feeds.know(route);
-            self.unblock(route);
+            self.clients.unblock(FOR_SHARDS);
         }
     }
 
@@ -38,7 +39,9 @@ impl Core {
                 InterestChange::Clear { holder } => {
                     let route = self.routes.to(*holder);
                     let had_events = self.tenants.clear_route(route);
-                    self.events.pause(self.clock, had_events);
+                    if !self.feeds.are_on() {
+                        self.events.pause(self.clock, had_events);
+                    }
                 }
                 InterestChange::Replace { holder } => {
                     let route = self.routes.to(*holder);

@@ -5,10 +5,10 @@ use rookery_cluster::handle::{QueueState, Stretch};
 use rookery_cluster::ids::GroupId;
 use rookery_cluster::sessions::{Delivery, QueuedMessage};
 
-use super::feed::{Arrived, Feed, packet_id};
+use super::feed::{Arrived, Feed};
 use super::message::Kept;
-use super::{Dequeued, Dropped, Ending, OutBuffer, Session};
-use crate::mqtt::codec::{QoS, ReasonCode};
+use super::{DedupKey, Dequeued, Dropped, Ending, Message, OutBuffer, Session};
+use crate::mqtt::codec::{Forwardable, QoS, ReasonCode};
 
 /// What only the core knows of a message from a shard.
 #[derive(Debug, Default)]
@@ -28,6 +28,23 @@ pub struct Reading {
     pub time: Option<UnixMillis>,
     /// Whether the client has yet to get retained messages for a subscription.
     pub reads_retained: bool,
+    /// Whether messages are traced.
+    pub is_traced: bool,
+}
+
+/// The user property that has a message's position in its queue. It is the message's last property.
+pub const POSITION: &str = "rookery-position";
+
+/// The properties of `message`, and a further user property.
+pub(super) fn with_property(message: &Message<'_>, name: &str, value: &str) -> Vec<u8> {
+    const USER_PROPERTY: u8 = 0x26;
+    let mut properties = Vec::with_capacity(message.properties.len() + 5 + name.len() + value.len());
+    message.properties.copy_to(&mut properties);
+    properties.push(USER_PROPERTY);
+    for text in [name, value] {
+        properties.extend((text.len() as u16).to_be_bytes().into_iter().chain(text.bytes()));
+    }
+    properties
 }
 
 impl Session {
@@ -51,7 +68,7 @@ impl Session {
     /// Takes messages from the shard. [`Session::pump`] sends them. Returns how many are damaged.
     pub fn take_fed(
         &mut self,
-        Reading { now, time, reads_retained }: Reading,
+        Reading { now, time, reads_retained, is_traced }: Reading,
         stretch: &Stretch,
         mut terms: impl FnMut(&str, Delivery) -> FedTerms,
     ) -> u64 {
@@ -59,12 +76,17 @@ impl Session {
         for (position, (tag, body)) in (stretch.first..).zip(&stretch.messages) {
             let (delivery, queued) = (Delivery::of_tag(*tag), QueuedMessage::decode(body));
             let (bytes, cost) = (queued.as_ref().map_or(0, |it| it.bytes()) as u32, Stretch::cost_of(body) as u32);
-            let mut arrived = Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false };
+            let mut arrived =
+                Arrived { position, bytes, cost, kept: None, is_allowed: false, is_expired: false, is_traced };
             match queued.and_then(|it| Dequeued::of(&it, time)).zip(QoS::from_u8(delivery.qos)) {
                 None => damaged += 1,
                 Some((it, _))
                     if delivery.is_stored_copy && feed.copies.is_outdated(it.message.topic, it.marks.time) => {}
-                Some((Dequeued { mut message, marks, is_expired }, qos)) => {
+                Some((Dequeued { message, marks, is_expired }, qos)) => {
+                    let named = feed.names_positions.then(|| with_property(&message, POSITION, &position.to_string()));
+                    let mut message = message;
+                    message.properties = named.as_deref().map_or(message.properties, Forwardable::stored);
+                    message.dedup_key = DedupKey::of_value(marks.traced.unwrap_or(0));
                     if marks.time.is_some() && !delivery.is_stored_copy {
                         feed.copies.note_publish(message.topic, marks.time, reads_retained);
                     }
@@ -95,9 +117,10 @@ impl Session {
     pub(super) fn pump_feed(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         while self.window.feed.is_some()
             && self.window.open(out)
-            && let Some((Arrived { position, bytes, kept, is_allowed, is_expired, .. }, dup)) =
+            && let Some((Arrived { position, bytes, kept, is_allowed, is_expired, is_traced, .. }, dup)) =
                 self.feed_mut().and_then(Feed::take_next)
         {
+            let Some(id) = self.feed().map(|feed| feed.packet_id(position)) else { break };
             let needs_release = dup && kept.as_ref().is_none_or(|kept| kept.qos == QoS::ExactlyOnce);
             // Once its delivery has begun, a message is not dropped when it expires: the client may have it already.
             let has_begun = self.feed().is_some_and(|feed| position < feed.sent_before);
@@ -110,10 +133,10 @@ impl Session {
                 Some((Ok(left), kept)) if is_allowed && !self.outgrown(&kept) => {
                     if kept.qos == QoS::ExactlyOnce && !dup && self.feed_mut().is_some_and(|it| it.must_clear(position))
                     {
-                        self.write_pubrel(out, packet_id(position), ReasonCode::SUCCESS);
+                        self.write_pubrel(out, id, ReasonCode::SUCCESS);
                     }
-                    self.write_kept(out, &kept, packet_id(position), left, dup)?;
-                    Some(kept.qos)
+                    self.write_kept(out, &kept, id, left, dup)?;
+                    Some(kept)
                 }
                 Some((left, kept)) => {
                     let why = if left.is_ok() { Dropped::TooLarge } else { Dropped::Expired };
@@ -122,7 +145,12 @@ impl Session {
                 }
             };
             match (self.feed_mut(), sent) {
-                (Some(feed), Some(qos)) => feed.sent(position, bytes, qos),
+                (Some(feed), Some(kept)) => {
+                    feed.sent(position, bytes, kept.qos);
+                    if is_traced {
+                        feed.trace(kept.message);
+                    }
+                }
                 (Some(feed), None) => feed.skip(position, bytes, needs_release),
                 (None, _) => {}
             }

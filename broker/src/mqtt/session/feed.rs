@@ -5,6 +5,7 @@
 //! identifier is used again only when the shard has committed the end of its last use.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::handle::{FeedOrder, OpenPublishes, QueueState};
@@ -12,7 +13,7 @@ use rookery_cluster::ids::GroupId;
 use rookery_cluster::queues::Positions;
 use rookery_cluster::sessions::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
 
-use super::message::Kept;
+use super::message::{Kept, Stored};
 use super::window::Stage;
 use super::{Handshakes, StoredCopies};
 use crate::mqtt::codec::{PacketId, QoS};
@@ -44,11 +45,15 @@ pub struct Feed {
     pub(super) sent_before: u64,
     maybe_sent_before: u64,
     unclear_before: u64,
+    /// See [`QueueState::first_ids`].
+    pub(super) first_ids: Box<[PacketId]>,
     /// The unclear identifiers whose PUBREL has no answer, and whether the client has answered any.
     clearing: BTreeSet<PacketId>,
     can_clear: bool,
     /// The client's own QoS 2 publishes.
     pub(super) handshakes: Handshakes,
+    /// Whether each message names its position, see [`POSITION`](super::POSITION).
+    pub(super) names_positions: bool,
     /// The retained messages for its new subscriptions.
     pub copies: StoredCopies,
     /// All messages before this position are finished, and the shard has committed that.
@@ -77,6 +82,8 @@ pub(super) struct Arrived {
     pub is_allowed: bool,
     /// Whether it had expired when it arrived.
     pub is_expired: bool,
+    /// Whether messages were traced when it arrived.
+    pub is_traced: bool,
 }
 
 #[derive(Debug)]
@@ -84,6 +91,8 @@ struct Unfinished {
     position: u64,
     bytes: u32,
     stage: Stage,
+    /// The message, if it is traced.
+    traced: Option<Arc<Stored>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,11 +105,6 @@ enum Step {
     Completed,
 }
 
-/// The packet identifier of the message at `position`.
-pub(super) fn packet_id(position: u64) -> PacketId {
-    PacketId::MIN.saturating_add((position % SEND_WINDOW) as u16)
-}
-
 /// Whether feeds use this identifier.
 pub(super) fn is_of_feed(id: PacketId) -> bool {
     u64::from(id.get()) <= SEND_WINDOW
@@ -108,10 +112,10 @@ pub(super) fn is_of_feed(id: PacketId) -> bool {
 
 impl Feed {
     pub(super) fn new(shard: GroupId, queue: QueueState) -> Self {
-        let QueueState { waiting: mut wants, next, sent, maybe_sent, releasing, unclear_before, .. } = queue;
+        let QueueState { waiting: mut wants, next, sent, maybe_sent, releasing, unclear_before, first_ids, .. } = queue;
         wants.push(next..u64::MAX);
         let first = |positions: &Positions| positions.ranges().first().map_or(u64::MAX, |range| range.start);
-        let releasing_at = |position| Unfinished { position, bytes: 0, stage: Stage::Releasing };
+        let releasing_at = |position| Unfinished { position, bytes: 0, stage: Stage::Releasing, traced: None };
         Self {
             shard,
             arrived: VecDeque::new(),
@@ -123,9 +127,11 @@ impl Feed {
             sent_before: sent,
             maybe_sent_before: maybe_sent,
             unclear_before,
+            first_ids: first_ids.into_iter().map(|id| PacketId::new(id).unwrap_or(PacketId::MIN)).collect(),
             clearing: BTreeSet::new(),
             can_clear: false,
             handshakes: Handshakes::default(),
+            names_positions: false,
             copies: StoredCopies::default(),
             committed: first(&wants).min(first(&releasing)),
             steps: Vec::new(),
@@ -140,6 +146,23 @@ impl Feed {
     /// The shard that has the queue.
     pub fn shard(&self) -> GroupId {
         self.shard
+    }
+
+    /// The packet identifier of the message at `position`.
+    pub(super) fn packet_id(&self, position: u64) -> PacketId {
+        let imported = usize::try_from(position).ok().and_then(|at| self.first_ids.get(at).copied());
+        imported.unwrap_or(PacketId::MIN.saturating_add((position % SEND_WINDOW) as u16))
+    }
+
+    /// Whether it may use this identifier.
+    pub(super) fn owns(&self, id: PacketId) -> bool {
+        is_of_feed(id) || self.first_ids.contains(&id)
+    }
+
+    /// From now on, each message names its position. Returns that of the next message.
+    pub fn name_positions(&mut self) -> u64 {
+        self.names_positions = true;
+        self.next
     }
 
     /// The first order to the shard's leader.
@@ -191,7 +214,7 @@ impl Feed {
 
     /// Whether a PUBREL must come before the new QoS 2 message at `position`. Its PUBCOMP is expected from now on.
     pub(super) fn must_clear(&mut self, position: u64) -> bool {
-        position < self.unclear_before && self.clearing.insert(packet_id(position))
+        position < self.unclear_before && self.clearing.insert(self.packet_id(position))
     }
 
     /// Whether a PUBCOMP answers such a PUBREL.
@@ -244,9 +267,9 @@ impl Feed {
             self.unfinished.iter_mut().filter(|it| matches!(it.stage, Stage::Reporting(n) if n <= self.answered));
         let release = |it: &mut Unfinished| {
             it.stage = Stage::Releasing;
-            packet_id(it.position)
+            it.position
         };
-        stored.map(release).collect()
+        Vec::from_iter(stored.map(release)).into_iter().map(|position| self.packet_id(position)).collect()
     }
 
     pub(super) fn arrive(&mut self, message: Arrived) {
@@ -255,7 +278,9 @@ impl Feed {
     }
 
     fn may_send(&self, position: u64) -> bool {
-        position < self.committed.saturating_add(SEND_WINDOW) || self.is_settled()
+        let imported = self.first_ids.len() as u64;
+        let end = if self.committed < imported { imported } else { self.committed.saturating_add(SEND_WINDOW) };
+        position < end || self.is_settled()
     }
 
     /// Whether the shard has committed the end of all earlier messages. The next one may be beyond a wide gap.
@@ -277,7 +302,16 @@ impl Feed {
     }
 
     pub(super) fn sent(&mut self, position: u64, bytes: u32, qos: QoS) {
-        self.unfinished.push_back(Unfinished { position, bytes, stage: Stage::Sent(qos) });
+        self.unfinished.push_back(Unfinished { position, bytes, stage: Stage::Sent(qos), traced: None });
+    }
+
+    /// Keeps the message that was sent last, for the trace of its acknowledgement.
+    pub(super) fn trace(&mut self, message: Arc<Stored>) {
+        self.unfinished.back_mut().into_iter().for_each(|last| last.traced = Some(message.clone()));
+    }
+
+    pub(super) fn traced(&self, id: PacketId) -> Option<&Arc<Stored>> {
+        self.unfinished[self.find(id)?].traced.as_ref()
     }
 
     /// The message is not sent. `needs_release`: the client may have it at QoS 2 from an earlier connection, and would
@@ -285,7 +319,7 @@ impl Feed {
     pub(super) fn skip(&mut self, position: u64, bytes: u32, needs_release: bool) {
         if needs_release {
             self.sent(position, bytes, QoS::ExactlyOnce);
-            self.receive(packet_id(position));
+            self.receive(self.packet_id(position));
         } else {
             self.step(position, Step::Finished(bytes));
         }
@@ -300,7 +334,7 @@ impl Feed {
 
     /// Clients acknowledge in order, so it is usually the first.
     fn find(&self, id: PacketId) -> Option<usize> {
-        self.unfinished.iter().position(|it| packet_id(it.position) == id)
+        self.unfinished.iter().position(|it| self.packet_id(it.position) == id)
     }
 
     pub(super) fn stage(&self, id: PacketId) -> Option<Stage> {
@@ -319,7 +353,7 @@ impl Feed {
 
     /// PUBACK or PUBCOMP came, or a PUBREC that refuses the message.
     pub(super) fn finish(&mut self, id: PacketId) {
-        let Some(Unfinished { position, bytes, stage }) = self.find(id).and_then(|at| self.unfinished.remove(at))
+        let Some(Unfinished { position, bytes, stage, .. }) = self.find(id).and_then(|at| self.unfinished.remove(at))
         else {
             return;
         };
@@ -328,7 +362,7 @@ impl Feed {
 
     /// The identifiers whose PUBREL waits for PUBCOMP.
     pub(super) fn releasing(&self) -> Vec<PacketId> {
-        self.unfinished.iter().filter(|it| it.stage == Stage::Releasing).map(|it| packet_id(it.position)).collect()
+        self.unfinished.iter().filter(|it| it.stage == Stage::Releasing).map(|it| self.packet_id(it.position)).collect()
     }
 
     pub(super) fn in_flight(&self) -> usize {

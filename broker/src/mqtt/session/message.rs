@@ -29,6 +29,11 @@ impl DedupKey {
         self.number.map_or(0, |number| self.origin << 16 | u64::from(number.get()))
     }
 
+    /// The inverse of [`DedupKey::value`].
+    pub(super) fn of_value(value: u64) -> Self {
+        Self { origin: Self::origin_of(value), number: PacketId::new(value as u16) }
+    }
+
     /// The origin part of [`DedupKey::value`].
     pub(super) fn origin_of(value: u64) -> u64 {
         value >> 16

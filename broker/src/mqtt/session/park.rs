@@ -29,36 +29,36 @@ const VERSION: u8 = 1;
 pub struct BadSession;
 
 #[derive(Serialize, Deserialize)]
-struct Moved {
-    received: Vec<u16>,
-    releasing: Vec<u16>,
-    next: u16,
-    inflight: Vec<(u16, MovedMessage)>,
-    queue: Vec<MovedMessage>,
+pub(super) struct Moved {
+    pub received: Vec<u16>,
+    pub releasing: Vec<u16>,
+    pub next: u16,
+    pub inflight: Vec<(u16, MovedMessage)>,
+    pub queue: Vec<MovedMessage>,
 }
 
 /// Follows [`Moved`] if it has any content. Versions that do not know it ignore it.
 #[derive(Default, Serialize, Deserialize)]
-struct MovedBesides {
-    doubtful: Vec<u16>,
-    forgot: bool,
+pub(super) struct MovedBesides {
+    pub doubtful: Vec<u16>,
+    pub forgot: bool,
 }
 
 #[derive(Serialize, Deserialize)]
-struct MovedMessage {
-    topic: Box<str>,
-    retain_published: bool,
-    expiry: Option<u32>,
-    properties: Bytes,
-    payload: Bytes,
-    dedup_key: u64,
-    qos: u8,
-    published_qos: u8,
-    share: Option<Box<str>>,
-    ids: Box<[u32]>,
-    retain: bool,
+pub(super) struct MovedMessage {
+    pub topic: Box<str>,
+    pub retain_published: bool,
+    pub expiry: Option<u32>,
+    pub properties: Bytes,
+    pub payload: Bytes,
+    pub dedup_key: u64,
+    pub qos: u8,
+    pub published_qos: u8,
+    pub share: Option<Box<str>>,
+    pub ids: Box<[u32]>,
+    pub retain: bool,
     /// How long it has waited, milliseconds. A point in time would mean nothing on another node's clock.
-    waited: u64,
+    pub waited: u64,
 }
 
 impl Session {
@@ -153,12 +153,7 @@ impl Session {
     /// # Errors
     /// The bytes are not the state of a session. Then nothing changes.
     pub fn adopt_after(&mut self, now: Moment, bytes: &[u8], away: Duration) -> Result<(), BadSession> {
-        let Some((&VERSION, body)) = bytes.split_first() else { return Err(BadSession) };
-        let (moved, rest) = postcard::take_from_bytes::<Moved>(body).map_err(|_| BadSession)?;
-        let besides = match rest {
-            [] => MovedBesides::default(),
-            rest => postcard::from_bytes(rest).map_err(|_| BadSession)?,
-        };
+        let (moved, besides) = decode(bytes)?;
         let id = |n: u16| PacketId::new(n).ok_or(BadSession);
         let received: Rare<BTreeSet<PacketId>> = moved.received.into_iter().map(id).collect::<Result<_, _>>()?;
         let doubtful = besides.doubtful.into_iter().map(id).collect::<Result<_, _>>()?;
@@ -178,6 +173,14 @@ impl Session {
         (self.received, self.doubtful, self.forgot) = (received, doubtful, besides.forgot);
         self.window.adopt(inflight, releasing, next, merge::merge(queue, here, &there));
         Ok(())
+    }
+}
+
+pub(super) fn decode(bytes: &[u8]) -> Result<(Moved, MovedBesides), BadSession> {
+    let Some((&VERSION, body)) = bytes.split_first() else { return Err(BadSession) };
+    match postcard::take_from_bytes(body).map_err(|_| BadSession)? {
+        (moved, []) => Ok((moved, MovedBesides::default())),
+        (moved, rest) => Ok((moved, postcard::from_bytes(rest).map_err(|_| BadSession)?)),
     }
 }
 

@@ -37,8 +37,9 @@ impl Session {
     /// The topic and [`DedupKey::value`](super::DedupKey::value) of a publish that waits for PUBACK or PUBREC. `None` if
     /// the message is not kept.
     pub fn unacknowledged_publish(&self, packet_id: PacketId) -> Option<(String, u64)> {
-        let sent = self.window.inflight.iter().find(|sent| sent.id == packet_id)?;
-        let kept = &sent.kept.as_ref()?.message;
+        let sent = self.window.inflight.iter().find(|sent| sent.id == packet_id);
+        let kept =
+            sent.and_then(|sent| Some(&sent.kept.as_ref()?.message)).or_else(|| self.feed()?.traced(packet_id))?;
         Some((kept.topic.to_string(), kept.dedup_key))
     }
 

@@ -108,7 +108,7 @@ impl SendWindow {
 
     /// The feed, if the identifier is one of its own.
     pub fn feed_of(&mut self, id: PacketId) -> Option<&mut Feed> {
-        self.feed.as_deref_mut().filter(|_| is_of_feed(id))
+        self.feed.as_deref_mut().filter(|feed| feed.owns(id))
     }
 
     /// Whether the client accepts a SUBACK or UNSUBACK with this many reason codes (MQTT-3.1.2-24).
@@ -149,7 +149,7 @@ impl SendWindow {
 
     /// The stage of the delivery with this identifier; `None` if the identifier is free.
     pub fn stage(&self, id: PacketId) -> Option<Stage> {
-        if let Some(feed) = self.feed.as_ref().filter(|_| is_of_feed(id)) {
+        if let Some(feed) = self.feed.as_ref().filter(|feed| feed.owns(id)) {
             return feed.stage(id);
         }
         if self.releasing.contains(&id) {
@@ -212,6 +212,7 @@ impl SendWindow {
             }
             let ahead = |id: PacketId| distance(self.next, id);
             let used = self.inflight.iter().map(|entry| entry.id).chain(self.releasing.iter().copied());
+            let used = used.chain(self.feed.iter().flat_map(|feed| feed.first_ids.iter().copied()));
             match used.map(ahead).min() {
                 Some(0) => self.next = following(self.next),
                 Some(free) => self.clear = free,

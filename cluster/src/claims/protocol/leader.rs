@@ -145,6 +145,9 @@ impl Leader {
     pub fn metadata_changed(&mut self, led: &LedShards, meta: &impl Metadata) -> Vec<Action> {
         let mut actions = Vec::new();
         led.iter().for_each(|(group, view)| self.end_incarnations(*group, view, meta, &mut actions));
+        if led.values().any(|view| view.level < meta.level()) {
+            self.next_check = Moment::default();
+        }
         actions
     }
 

@@ -17,6 +17,7 @@ use super::{Item, Segment, SegmentLogConfig, Shared, State};
 use crate::disk::{self, DiskFile, SharedDisk};
 use crate::ids::GroupId;
 use crate::log::Durable;
+use crate::mutants::Mutant;
 
 /// An entry that the cleaner writes again, with its old location.
 pub(super) struct Move {
@@ -230,7 +231,8 @@ impl Writer {
             apply(&mut self.written, *group, record).map_err(io::Error::other)?;
         }
         self.header.seal(kind, self.next_batch, &mut self.buffer);
-        let written = self.file.write_at(self.end, &self.buffer).and_then(|()| self.file.sync_data());
+        let sync = |()| if Mutant::AcknowledgeBeforeSync.is_on() { Ok(()) } else { self.file.sync_data() };
+        let written = self.file.write_at(self.end, &self.buffer).and_then(sync);
         written.map_err(|e| {
             let path = segment_path(&self.dir, self.header.segment);
             io::Error::new(e.kind(), format!("{}, byte {}: {e}", path.display(), self.end))

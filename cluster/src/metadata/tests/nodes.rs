@@ -231,5 +231,5 @@ fn an_old_binary_cannot_come_back_to_a_higher_level() {
     log.done(Body::RaiseLevel { to: Level::LATEST });
     log.done(Body::RaiseLevel { to: Level::FIRST });
     assert_eq!(log.state.level(), Level::LATEST);
-    assert_eq!(log.refused(Body::RaiseLevel { to: Level(Level::KNOWN.0 + 1) }), Precondition);
+    assert_eq!(log.refused(Body::RaiseLevel { to: Level(Level::LATEST.0 + 1) }), Precondition);
 }

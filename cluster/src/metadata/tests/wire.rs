@@ -154,7 +154,7 @@ fn what_is_unknown_stops_the_replica() {
     assert!(stops(&good[..good.len() - 1]), "cut off");
     assert!(stops(&[&good[..], &[0]].concat()), "excess bytes");
     assert!(
-        stops(&envelope(Body::RaiseLevel { to: Level(Level::KNOWN.0 + 1) }).encode()),
+        stops(&envelope(Body::RaiseLevel { to: Level(Level::LATEST.0 + 1) }).encode()),
         "a level that this binary does not know"
     );
     assert!(!stops(&good));

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use rookery_broker::core::Settings;
 use rookery_cluster::limits::{MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, SESSION_FILTER_BYTES, SESSIONS};
 use rookery_cluster::metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
 
@@ -12,20 +11,12 @@ use crate::api::{ApiError, ApiResult};
 /// Limits by name, in the order in which they are set.
 pub type Limits = Vec<(String, u64)>;
 
-/// The limits that nodes of this program can enforce.
-fn offered(limits: &BrokerLimits) -> impl Iterator<Item = LimitEntry> + use<> {
-    limits
-        .entries()
-        .into_iter()
-        .filter(|limit| BrokerLimits::level_of_key(limit.key) <= rookery_cluster::mutants::level())
-}
-
 /// Parses single limits.
 ///
 /// # Errors
 /// A name is unknown, or a value does not fit its limit.
 pub fn parse(texts: &HashMap<String, String>) -> ApiResult<Limits> {
-    let known: BTreeMap<&str, LimitEntry> = offered(&BrokerLimits::default()).map(|l| (l.key, l)).collect();
+    let known: BTreeMap<&str, LimitEntry> = BrokerLimits::default().entries().into_iter().map(|l| (l.key, l)).collect();
     let mut limits = Vec::new();
     for (key, text) in texts {
         let Some(limit) = known.get(key.trim().to_ascii_lowercase().replace('-', "_").as_str()) else {
@@ -52,7 +43,7 @@ fn range(key: &str) -> RangeInclusive<u64> {
             0..=u16::MAX.into()
         }
         "queue_messages" => 1..=u32::MAX.into(),
-        "queue_bytes" => 1..=Settings::default().broker_bytes as u64,
+        "queue_bytes" => 1..=i64::MAX as u64,
         "retained_messages" => 0..=RETAINED_MESSAGES as u64,
         "retained_bytes" => 0..=RETAINED_BYTES as u64,
         "sessions" => 0..=SESSIONS.into(),
@@ -94,7 +85,7 @@ pub fn texts(limits: &BrokerLimits) -> BTreeMap<&'static str, String> {
         let word = usize::try_from(limit.value).ok().and_then(|at| limit.words.get(at));
         word.map_or_else(|| limit.value.min(*range(limit.key).end()).to_string(), |word| (*word).to_owned())
     };
-    offered(limits).map(|limit| (limit.key, text(limit))).collect()
+    limits.entries().into_iter().map(|limit| (limit.key, text(limit))).collect()
 }
 
 #[cfg(test)]

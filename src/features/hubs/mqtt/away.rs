@@ -4,17 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::handle::{ClientsAsked, KickedSession};
+use rookery_broker::Mail;
+use rookery_cluster::handle::KickedSession;
 use rookery_webpubsub::events::Event;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::ask_worker;
+use crate::features::hubs::Hubs;
 use crate::features::hubs::handlers::Events;
 use crate::features::hubs::members::{Command, Member, Membership, Reply, SessionState, Successor};
 use crate::local::Client;
 
-/// How often the task checks whether its worker still has the session, which an administrator may end.
+/// How often the task checks whether the session still exists. An administrator may end it.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
 /// When it checks first, and again if the session is missing: a newer connection may be about to continue it.
 const LOOK_SOON: Duration = Duration::from_secs(10);
@@ -59,7 +61,7 @@ impl Away {
     pub async fn run(mut self, client: Client, expiry: u32) {
         Box::pin(client.finish()).await;
         let (mut stops, mut expires) = (self.member.stops.clone(), Box::pin(sleep(Duration::from_secs(expiry.into()))));
-        let mut vanished = Box::pin(vanished(self.member.shared.clone()));
+        let mut vanished = Box::pin(vanished(self.member.hubs.clone(), self.member.shared.clone()));
         while matches!(self.fate, Fate::Open) && expiry > 0 {
             tokio::select! {
                 Some(command) = self.member.inbox.recv() => self.obey(command),
@@ -74,9 +76,9 @@ impl Away {
             self.events.push(self.last_event);
         }
         if let Fate::Closed(reply) = self.fate {
-            let kick = ClientsAsked::Kick { client: (self.member.broker, self.member.id.clone()), session: true };
+            let evict = |answer| Mail::Evict { client: (self.member.broker, self.member.id.clone()), answer };
             let has_ended = expiry == 0
-                || ask_worker(&self.member, kick).await.is_some_and(|it| it.kicked.session != KickedSession::Refused);
+                || ask_worker(&self.member, evict).await.is_some_and(|it| it.kicked.session != KickedSession::Refused);
             // The caller may have given up.
             let outcome = has_ended.then_some(()).ok_or_else(|| "a session could not be ended".to_owned());
             let _ = reply.map(|reply| reply.send(outcome));
@@ -105,12 +107,12 @@ impl Away {
     }
 }
 
-/// Resolves when the worker does not have the session any more.
-async fn vanished(member: Arc<Member>) {
+/// Resolves when the session has ended.
+async fn vanished(hubs: Arc<Hubs>, member: Arc<Member>) {
     let (mut pause, mut was_missing) = (LOOK_SOON, false);
     loop {
         sleep(pause).await;
-        let found = ask_worker(&member, ClientsAsked::Describe((member.broker, member.id.clone()))).await;
+        let found = hubs.parts.local.node().describe((member.broker, member.id.clone())).await;
         let is_missing = found.is_some_and(|found| found.clients.is_empty());
         if is_missing && was_missing {
             return;

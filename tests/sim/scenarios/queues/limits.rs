@@ -7,7 +7,7 @@ use rookery_cluster::disk::Disk;
 use super::*;
 
 fn limited(limits: &'static [(&str, &str)], play: impl FnOnce(Scene)) {
-    scene::scene_with(&[crate::QUEUES], limits, |_| {}, play);
+    scene::scene_with(limits, |_| {}, play);
 }
 
 impl Scene {
@@ -93,7 +93,7 @@ fn messages_expire_while_their_client_is_away_and_make_room() {
 
 #[test]
 fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", A, AtLeastOnce);
         let (publisher, disk) = (s.up("ann", A), s.machine(B).disk.clone());
         disk.set_capacity(Some(u64::MAX));

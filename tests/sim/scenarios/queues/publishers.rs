@@ -3,7 +3,7 @@
 use super::*;
 
 fn with_shards(shards: u32, play: impl FnOnce(Scene)) {
-    queues_of(|shape| shape.shards = shards, play);
+    scene_of(|shape| shape.shards = shards, play);
 }
 
 #[test]
@@ -25,7 +25,7 @@ fn a_publish_whose_pubrec_was_lost_in_a_crash_is_queued_once() {
 
 #[test]
 fn a_publish_that_its_node_could_not_queue_is_queued_when_it_is_repeated() {
-    queues(|s| {
+    scene(|s| {
         s.away("kay", B, ExactlyOnce);
         let first = s.kept("ann", A);
         s.isolate(A);

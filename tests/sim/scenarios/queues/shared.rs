@@ -12,7 +12,7 @@ impl Scene {
 
 #[test]
 fn what_waits_for_a_group_outlives_a_power_failure_and_goes_to_the_first_member_that_returns() {
-    queues(|s| {
+    scene(|s| {
         ["gil", "hal"].into_iter().for_each(|client| s.disconnect(s.kept_member(client, A, AtLeastOnce)));
         s.run(100);
         let messages = s.many(s.up("ann", B), 50);
@@ -29,7 +29,7 @@ fn what_waits_for_a_group_outlives_a_power_failure_and_goes_to_the_first_member_
 
 #[test]
 fn each_message_goes_to_one_member_and_all_members_get_some() {
-    queues(|s| {
+    scene(|s| {
         let members =
             [s.kept_member("gil", A, AtLeastOnce), s.kept_member("hal", B, AtLeastOnce), s.subscribed("ida", C, GROUP)];
         let messages = s.many(s.up("ann", B), 60);
@@ -45,7 +45,7 @@ fn each_message_goes_to_one_member_and_all_members_get_some() {
 
 #[test]
 fn what_a_member_of_a_dead_node_has_not_acknowledged_goes_to_another() {
-    queues(|s| {
+    scene(|s| {
         let mute = s.kept_member("gil", A, AtLeastOnce);
         s.conn_mut(mute).is_mute = true;
         let messages = s.many(s.up("ann", B), 10);
@@ -60,7 +60,7 @@ fn what_a_member_of_a_dead_node_has_not_acknowledged_goes_to_another() {
 /// MQTT 5 §4.8.2: a QoS 2 message that was sent to one member goes to no other.
 #[test]
 fn a_qos_2_message_stays_with_its_member_through_a_crash() {
-    queues(|s| {
+    scene(|s| {
         let deaf = s.kept_member("gil", A, ExactlyOnce);
         s.conn_mut(deaf).is_deaf = true;
         let messages = [s.publish(s.kept("ann", B), "t", ExactlyOnce)];
@@ -77,7 +77,7 @@ fn a_qos_2_message_stays_with_its_member_through_a_crash() {
 
 #[test]
 fn a_groups_queue_ends_with_its_last_session() {
-    queues(|s| {
+    scene(|s| {
         s.disconnect(s.kept_member("gil", A, AtLeastOnce));
         let publisher = s.up("ann", B);
         s.must_accept(&s.many(publisher, 3));
