@@ -99,7 +99,7 @@ groups:
 
       - alert: RookeryMessagesLost
         expr: >-
-          sum by (job, instance, reason) (rate(rookery_publishes_dropped_total{reason=~"queue_full|broker_memory|node_memory|destination_stuck|corrupt"}[5m])) > 0
+          sum by (job, instance, reason) (rate(rookery_publishes_dropped_total{reason=~"queue_full|queues_full|displaced|broker_memory|node_memory|destination_stuck|corrupt"}[5m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
