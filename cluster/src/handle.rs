@@ -6,6 +6,7 @@ mod clients;
 mod events;
 mod feeds;
 mod loans;
+mod partitions;
 mod pushes;
 mod queue_reports;
 mod trace;
@@ -24,6 +25,7 @@ pub use self::clients::{
 pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
 pub use self::feeds::{FeedEvent, FeedOrder, OpenPublishes, QueueState, Reader, Refusals, Sharding, Stretch};
 pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit, Membership};
+pub use self::partitions::SeenPartition;
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};

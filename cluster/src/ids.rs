@@ -133,6 +133,10 @@ hex_id! {
     /// A push subscription. One that is deleted and created again has another ID.
     PushId
 }
+hex_id! {
+    /// A named queue. One that is deleted and created again has another ID.
+    NamedQueueId
+}
 
 impl GroupId {
     /// The metadata group.

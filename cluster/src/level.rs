@@ -58,6 +58,8 @@ impl Level {
     pub const QUEUE_IMPORT: Level = Level(12);
     /// Workers use the queues in the shards.
     pub const QUEUES_IN_USE: Level = Level(13);
+    /// Brokers have named queues.
+    pub const NAMED_QUEUES: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

@@ -24,7 +24,7 @@ pub enum Mutant {
     PassHookOnTimeout,
     /// Retained messages are acknowledged without a sync.
     SkipSync,
-    /// The log of the shards is not synced, so queued messages are acknowledged before they are on disk.
+    /// The log of the shards is synced only for votes, so queued messages are acknowledged before they are on disk.
     AcknowledgeBeforeSync,
 }
 

@@ -9,6 +9,7 @@ use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
+use rookery_proto::admin::queues_client::QueuesClient;
 use rookery_proto::admin::{StatusReply, StatusRequest};
 use rookery_proto::ingest::ingests_client::IngestsClient;
 use tonic::metadata::AsciiMetadataValue;
@@ -52,6 +53,10 @@ impl Admin {
 
     pub fn push(&self) -> PushSubscriptionsClient<Via> {
         PushSubscriptionsClient::new(self.0.clone())
+    }
+
+    pub fn queues(&self) -> QueuesClient<Via> {
+        QueuesClient::new(self.0.clone())
     }
 
     pub fn ingests(&self) -> IngestsClient<Via> {

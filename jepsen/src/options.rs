@@ -201,6 +201,7 @@ impl RunOptions {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
             }
+            Workload::Named if plan.upgrades() => Some("needs a cluster whose nodes are all upgraded"),
             _ if hosts.is_empty() => None,
             Workload::Backup => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),

@@ -9,9 +9,10 @@ use rookery_broker::core::{HookTopics, QoS, Settings, UserNameRule, WillPolicy};
 use rookery_cluster::metadata::{Broker, BrokerLimits, HookRules, Level, State};
 use rookery_cluster::retained::Bounds;
 
-/// The broker's limits, and which messages go to its hook.
+/// The broker's limits and queues, and which messages go to its hook.
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {
-    Settings { hook: hook_topics(state, broker), ..settings(&broker.settings.limits) }
+    let queues = state.queues_of(broker.id).cloned();
+    Settings { hook: hook_topics(state, broker), queues, ..settings(&broker.settings.limits) }
 }
 
 /// Which messages go to the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.

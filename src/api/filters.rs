@@ -62,6 +62,14 @@ pub(crate) fn check_selection(filter: &str) -> Result<(), ApiError> {
     }
 }
 
+/// Checks the filter of a named queue.
+pub(crate) fn check_queued(filter: &str) -> Result<(), ApiError> {
+    if filter.split('/').next() == Some("$SYS") {
+        return refuse(filter, "the figures below $SYS are not queued");
+    }
+    check_selection(filter)
+}
+
 /// Checks a filter of an on-publish hook.
 pub(crate) fn check_hooked(filter: &str) -> Result<(), ApiError> {
     if filter.starts_with("$share/") {

@@ -11,6 +11,7 @@ use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
+use rookery_cluster::topics::NamedQueue;
 use rookery_ingest::log::Log;
 use rookery_ingest::status::Progress;
 
@@ -44,6 +45,14 @@ pub trait ClusterView: Send + Sync + 'static {
     /// What `nodes` say about clients, and which of the nodes did not answer in time.
     fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
         Box::pin(async { (ClientsFound::default(), nodes) })
+    }
+    /// Gives the shards a named queue that the metadata has at the index `as_of`. False if some have not confirmed.
+    fn set_queue(&self, _queue: NamedQueue, _as_of: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+    /// Removes a deleted queue from the shards. False if some have not confirmed.
+    fn end_queue(&self, _queue: NamedQueue) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
     }
     /// The ingests on this node.
     fn ingests(&self) -> Option<&dyn IngestPort> {
@@ -88,6 +97,6 @@ pub struct BackupPart {
     pub items: Vec<Bytes>,
     /// Where the next part begins; empty after the last one.
     pub next: Bytes,
-    /// The names of nodes that are down.
+    /// The names of nodes that are down, and whose queues are therefore missing.
     pub absent: Vec<String>,
 }

@@ -35,6 +35,7 @@ use crate::features::hubs::cli as hub;
 use crate::features::ingest::cli::{self as ingest, datagen};
 use crate::features::namespaces::cli as namespace;
 use crate::features::push::cli as push;
+use crate::features::queues::cli as queue;
 use crate::features::tokens::cli as token;
 use crate::telemetry;
 
@@ -68,6 +69,8 @@ enum Command {
     Client(WithApi<client::ClientCommand>),
     /// Manage push subscriptions, which send messages to a URL.
     Push(WithApi<push::PushCommand>),
+    /// Manage queues, which keep messages for workers and for replays.
+    Queue(WithApi<queue::QueueCommand>),
     /// Manage ingests, which deliver what devices send to S3 or a folder, as segments and Parquet.
     Ingest(WithApi<ingest::IngestCommand>),
     /// Send made-up readings to an ingest.
@@ -147,6 +150,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
+        Command::Queue(with) => queue::run(&Api::find(&with.api)?, with.command),
         Command::Ingest(with) => ingest::run(&with.api, with.command),
         Command::Datagen(command) => datagen::run(&command),
         Command::Trace(command) => trace::run(command),

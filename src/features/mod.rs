@@ -22,6 +22,7 @@ pub(crate) mod keys;
 pub mod logins;
 pub(crate) mod namespaces;
 pub mod push;
+pub(crate) mod queues;
 pub(crate) mod tokens;
 
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub fn catalog() -> Catalog {
     logins::api::register(&mut catalog);
     namespaces::api::register(&mut catalog);
     push::api::register(&mut catalog);
+    queues::api::register(&mut catalog);
     tokens::api::register(&mut catalog);
     catalog
 }

@@ -111,7 +111,9 @@ impl Backups {
         };
         let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
         let live = state.live_set();
-        let absent = state.nodes().filter(|node| !live.contains_key(&node.id)).map(|node| node.name.clone()).collect();
+        // Once the shards have the queues, nothing is missing with a node.
+        let absent = state.nodes().filter(|node| state.level() <= Level::BEFORE_QUEUES && !live.contains_key(&node.id));
+        let absent = absent.map(|node| node.name.clone()).collect();
         let items = items.iter().map(Item::encode).collect();
         Ok(BackupPart { cluster, shards: state.shards(), items, next, absent })
     }

@@ -70,7 +70,7 @@ pub struct Contents {
     pub retained: u64,
     /// How many sessions.
     pub sessions: u64,
-    /// How many bytes of messages are queued for the sessions.
+    /// Bytes of the queues from before the switch to queues in shards. The first start reads them into memory.
     pub queued: u64,
     /// Whether it has the cluster's certificate authority. Backups of release 0.1.0 have none.
     pub has_authority: bool,
@@ -131,9 +131,7 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
             Item::Queue(session) => contents.queued += session.state.len() as u64,
             Item::Authority { .. } => contents.has_authority = true,
-            Item::Session(BackupEntry::Messages { messages, .. }) => {
-                contents.queued += messages.iter().map(|message| message.body.len() as u64).sum::<u64>();
-            }
+
             Item::Metadata(_) | Item::Session(_) => {}
         }
     }

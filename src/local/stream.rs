@@ -95,7 +95,8 @@ impl Local {
                 derived_client_id(&own.into_iter().chain(wanted.filters.iter().map(String::as_str)).collect::<Vec<_>>())
             }
         };
-        let is_shared = wanted.filters.iter().any(|filter| filter.starts_with("$share/"));
+        let is_shared =
+            wanted.filters.iter().any(|it| it.starts_with("$share/") || by.settings.queue_for(it).is_some());
         // A message that one member of a group holds back could not go to another member. And the broker must be able to
         // send more messages than those that are held back.
         let hold = if wanted.kept.is_none() || is_shared { 0 } else { HELD.min(by.settings.send_maximum / 2) };

@@ -23,6 +23,7 @@ use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement;
 use rookery_cluster::swim::Members;
 use rookery_cluster::threads::Threads;
+use rookery_cluster::topics::NamedQueue;
 use rookery_raft::Groups;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -152,6 +153,20 @@ impl ClusterView for Admin {
 
     fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
         Box::pin(async move { clients::everywhere(&self.services, nodes, &asked).await })
+    }
+
+    fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(feeds) = self.services.feeds.get() else { return false };
+            feeds.set_queue(&queue, as_of).await
+        })
+    }
+
+    fn end_queue(&self, queue: NamedQueue) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let Some(feeds) = self.services.feeds.get() else { return false };
+            feeds.end_queue(&queue).await
+        })
     }
 
     fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {

@@ -29,7 +29,11 @@ fn most(asked: &ClientsAsked) -> usize {
     match asked {
         ClientsAsked::List(wanted) => wanted.most.clamp(1, CLIENTS_PER_PAGE),
         ClientsAsked::Describe(_) | ClientsAsked::Kick { .. } => 1,
-        ClientsAsked::Trace(_) | ClientsAsked::Receivers { .. } | ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => 0,
+        ClientsAsked::Trace(_)
+        | ClientsAsked::Receivers { .. }
+        | ClientsAsked::Pushes(_)
+        | ClientsAsked::Hub(_)
+        | ClientsAsked::Partitions(_) => 0,
     }
 }
 

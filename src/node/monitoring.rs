@@ -11,6 +11,7 @@ use rookery_cluster::net::TlsPeerChannels;
 
 use super::admin::Admin;
 use crate::api::{ClusterView, shards_named};
+use crate::features::queues;
 use crate::features::tokens::actions::administered_until;
 use crate::metrics::{self, ServingStats};
 use crate::telemetry::{Health, Page};
@@ -45,6 +46,7 @@ impl Health for NodeHealth {
         self.cluster(page);
         metrics::links(&self.peers, page);
         self.admin.services.features.metrics(page);
+        queues::feature::metrics(self.admin.services.feeds.get(), &self.admin.metadata.view(), page);
         metrics::budgets(&self.admin.services.budgets, page);
         if let Some(serving) = &*self.serving.read() {
             serving.metrics(page);

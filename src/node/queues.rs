@@ -1,6 +1,7 @@
 //! Connects the queues in shards with the rest of the node.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use rookery_broker::Mail;
 use rookery_cluster::claims::Claims;
@@ -9,11 +10,12 @@ use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::feeds::{BrokerQueueLimits, Feeds, FeedsConfig, FeedsHost};
 use rookery_cluster::forward::Forward;
-use rookery_cluster::ids::{BrokerId, GroupId, SessionId};
+use rookery_cluster::ids::{BrokerId, GroupId, LogIndex, SessionId};
 use rookery_cluster::limits::{DISK_RESERVE_BYTES, QUEUED_BYTES};
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::sessions::{QueueLimits, QueueSize};
+use rookery_cluster::topics::NamedQueue;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -61,6 +63,11 @@ impl FeedsHost for QueueHost {
                 bytes: or(limits.queued_bytes, QUEUED_BYTES),
             },
         }
+    }
+
+    fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>) {
+        let view = self.metadata.view();
+        (view.applied(), view.queues_by_broker().cloned().collect())
     }
 
     fn time(&self) -> Option<UnixMillis> {

@@ -1,20 +1,36 @@
 //! Members of shared subscriptions borrow messages from the subscriptions' queues. Each member asks, also while there is
-//! no queue: it begins with the first member that has a session, which may be anywhere.
+//! no queue: it begins with the first member that has a session, which may be anywhere. Workers and replays of a named
+//! queue borrow from each of its partitions.
 
 use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{BorrowOrder, BorrowTerms, Borrower, Holder, Loan};
-use rookery_cluster::ids::Nonce;
+use rookery_cluster::ids::{BrokerId, Nonce};
 use rookery_cluster::sessions::{Addressed, QueuedMessage, Receivers};
-use rookery_cluster::topics::name_hash;
+use rookery_cluster::topics::{Partition, ReplayFrom, name_hash};
 
 use super::clients::Client;
 use super::routes::Waiter;
 use super::tenants::is_shared;
 use super::{ConnKey, Core, DropReason, Dropped, Effect};
-use crate::mqtt::codec::QoS;
-use crate::mqtt::session::{Debt, Delivery, Dequeued, LoanOrder};
+use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Settings};
+
+const QUEUE_DELETED: Ending =
+    Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, "a queue that this client reads was deleted");
+
+/// The shared queues from which a subscription borrows, and where it begins in each if it is a replay.
+fn sources(settings: &Settings, filter: &Arc<str>) -> Vec<(Arc<str>, Option<ReplayFrom>)> {
+    match settings.queue_for(filter) {
+        None => Vec::from_iter(is_shared(filter).then(|| (filter.clone(), None))),
+        Some((queue, None)) => queue.partition_keys().map(|key| (key, None)).collect(),
+        Some((queue, Some(from))) => {
+            let places = ReplayFrom::parse(from, queue.partitions).unwrap_or_default();
+            queue.partition_keys().zip(places.into_iter().map(Some)).collect()
+        }
+    }
+}
 
 fn orders(nonce: Nonce, all: Vec<LoanOrder>) -> impl Iterator<Item = Effect> {
     all.into_iter().map(move |(shard, number, order)| Effect::Borrow {
@@ -27,18 +43,25 @@ fn orders(nonce: Nonce, all: Vec<LoanOrder>) -> impl Iterator<Item = Effect> {
 impl Core {
     /// The client's subscription to `filter` has begun, changed or ended.
     pub(super) fn borrow_for(&mut self, key: ConnKey, filter: &Arc<str>, out: &mut Vec<Effect>) {
-        let Some(client) = self.clients.active(key).filter(|_| is_shared(filter)) else { return };
-        let Some(shard) = self.feeds.shard_of(client.broker(), filter) else { return };
+        let Some(client) = self.clients.active(key).filter(|_| self.feeds.are_on()) else { return };
+        let (sources, borrows) = (sources(client.settings(), filter), client.session().borrows(filter));
+        if sources.is_empty() && borrows.is_none() {
+            return;
+        }
         let options = self.tenants[client.tenant()].options(key, filter);
         let session = client.session_name().filter(|_| options.is_some_and(|it| it.qos == QoS::ExactlyOnce));
-        if client.session().borrows(filter) == options.map(|_| session.is_some()) {
+        if borrows == options.map(|_| session.is_some()) {
             return;
         }
         let mut all = client.session_mut().end_borrowing(filter, true);
-        if options.is_some() {
-            let (number, credit) = client.session_mut().begin_borrowing(filter.clone(), shard, session.is_some());
-            let (broker, share, session) = (client.broker(), filter.clone(), session.map(|it| (it, client.epoch())));
-            let terms = BorrowTerms { broker, share, client: name_hash(client.id()), session };
+        let (broker, count, session) = (client.broker(), sources.len(), session.map(|it| (it, client.epoch())));
+        for (share, replay) in sources.into_iter().filter(|_| options.is_some()) {
+            let Some(shard) = self.feeds.shard_of(broker, &share) else { continue };
+            let (partition, is_replay, takes_assignments) =
+                (Partition::parse(&share), replay.is_some(), session.is_some());
+            let lender = Lender { filter: filter.clone(), shard, partition, is_replay, takes_assignments };
+            let (number, credit) = client.session_mut().begin_borrowing(lender, count);
+            let terms = BorrowTerms { broker, share, client: name_hash(client.id()), session, replay };
             all.push((shard, number, BorrowOrder::Open { terms, credit }));
         }
         out.extend(orders(client.nonce(), all));
@@ -47,18 +70,33 @@ impl Core {
     /// A client is served from now on, with the subscriptions of its session.
     pub(super) fn begin_borrowing(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.served(key).filter(|_| self.feeds.are_on()) else { return };
-        let shares = Vec::from_iter(client.filters().filter(|filter| is_shared(filter)).cloned());
-        shares.iter().for_each(|share| self.borrow_for(key, share, out));
+        let borrows = |filter: &&Arc<str>| is_shared(filter) || client.settings().queue_for(filter).is_some();
+        let filters = Vec::from_iter(client.filters().filter(borrows).cloned());
+        filters.iter().for_each(|filter| self.borrow_for(key, filter, out));
     }
 
     /// The client's connection has ended.
     pub(super) fn end_borrowing(&mut self, client: &mut Client, out: &mut Vec<Effect>) {
         if self.feeds.are_on() {
             self.count_dropped(client.tenant(), DropReason::ShareUnfinished, client.session().unfinished_loans());
-            for share in Vec::from_iter(client.filters().filter(|filter| is_shared(filter)).cloned()) {
-                out.extend(orders(client.nonce(), client.session_mut().end_borrowing(&share, false)));
+            for filter in Vec::from_iter(client.session().lenders().map(|lender| lender.filter.clone())) {
+                out.extend(orders(client.nonce(), client.session_mut().end_borrowing(&filter, false)));
             }
         }
+    }
+
+    /// The connections that must end, because they read a named queue which the broker's `settings` lack.
+    /// MQTT cannot end one subscription.
+    pub(super) fn readers_of_deleted_queues(&self, broker: BrokerId, settings: &Settings) -> Vec<(ConnKey, Ending)> {
+        let is_deleted = |lender: &Lender| {
+            let now = settings.queue_for(&lender.filter).map(|(queue, _)| queue.id);
+            lender.partition.is_some_and(|partition| Some(partition.queue) != now)
+        };
+        let reads_deleted =
+            |key: &ConnKey| self.clients.served(*key).is_some_and(|it| it.session().lenders().any(is_deleted));
+        let readers =
+            self.clients.admitted().filter(|(_, it)| it.broker == broker).map(|(key, _)| key).filter(reads_deleted);
+        readers.map(|key| (key, QUEUE_DELETED)).collect()
     }
 
     /// Takes a message for a member.
@@ -66,43 +104,33 @@ impl Core {
         let Some(client) = self.clients.active(key) else { return };
         let (tenant, debt) = (client.tenant(), Debt::of(number, loan));
         // The client may have unsubscribed.
-        let options =
-            client.session().borrower(number).and_then(|(share, _)| self.tenants[tenant].options(key, &share));
-        let Some(options) = options else { return };
+        let Some(&Lender { ref filter, is_replay, .. }) = client.session().lender(number) else { return };
+        let Some(options) = self.tenants[tenant].options(key, filter) else { return };
         if loan.assignment.is_some() {
             return client.session_mut().take_assigned(number, loan.clone());
         }
-        let read = QueuedMessage::decode(&loan.body).and_then(|it| Dequeued::of(&it, self.feeds.time()));
-        let Some(Dequeued { mut message, marks, is_expired }) = read else {
+        let dequeue = if is_replay { Dequeued::replayed } else { Dequeued::of };
+        let read = QueuedMessage::decode(&loan.body).and_then(|it| dequeue(&it, self.feeds.time()));
+        let Some(Dequeued { message, marks, is_expired }) = read else {
             client.session_mut().finish_loan(debt);
             return self.count_dropped(tenant, DropReason::Corrupt, 1);
         };
-        let (qos, retain) = (message.qos.min(options.qos), message.retain && options.retain_as_published);
-        let is_allowed = client.admitted().acl.may_receive(message.topic);
-        let delivery = if qos != QoS::AtMostOnce && is_allowed && !is_expired {
-            client.session_mut().take_loan(now, debt, &mut message, (qos, retain), options.id.as_slice());
-            Some(Delivery::Queued)
-        } else {
+        let (topic, is_allowed) = (message.topic, client.admitted().acl.may_receive(message.topic));
+        if is_expired || !is_allowed {
             client.session_mut().finish_loan(debt);
-            match (is_allowed, is_expired) {
-                (true, false) => self.clients.deliver_own(now, key, &mut message, qos, retain, options.id.as_slice()),
-                (true, true) => Some(Delivery::Dropped(Dropped::Expired)),
-                (false, _) => Some(Delivery::Dropped(Dropped::Forbidden)),
+            if !is_replay {
+                let why = if is_allowed { Dropped::Expired } else { Dropped::Forbidden };
+                self.drop_delivery(tenant, DropReason::Subscriber(why), key, &message);
             }
-        };
-        if let Some(Delivery::Dropped(why)) = delivery {
-            return self.drop_delivery(tenant, DropReason::Subscriber(why), key, &message);
+            return;
         }
+        let (qos, retain) = (message.qos.min(options.qos), message.retain && options.retain_as_published);
+        client.session_mut().take_loan(now, debt, message, (qos, retain), options.id.as_slice());
         self.stats.publishes_delivered += 1;
         self.tenants[tenant].count_delivered(1);
         if self.traces.are_on() {
-            self.note_delivery(
-                tenant,
-                key,
-                (message.topic, marks.traced.unwrap_or(0)),
-                "sent",
-                "from the group's queue",
-            );
+            let detail = if is_replay { "in a replay" } else { "from the group's queue" };
+            self.note_delivery(tenant, key, (topic, marks.traced.unwrap_or(0)), "sent", detail);
         }
     }
 
@@ -123,9 +151,9 @@ impl Core {
     /// `None` if the message is dropped.
     fn append_assigned(&mut self, key: ConnKey, number: u32, loan: &Loan) -> Option<()> {
         let client = self.clients.served(key)?;
-        let ((share, shard), session, tenant) =
-            (client.session().borrower(number)?, client.session_name()?, client.tenant());
-        let options = self.tenants[tenant].options(key, &share)?.to_bits();
+        let (&Lender { ref filter, shard, .. }, session, tenant) =
+            (client.session().lender(number)?, client.session_name()?, client.tenant());
+        let options = self.tenants[tenant].options(key, filter)?.to_bits();
         let read = QueuedMessage::decode(&loan.body).and_then(|it| Dequeued::of(&it, self.feeds.time()));
         let Some(Dequeued { message, marks, is_expired: false }) = read else {
             match read {

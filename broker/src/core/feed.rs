@@ -22,6 +22,9 @@ use crate::mqtt::session::{Marks, Message};
 /// the QoS 1 messages of this time come again.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
+/// The route to a client's shard, the client, and the highest QoS that it gets.
+type Addressee<'a> = (RouteIndex, &'a (ClientId, QoS));
+
 /// The feeds of a worker's connections.
 #[derive(Debug, Default)]
 pub(super) struct Feeds {
@@ -138,7 +141,7 @@ impl Core {
         broker: BrokerId,
         to: &'a [(ClientId, QoS)],
         qos: QoS,
-    ) -> Result<Vec<(RouteIndex, &'a (ClientId, QoS))>, ReasonCode> {
+    ) -> Result<Vec<Addressee<'a>>, ReasonCode> {
         let mut queued = Vec::new();
         for receiver @ (client, _) in to.iter().filter(|(_, most)| qos.min(*most) != QoS::AtMostOnce) {
             let served = self.clients.serving(&(broker, client.clone())).and_then(|key| self.clients.served(key));
@@ -167,7 +170,7 @@ impl Core {
     pub(super) fn append_for(
         &mut self,
         broker: BrokerId,
-        to: &[(RouteIndex, &(ClientId, QoS))],
+        to: &[Addressee<'_>],
         message: &Message<'_>,
         waiter: Waiter,
     ) -> u16 {

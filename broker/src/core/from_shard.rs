@@ -7,6 +7,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
 use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
 use rookery_cluster::sessions::{Delivery, QueuedMessage};
+use rookery_cluster::topics::Partition;
 
 use super::dropped::Missed;
 use super::keys::TenantIndex;
@@ -135,7 +136,7 @@ impl Core {
         let why = reason(*fate).map(DropReason::label);
         if self.traces.are_on() {
             let (step, detail) = why.map_or(("queued", "in its shard"), |why| ("dropped", why));
-            self.note_step(tenant, owner, (message.topic, marks.traced.unwrap_or(0)), step, detail);
+            self.note_step(tenant, &Partition::shown(owner), (message.topic, marks.traced.unwrap_or(0)), step, detail);
         }
         let missed = if is_shared(owner) { Missed::BySome } else { Missed::By(owner) };
         why.into_iter().for_each(|why| self.report_drop(tenant, why, missed, &message));

@@ -291,7 +291,7 @@ impl Core {
             Input::Kick { ticket, client, session } => self.on_kick(ticket, client, (session, false), out),
             Input::Evict { ticket, client } => self.on_kick(ticket, client, (true, self.feeds.are_on()), out),
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
-            Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings),
+            Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings, out),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
             Input::Tick => self.on_tick(now, view, out),
         }

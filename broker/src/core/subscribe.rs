@@ -18,8 +18,9 @@ use super::read::Fault;
 use super::tenants::{Interest, Options, is_shared};
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{
-    Packet, PacketId, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
+    Packet, PacketId, QoS, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
 };
+use crate::mqtt::session::allow;
 
 /// The open barriers: filters that other workers or nodes do not know yet.
 #[derive(Debug, Default)]
@@ -118,7 +119,12 @@ impl Core {
                 return Err(ReasonCode::QUOTA_EXCEEDED);
             }
         }
-        let qos = wanted.qos.min(client.settings().qos());
+        let most = match client.settings().queue_for(&wanted.filter) {
+            // At QoS 2, a message would be lost with a worker that has no session. A replay may repeat itself anyway.
+            Some((_, replay)) if replay.is_some() || client.session_name().is_none() => QoS::AtLeastOnce,
+            _ => QoS::ExactlyOnce,
+        };
+        let qos = wanted.qos.min(most).min(client.settings().qos());
         let options = Options { qos, no_local: wanted.no_local, retain_as_published: wanted.retain_as_published, id };
         let filter: Arc<str> = wanted.filter.as_str().into();
         let barrier = self.add_subscription(key, &filter, options, out);
@@ -278,8 +284,9 @@ impl Core {
     /// token does not allow. Must be called before any message is sent.
     pub(super) fn drop_forbidden(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.active(key) else { return };
-        let acl = client.admitted().acl.clone();
-        let allowed = |filter: &str| validate_filter(filter).is_ok_and(|parsed| acl.may_subscribe(&parsed));
+        let (acl, settings) = (client.admitted().acl.clone(), client.settings().clone());
+        let allowed =
+            |filter: &str| validate_filter(filter).is_ok_and(|it| allow::may_subscribe(filter, &it, &settings, &acl));
         let forbidden: Vec<Arc<str>> = client.filters().filter(|filter| !allowed(filter)).cloned().collect();
         let shares = client.session().shares().into_iter().filter(|share| !allowed(share)).collect();
         // First, so that the client is not a member any more when other members are chosen.

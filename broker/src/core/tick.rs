@@ -69,9 +69,10 @@ impl Core {
         self.end_all(withdrawn, out);
     }
 
-    /// The broker's limits changed.
-    pub(super) fn on_reconfigured(&mut self, broker: BrokerId, settings: &Arc<Settings>) {
+    /// The broker's limits or its named queues have changed.
+    pub(super) fn on_reconfigured(&mut self, broker: BrokerId, settings: &Arc<Settings>, out: &mut Vec<Effect>) {
         self.clients.reconfigure(broker, settings);
+        self.end_all(self.readers_of_deleted_queues(broker, settings), out);
         if let Some(tenant) = self.tenants.find(broker) {
             self.tenants[tenant].set_strategy(settings.shared_strategy);
         }

@@ -74,6 +74,7 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
         }),
         ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
         ClientsAsked::Hub(order) => Asked::Hub(order.clone()),
+        ClientsAsked::Partitions(broker) => Asked::Partitions(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
     };
     wire::ClientsRequest { asked: Some(asked) }
 }
@@ -98,6 +99,7 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
             ClientsAsked::Receivers { broker: broker_from_wire(&wanted.broker)?, topic: wanted.topic.into() }
         }
         Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
+        Some(Asked::Partitions(broker)) => ClientsAsked::Partitions(broker_from_wire(&broker)?),
         Some(Asked::Hub(order)) => ClientsAsked::Hub(order),
         None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
@@ -120,6 +122,13 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
         missed: found.missed,
         pushes: found.pushes.into_iter().map(push_to_wire).collect(),
         hub: found.hub,
+        // Writing to a vector cannot fail.
+        partitions: found
+            .partitions
+            .iter()
+            .flat_map(|it| postcard::to_extend(it, Vec::new()))
+            .map(Bytes::from)
+            .collect(),
     }
 }
 
@@ -130,6 +139,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         wire::KickedSession::Refused => KickedSession::Refused,
         wire::KickedSession::Ended => KickedSession::Ended,
     };
+    let partitions: Result<_, _> = answer.partitions.iter().map(|it| postcard::from_bytes(it)).collect();
     Ok(ClientsFound {
         clients: answer.clients.into_iter().map(|one| client_from_wire(node, one)).collect::<Result<_, _>>()?,
         up_to: answer.up_to.map(|name| name_from_wire(Some(name))).transpose()?,
@@ -139,6 +149,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         missed: answer.missed,
         pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
         hub: answer.hub,
+        partitions: partitions.map_err(|_| Status::invalid_argument("a partition of a queue is malformed"))?,
     })
 }
 
@@ -281,6 +292,7 @@ mod tests {
             ClientsAsked::Trace(TraceWanted { trace: 8, broker: client.0, client: None, filter: None }),
             ClientsAsked::Receivers { broker: client.0, topic: "a".into() },
             ClientsAsked::Pushes(client.0),
+            ClientsAsked::Partitions(client.0),
         ] {
             assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
         }
@@ -330,6 +342,7 @@ mod tests {
                 detail: "more".into(),
             }],
             missed: 4,
+            partitions: vec![crate::handle::SeenPartition { number: 3, next: 9, ..<_>::default() }],
             pushes: vec![SeenPush {
                 id: PushId(u128::MAX - 2),
                 node: NodeId(3),

@@ -11,13 +11,13 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::sleep;
 
 use super::replica::Replica;
-use super::{Feeds, FeedsConfig};
+use super::{Feeds, FeedsConfig, named};
 use crate::blocking::spawn_blocking;
 use crate::clock::{Moment, UnixMillis};
 use crate::consensus::BoxFuture;
 use crate::ids::{GroupId, QueueId, SessionId, SessionName};
 use crate::queues::{Amount, Key, MessageStore};
-use crate::sessions::{ClaimKey, Command, Trim};
+use crate::sessions::{ClaimKey, Command, Queue, Trim};
 
 /// Time between two rounds while queues change, and otherwise.
 const BUSY_EVERY: Duration = Duration::from_millis(250);
@@ -38,6 +38,7 @@ struct Memory {
     next_sweep: Moment,
     /// The shared queues that had no members with sessions at the last sweep.
     unused: BTreeSet<ClaimKey>,
+    agreed: named::Agreed,
 }
 
 enum Done {
@@ -106,8 +107,10 @@ async fn lead(config: Arc<FeedsConfig>, shard: GroupId, replica: Replica, mut me
         }
     }
     trim(&config, shard, &replica).await;
+    named::find_oldest(&replica).await;
     if config.clock.now() >= memory.next_sweep {
         memory.next_sweep = config.clock.now() + SWEEP_EVERY;
+        named::follow_metadata(&config, shard, &replica, &mut memory.agreed).await;
         end_sessions(&config, shard, &replica).await;
         memory.unused = sweep_shared(&config, shard, &replica, &memory.unused).await;
     }
@@ -118,7 +121,10 @@ async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
     let Some(now) = config.host.time() else { return };
     let mut last = Vec::new();
     loop {
-        let due = replica.read(|state| Vec::from_iter(state.due_queues(now).take(TRIMMED_QUEUES)));
+        let due = replica.read(|state| {
+            let due = state.due_queues(now).take(TRIMMED_QUEUES);
+            Vec::from_iter(due.map(|(id, oldest)| (id, oldest, state.queue(id).and_then(Queue::keep_s))))
+        });
         if due.is_empty() || due == last {
             return;
         }
@@ -132,9 +138,9 @@ async fn trim(config: &FeedsConfig, shard: GroupId, replica: &Replica) {
 }
 
 /// Blocks.
-fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>)>, now: UnixMillis) -> Vec<Trim> {
+fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>, Option<u32>)>, now: UnixMillis) -> Vec<Trim> {
     let (mut trims, mut messages, mut bytes) = (Vec::new(), 0, 0);
-    for (queue, oldest) in due {
+    for (queue, oldest, keep_s) in due {
         let is_enough = |messages, bytes| messages >= TRIMMED.messages || bytes >= TRIMMED.bytes;
         if is_enough(messages, bytes) {
             break;
@@ -147,7 +153,7 @@ fn find_expired(store: &MessageStore, due: Vec<(QueueId, Range<u64>)>, now: Unix
                 Ok(read) => {
                     (messages, bytes) =
                         (messages + read.len(), bytes + read.iter().map(|it| it.body.len()).sum::<usize>());
-                    trim.look_at(&read, now);
+                    trim.look_at(&read, keep_s, now);
                 }
                 Err(_) => trim.put_off(UnixMillis(now.0 + UNREADABLE_MILLIS)),
             }
@@ -191,7 +197,7 @@ async fn sweep_shared(
                 // Its members have left while an earlier leader lent to them.
                 replica.source.lend(|lendings| _ = lendings.watch(share.clone()));
             }
-            if shared.members.is_empty() {
+            if shared.members.is_empty() && !state.partitions().contains_key(share) {
                 let is_over = unused.contains(share) && (!has_borrowers || queue.size().messages == 0);
                 ended.extend(is_over.then(|| Command::EndShared(share.clone())));
                 unused_now.insert(share.clone());

@@ -9,6 +9,7 @@ use crate::handle::{
 };
 use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
 use crate::sessions::{Demand, FilterChange};
+use crate::topics::ReplayFrom;
 
 #[derive(Debug, Default)]
 pub(super) struct Following {
@@ -126,6 +127,9 @@ impl Following {
         for (borrower, loan) in loans {
             if let Some(borrowing) = self.borrowers.get_mut(&borrower) {
                 borrowing.credit.take(LoanCredit::of(&loan.body));
+                if let Some(from) = &mut borrowing.terms.replay {
+                    *from = ReplayFrom::Position(loan.lent.position + 1);
+                }
                 by_worker.entry(borrowing.worker).or_default().push((borrower, loan));
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::replica::Replica;
-use super::{Feeds, service};
+use super::{Feeds, named, service};
 use crate::blocking::spawn_blocking;
 use crate::handle::{
     CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, FeedEvent, Kicked, KickedSession, QueueReport, QueueReports,
@@ -14,6 +14,7 @@ use crate::handle::{
 use crate::ids::{BrokerId, GroupId, WorkerId};
 use crate::queues::{Amount, Key, MessageStore};
 use crate::sessions::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, StoredMessage};
+use crate::topics::Partition;
 
 /// What one part of a backup holds. The last message may exceed it.
 const PART_BYTES: usize = 1 << 20;
@@ -134,7 +135,7 @@ impl Feeds {
                     at: at.1,
                     node: at.0,
                     message: String::new(),
-                    client: cut(&queue.owner().client),
+                    client: cut(&Partition::shown(&queue.owner().client)),
                     topic: cut(topic),
                     step: if delivery.is_shared { "shares" } else { "subscribed" }.to_owned(),
                     detail: readiness(false, delivery.qos, queue.size().messages),
@@ -142,6 +143,9 @@ impl Feeds {
                 let (steps, missed) =
                     (found.iter().take(CLIENTS_PER_PAGE), found.len().saturating_sub(CLIENTS_PER_PAGE));
                 ClientsFound { steps: steps.map(step).collect(), missed: missed as u64, ..<_>::default() }
+            }
+            ClientsAsked::Partitions(broker) => {
+                ClientsFound { partitions: named::see(config, &replica, Some(*broker)), ..<_>::default() }
             }
             ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
         };

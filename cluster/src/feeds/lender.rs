@@ -10,6 +10,7 @@ use futures_util::future::OptionFuture;
 use tokio::time::{Sleep, sleep};
 
 use super::FeedsConfig;
+use super::lending::MemberKey;
 use super::replica::Replica;
 use crate::consensus::BoxFuture;
 use crate::handle::FeedEvent;
@@ -38,6 +39,9 @@ pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
         for share in replica.source.lend(|it| it.take_due()) {
             lend(&replica, share).await;
         }
+        for member in replica.source.lend(|it| it.replays.take_due()) {
+            replay(&replica, member).await;
+        }
         if proposal.is_none() {
             let settlements = replica.source.lend(|it| it.take_settlements(timed));
             proposal = (!settlements.is_empty()).then(|| settle(config.clone(), shard, settlements).boxed());
@@ -54,6 +58,13 @@ async fn lend(replica: &Replica, share: ClaimKey) {
     let Some((from, most)) = replica.read(|state| replica.source.lend(|it| it.look_at(&share, state))) else { return };
     let messages = replica.source.read(from, most).await;
     replica.source.send_loans(|lendings| lendings.lend(share, from, messages));
+}
+
+async fn replay(replica: &Replica, member: MemberKey) {
+    let turn = replica.read(|state| replica.source.lend(|it| it.replays.look_at(member, state)));
+    let Some((from, most)) = turn else { return };
+    let messages = replica.source.read(from, most).await;
+    replica.source.send_loans(|lendings| lendings.replays.lend(member, from, messages));
 }
 
 /// False if this node does not lead the shard any more, and the settlements may not be committed.

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use bytes::Bytes;
+
 use super::wire::LinkId;
 use crate::handle::{BorrowTerms, Borrower, Lent, Loan, LoanCredit};
 use crate::ids::QueueId;
@@ -14,7 +16,7 @@ use crate::sessions::{Assignment, Delivery, Queue, QueuedMessage, Settlement, Sh
 use crate::topics::mix;
 
 /// Most messages and bytes that one turn reads.
-const TURN: Amount = Amount { messages: 256, bytes: 64 << 10 };
+pub(super) const TURN: Amount = Amount { messages: 256, bytes: 64 << 10 };
 /// Finished messages that do not wait for the timed settlement, and most of them in one.
 const URGENT_FROM: usize = 1000;
 const SETTLED_AT_ONCE: usize = 4000;
@@ -70,6 +72,11 @@ struct Assigning {
     cost: LoanCredit,
 }
 
+pub(super) fn loan_of(Key { queue, position }: Key, body: Bytes) -> Loan {
+    let bytes = QueuedMessage::decode(&body).map_or(0, |message| message.bytes() as u32);
+    Loan { lent: Lent { queue, position, bytes }, assignment: None, body }
+}
+
 impl Member {
     fn has_room(&self) -> bool {
         let mut left = self.credit;
@@ -96,6 +103,11 @@ impl Lending {
 
     pub(super) fn has_members(&self) -> bool {
         !self.members.is_empty()
+    }
+
+    /// The number of its members, and of the messages of `queue` that none of them has.
+    pub(super) fn load(&self, queue: &Queue) -> (usize, u64) {
+        (self.members.len(), queue.waiting().without(&self.out).count())
     }
 
     /// Adds a member, in place of earlier connections of its session. Returns the members that do not count any more.
@@ -169,8 +181,7 @@ impl Lending {
     /// Lends or assigns the messages from `from` on, up to the first one that has to wait. Returns how many those are.
     pub(super) fn lend(&mut self, from: Key, messages: Vec<Message>, loans: &mut Vec<(MemberKey, Loan)>) -> usize {
         let placed = (from.position..).zip(messages).map_while(|(position, Message { tag, body })| {
-            let bytes = QueuedMessage::decode(&body).map_or(0, |message| message.bytes() as u32);
-            let loan = Loan { lent: Lent { queue: from.queue, position, bytes }, assignment: None, body };
+            let loan = loan_of(Key { position, ..from }, body);
             match self.available.contains(position) {
                 true => self.offer(loan, Delivery::of_tag(tag), loans),
                 false => self.lend_assigned(loan, loans),

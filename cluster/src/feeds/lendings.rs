@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::lending::{Lending, MemberKey};
+use super::replays::Replays;
 use super::wire::LinkId;
 use crate::handle::{BorrowOrder, Loan};
 use crate::ids::QueueId;
 use crate::queues::{Amount, Key, Message};
-use crate::sessions::{ClaimKey, Settlement, ShardState};
+use crate::sessions::{ClaimKey, Queue, Settlement, ShardState};
 
 /// A command takes no further settlement once it has so many items.
 const ITEMS: usize = 16_000;
@@ -24,35 +25,46 @@ pub(super) struct Lendings {
     /// Those with something for the shard, and those whose settlements are in flight.
     unsettled: BTreeSet<ClaimKey>,
     proposed: Vec<ClaimKey>,
+    pub(super) replays: Replays,
 }
 
 impl Lendings {
     pub(super) fn is_empty(&self) -> bool {
-        self.by_share.is_empty()
+        self.by_share.is_empty() && self.replays.is_empty()
     }
 
     pub(super) fn are_due(&self) -> bool {
-        !self.due.is_empty()
+        !self.due.is_empty() || self.replays.are_due()
     }
 
     pub(super) fn has_members(&self, share: &ClaimKey) -> bool {
         self.by_share.get(share).is_some_and(Lending::has_members)
     }
 
+    /// See [`Lending::load`].
+    pub(super) fn load(&self, share: &ClaimKey, queue: &Queue) -> (usize, u64) {
+        self.by_share.get(share).map_or((0, queue.size().messages), |lending| lending.load(queue))
+    }
+
     pub(super) fn on_order(&mut self, member: MemberKey, order: BorrowOrder) {
         match order {
             BorrowOrder::Open { terms, credit } => {
                 let share = ClaimKey { broker: terms.broker, client: terms.share.clone() };
+                if let Some(from) = terms.replay {
+                    return self.replays.open(member, share, from, credit);
+                }
                 self.by_member.insert(member, share.clone());
                 let replaced = self.watch(share).open(member, terms, credit);
                 replaced.iter().for_each(|member| _ = self.by_member.remove(member));
             }
             BorrowOrder::Finish { finished, credit } => {
+                self.replays.give(member, credit);
                 if let Some(share) = self.by_member.get(&member).cloned() {
                     self.watch(share).finish(member, finished, credit);
                 }
             }
             BorrowOrder::Close { touched } => {
+                self.replays.close(member);
                 if let Some(share) = self.by_member.remove(&member) {
                     self.watch(share).close(member, touched);
                 }
@@ -61,7 +73,9 @@ impl Lendings {
     }
 
     pub(super) fn end_link(&mut self, link: LinkId) {
-        for member in Vec::from_iter(self.by_member.keys().copied().filter(|(of, _)| *of == link)) {
+        for member in
+            Vec::from_iter(self.by_member.keys().copied().chain(self.replays.members()).filter(|(of, _)| *of == link))
+        {
             self.on_order(member, BorrowOrder::Close { touched: u64::MAX });
         }
     }
@@ -74,6 +88,7 @@ impl Lendings {
 
     /// The queue has got messages.
     pub(super) fn touch(&mut self, queue: QueueId) {
+        self.replays.touch(queue);
         if let Some(share) = self.by_queue.get(&queue).filter(|share| !self.due.contains(share)) {
             self.due.insert(share.clone());
         }
@@ -81,6 +96,7 @@ impl Lendings {
 
     /// These shared queues have changed.
     pub(super) fn changed(&mut self, shares: BTreeSet<ClaimKey>) {
+        shares.iter().for_each(|share| self.replays.changed(share));
         self.due.extend(shares.into_iter().filter(|share| self.by_share.contains_key(share)));
     }
 
@@ -116,6 +132,7 @@ impl Lendings {
     /// Tries again to read what could not be read.
     pub(super) fn retry_stalled(&mut self) {
         self.due.append(&mut self.stalled);
+        self.replays.retry_stalled();
     }
 
     pub(super) fn has_unsettled(&self) -> bool {

@@ -14,8 +14,10 @@ mod lender;
 mod lending;
 mod lendings;
 mod link;
+mod named;
 mod pressure;
 mod readers;
+mod replays;
 mod replica;
 mod service;
 mod source;
@@ -44,10 +46,11 @@ use crate::control::SharedMeta;
 use crate::handle::{
     BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Run, Sharding, SharedWorkerPort,
 };
-use crate::ids::{BrokerId, GroupId, Incarnation, Nonce, SessionId, WorkerId};
+use crate::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, SessionId, WorkerId};
 use crate::limits::SUBACK_BARRIER;
 use crate::net::SharedPeers;
-use crate::sessions::Command;
+use crate::sessions::{Command, QueueSize};
+use crate::topics::NamedQueue;
 
 /// Reads of dropped messages at one time. The messages of further ones are not reported.
 const READERS_OF_DROPPED: usize = 64;
@@ -56,6 +59,8 @@ const READERS_OF_DROPPED: usize = 64;
 pub trait FeedsHost: Send + Sync + 'static {
     /// What a broker's queues may hold.
     fn limits(&self, broker: BrokerId) -> BrokerQueueLimits;
+    /// The named queues of all brokers, and the index of the metadata that has them.
+    fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
     /// See [`Sharding::time`].
     fn time(&self) -> Option<UnixMillis>;
     /// Whether the disk has reached its reserve. Blocks.
@@ -177,6 +182,26 @@ impl Feeds {
     /// Each shard learns that with this node's next publish, so it takes no late publish of theirs afterwards.
     pub fn note_ended(&self, ended: &[Incarnation]) {
         self.0.appender.note_ended(ended);
+    }
+
+    /// This node's replicas of the shards that it leads.
+    fn led(&self) -> impl Iterator<Item = (GroupId, Replica)> {
+        let FeedsConfig { shards, consensus, sources, .. } = &*self.0.config;
+        shards
+            .iter()
+            .filter(|shard| consensus.status(**shard).leads)
+            .filter_map(|shard| Some((*shard, sources.replica(*shard)?)))
+    }
+
+    /// What all queues hold in the shards that this node leads.
+    pub fn queued(&self) -> QueueSize {
+        let usage = self.led().map(|(_, replica)| replica.read(|state| state.queue_usage().clone()));
+        usage.flatten().fold(QueueSize::default(), |all, (_, size)| all + size)
+    }
+
+    /// The number of shards for which this node refuses publishes, because a disk has reached its reserve.
+    pub fn shards_without_room(&self) -> usize {
+        self.0.pressure.lock().shards_without_room()
     }
 
     fn set_disk_full(&self, is_full: bool) {

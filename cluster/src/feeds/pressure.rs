@@ -69,6 +69,10 @@ impl Pressure {
         self.has_changed |= if refuses { brokers.insert(broker) } else { brokers.remove(&broker) };
     }
 
+    pub(super) fn shards_without_room(&self) -> usize {
+        self.refusals.shards.len()
+    }
+
     pub(super) fn on_disk(&mut self, shard: GroupId, is_full: bool) {
         let shards = &mut self.refusals.shards;
         self.has_changed |= if is_full { shards.insert(shard) } else { shards.remove(&shard) };

@@ -17,7 +17,7 @@ use super::lendings::Lendings;
 use super::readers::{Readers, Turn, filter_replies, message_replies};
 use super::wire::{FRAME_BYTES, LinkId, Reply, Request};
 use crate::blocking::spawn_blocking;
-use crate::clock::Moment;
+use crate::clock::{Moment, UnixMillis};
 use crate::consensus::{BoxFuture, GroupStatus, SharedConsensus};
 use crate::handle::{
     Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
@@ -25,7 +25,7 @@ use crate::handle::{
 };
 use crate::ids::{BrokerId, GroupId, Incarnation, QueueId};
 use crate::queues::{Amount, Key, Message, MessageStore};
-use crate::sessions::{News, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
+use crate::sessions::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
 
 /// The status of a busy shard changes with every entry. It is looked at no more often than this.
 const STATUS_EVERY: Duration = Duration::from_millis(50);
@@ -39,6 +39,8 @@ const READ_AGAIN: Duration = Duration::from_secs(1);
 /// One replica, as a source of links.
 pub(super) struct Source {
     pub(super) store: Arc<MessageStore>,
+    /// The oldest message of each partition that has any, and when it was queued.
+    pub(super) oldest: Mutex<BTreeMap<ClaimKey, (Key, UnixMillis)>>,
     state: Mutex<State>,
     /// Wakes the shard's lender.
     lender: Arc<Notify>,
@@ -95,7 +97,7 @@ pub(super) async fn until_status(consensus: &SharedConsensus, shard: GroupId, ho
 
 impl Source {
     pub(super) fn new(store: Arc<MessageStore>, lender: Arc<Notify>) -> Self {
-        Self { store, state: Mutex::default(), lender }
+        Self { store, oldest: Mutex::default(), state: Mutex::default(), lender }
     }
 
     /// The replica has these filters now.
@@ -135,7 +137,8 @@ impl Source {
         }
         for (body, messages) in queued.by_body() {
             let topic = QueuedMessage::decode(body).map_or("", |message| message.topic);
-            for owner in messages.iter().filter_map(|(key, _)| Some(state.queue(key.queue)?.owner())) {
+            let queues = messages.iter().filter_map(|(key, _)| state.queue(key.queue));
+            for owner in queues.filter(|queue| queue.keep_s().is_none()).map(Queue::owner) {
                 if traces.get(&owner.broker).is_some_and(|all| all.iter().any(|(it, _)| it.wants(&owner.client, topic)))
                 {
                     let (fate, messages) = (Fate::Queued, || ReportedMessages::Body(body.to_vec().into()));

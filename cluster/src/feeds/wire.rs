@@ -52,7 +52,7 @@ impl Request {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Feed(_, FeedOrder::Open { wants, .. }) => 40 + 20 * wants.ranges().len(),
-            Self::Borrow(_, BorrowOrder::Open { terms, .. }) => 120 + terms.share.len(),
+            Self::Borrow(_, BorrowOrder::Open { terms, .. }) => 140 + terms.share.len(),
             Self::Borrow(_, BorrowOrder::Finish { finished, .. }) => 40 + 25 * finished.len(),
             _ => 40,
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{SeenPush, Subscription, TraceWanted, TracedStep};
+use super::{SeenPartition, SeenPush, Subscription, TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId};
 
@@ -60,6 +60,8 @@ pub enum ClientsAsked {
     Pushes(BrokerId),
     /// An encoded order about the clients of a hub. Only asked if there is a hub, so every node knows the question.
     Hub(Bytes),
+    /// The partitions of the named queues of a broker. Only asked if it has some, so every node knows the question.
+    Partitions(BrokerId),
 }
 
 /// Which clients are listed.
@@ -212,6 +214,8 @@ pub struct ClientsFound {
     pub pushes: Vec<SeenPush>,
     /// The answer to [`ClientsAsked::Hub`]: an encoded report of each node.
     pub hub: Vec<Bytes>,
+    /// The answer to [`ClientsAsked::Partitions`]. While a shard has no leader, several nodes name its partitions.
+    pub partitions: Vec<SeenPartition>,
 }
 
 impl ClientsFound {
@@ -222,6 +226,7 @@ impl ClientsFound {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
         let (mut steps, mut missed, mut pushes, mut hub) = (Vec::new(), 0, Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -232,6 +237,7 @@ impl ClientsFound {
             missed += found.missed;
             pushes.extend(found.pushes);
             hub.extend(found.hub);
+            partitions.extend(found.partitions);
         }
         let rank = |client: &SeenClient| (client.connection.is_some(), client.epoch);
         clients.sort_by(|a, b| a.key.cmp(&b.key).then_with(|| rank(b).cmp(&rank(a))));
@@ -252,7 +258,7 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub }
+        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub, partitions }
     }
 }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Stretch;
 use crate::ids::{BrokerId, ClientId, Epoch, Nonce, QueueId, SessionName};
+use crate::topics::ReplayFrom;
 
 /// One shared subscription of one connection. Unique in a node's incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,12 +24,14 @@ pub struct Borrower {
 pub struct BorrowTerms {
     /// The broker.
     pub broker: BrokerId,
-    /// The whole filter of the subscription.
+    /// The whole filter of the subscription, or the key of a partition.
     pub share: Arc<str>,
     /// The `topics::name_hash` of the client ID.
     pub client: u64,
     /// Set if QoS 2 messages are to go into the member's own queue: its session, and the epoch of its connection.
     pub session: Option<(SessionName, Epoch)>,
+    /// Set if it replays a partition of a named queue. Then it gets every message, and finishes none.
+    pub replay: Option<ReplayFrom>,
 }
 
 /// What a borrower may still get. A message comes while both are above 0.

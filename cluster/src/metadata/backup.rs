@@ -21,6 +21,7 @@ use super::journal::Change;
 use super::namespaces::Namespace;
 use super::outcome::Outcome;
 use super::pushes::{self, Push};
+use super::queues;
 use super::roles::{TokenGrant, is_covered};
 use super::state::State;
 use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
@@ -30,6 +31,7 @@ use crate::clock::UnixMillis;
 use crate::ids::{AccountId, BrokerId, IngestId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
 use crate::limits::MAX_REVOCATIONS;
+use crate::topics::NamedQueue;
 
 /// Records in one part, and revoked credentials in one entry.
 const PART: usize = 200;
@@ -75,6 +77,8 @@ pub enum Entry {
     Ingest(IngestEntry),
     /// Comes after its broker. Its access keys are encrypted like the keys of the broker.
     Hub(Hub),
+    /// Comes after its broker.
+    Queue(NamedQueue),
 }
 
 impl Entry {
@@ -93,6 +97,8 @@ impl Entry {
             Self::Rules(_) => Level::HOOKS_AND_LOGINS,
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
+            // A new cluster is restored before it switches to queues.
+            Self::Queue(_) => Level::REPLICATED_QUEUES,
             _ => Level::BACKUPS,
         }
     }
@@ -140,6 +146,8 @@ impl State {
                 }
                 part.extend(self.former_names_of(&part));
                 part.extend(brokers.iter().flat_map(|it| rules::entries(it)).map(Entry::Rules));
+                let queues = brokers.iter().filter_map(|it| self.queues_of(it.id)).flat_map(|all| all.iter());
+                part.extend(queues.cloned().map(Entry::Queue));
                 part.extend(brokers.iter().filter_map(|it| self.hub(it.id)).map(|it| Entry::Hub(it.as_ref().clone())));
                 (part, Some(last.map_or(Cursor::Revoked(None), |id| Cursor::Brokers(Some(id)))))
             }
@@ -269,6 +277,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
+            Entry::Queue(queue) => queues::restore(state, cx, queue),
         }
     }
     Ok(Outcome::Done)

@@ -16,6 +16,7 @@ use super::limits::BrokerLimits;
 use super::names::Name;
 use super::nodes::NodeCard;
 use super::pushes::PushChange;
+use super::queues::QueueChange;
 use super::released;
 use super::stored::StoredChange;
 use super::tokens::Scope;
@@ -229,6 +230,8 @@ pub enum CommandBody {
     Ingest(IngestChange),
     /// Creates or changes a hub.
     Hub(HubChange),
+    /// Creates, purges or deletes a named queue.
+    Queue(QueueChange),
 }
 
 impl CommandBody {
@@ -249,6 +252,7 @@ impl CommandBody {
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Ingest(_) => Level::INGESTS_AND_HUBS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
+            Self::Queue(_) => Level::NAMED_QUEUES,
             _ => Level::FIRST,
         }
     }

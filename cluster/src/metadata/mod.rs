@@ -33,6 +33,7 @@ mod nodes;
 mod outcome;
 mod placement;
 mod pushes;
+mod queues;
 mod released;
 mod replicated;
 mod requests;
@@ -82,6 +83,7 @@ pub use pushes::{
     MAX_PUSHES, MAX_PUSHES_OF_ACCOUNT, MAX_PUSHES_OF_BROKER, PUSH_ATTEMPTS, Push, PushChange, PushPatch, PushTarget,
     is_push_client_id,
 };
+pub use queues::{PARTITION_BYTES, QueueChange};
 pub use replicated::MetadataMachine;
 pub use revocations::MAX_JTI_BYTES;
 pub use roles::{Role, TokenGrant};

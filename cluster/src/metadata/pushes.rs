@@ -129,7 +129,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
             let limits = &check_room(state, &push)?.settings.limits;
             let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
             SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.len(), held)?;
-            check_filter(&push.filter, limits)?;
+            check_filter("a push subscription", &push.filter, limits)?;
             check_target(state, &push, limits)?;
             store(state, push);
         }
@@ -205,12 +205,13 @@ fn check_room<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Broker>, Refu
     Ok(broker)
 }
 
-fn check_filter(filter: &str, limits: &BrokerLimits) -> Result<(), Refused> {
+/// Checks the filter of `what`, which belongs to no client.
+pub(super) fn check_filter(what: &str, filter: &str, limits: &BrokerLimits) -> Result<(), Refused> {
     let refuse = |why: &str| Err(Refused::invalid(format!("filter: {why}")));
     match validate_filter(filter) {
         Err(error) => refuse(&error.to_string()),
-        Ok(parsed) if parsed.share.is_some() => refuse("a push subscription cannot be a shared subscription"),
-        Ok(_) if filter.contains("${") => refuse("a push subscription has no variables such as ${clientid}"),
+        Ok(parsed) if parsed.share.is_some() => refuse(&format!("{what} cannot be a shared subscription")),
+        Ok(_) if filter.contains("${") => refuse(&format!("{what} has no variables such as ${{clientid}}")),
         Ok(_) if !limits.wildcards && filter.contains(['+', '#']) => refuse("the broker's limit wildcards is off"),
         Ok(_) => check_size("filter", filter, limits),
     }

@@ -33,6 +33,7 @@ use crate::ids::{
 };
 use crate::level::Level;
 use crate::quota::Holder;
+use crate::topics::NamedQueue;
 
 /// All metadata as of one log index. Cloning costs a few reference counts. Maps are ordered, so that iteration and
 /// snapshots give the same bytes on every replica.
@@ -63,6 +64,8 @@ pub struct State {
     pub(super) pushes: OrdMap<(BrokerId, PushId), Arc<Push>>,
     pub(super) ingests: OrdMap<IngestId, Arc<Ingest>>,
     pub(super) hubs: Hubs,
+    /// Only brokers that have named queues.
+    pub(super) queues: OrdMap<BrokerId, Arc<Vec<NamedQueue>>>,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]

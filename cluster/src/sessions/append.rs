@@ -73,7 +73,7 @@ pub enum Item<'a> {
     },
 }
 
-/// A message of QoS 1 or 2.
+/// A message. Only named queues take one of QoS 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publish<'a> {
     /// Its topic name.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupEntry, Bounded, Cursor, Import, Numbered, QueueLimits, Settlement, Trim};
+use super::{BackupEntry, Bounded, Cursor, Import, Numbered, PartitionTerms, QueueLimits, Settlement, Trim};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, QueueState, SessionGrant, Subscription};
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId, SessionName};
@@ -136,6 +136,10 @@ pub enum Command {
     QueueLimits(BrokerId, QueueLimits),
     /// Adds the queues that a home has kept.
     Import(Import),
+    /// Adds a partition of a named queue if it is missing, and empties it if the terms have a further purge.
+    Partition(ClaimKey, PartitionTerms),
+    /// Removes a partition of a named queue.
+    EndPartition(ClaimKey),
 }
 
 /// What a command did.

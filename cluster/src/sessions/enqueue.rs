@@ -5,7 +5,7 @@ use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish,
 use super::news::{Fate, Messages};
 use super::queue_limits::{BrokerFill, QueueLimits, WhenFull};
 use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
-use super::{ClaimKey, Effect, Outcome, Refusal, ShardState};
+use super::{ClaimKey, Effect, Outcome, Queue, Refusal, ShardState};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, Epoch, Incarnation, QueueId};
 use crate::queues::Key;
@@ -69,9 +69,9 @@ impl ShardState {
                 found.extend(queue.map(|queue| (queue, Delivery { is_stored_copy, ..Delivery::by(options) })));
             }
         }
-        found.retain_mut(|(_, delivery)| {
+        found.retain_mut(|(queue, delivery)| {
             delivery.qos = delivery.qos.min(publish.qos);
-            delivery.qos > 0
+            delivery.qos > 0 || delivery.is_shared && self.queue(*queue).is_some_and(Queue::is_named)
         });
         if let Receivers::Subscribers(Matching { once: Some(once), .. }) = publish.to
             && !found.is_empty()
@@ -82,7 +82,7 @@ impl ShardState {
     }
 
     fn find_subscribers(&mut self, broker: BrokerId, topic: &str, matching: &Matching<'_>, found: &mut Found) {
-        self.subscribers.of(broker, &self.sessions, &self.queues.shared).find(topic, matching.publisher, found);
+        self.subscribers.of(broker, &self.sessions, &self.queues).find(topic, matching.publisher, found);
         let was_served = |queue: &QueueId| {
             let name = self.queues.by_id.get(queue).map(|it| name_hash(&it.owner.client).to_be_bytes());
             name.is_some_and(|name| matching.served.chunks(name.len()).any(|served| served == name))
@@ -116,13 +116,14 @@ impl ShardState {
         to: &Found,
         out: &mut Queued,
     ) {
-        let limits = match publish.to {
-            // Nobody could be told of a refusal.
-            Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. })
-                if run.limits.when_full == WhenFull::Refuse =>
-            {
-                QueueLimits { when_full: WhenFull::DropNewest, ..run.limits }
-            }
+        // Nobody could be told of a refusal.
+        let has_no_answer = publish.qos == 0
+            || matches!(
+                publish.to,
+                Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. })
+            );
+        let limits = match run.limits.when_full {
+            WhenFull::Refuse if has_no_answer => QueueLimits { when_full: WhenFull::DropNewest, ..run.limits },
             _ => run.limits,
         };
         let (topic, content, lifetime) = (publish.topic, publish.content, limits.lifetime(publish.expiry));

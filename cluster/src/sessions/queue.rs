@@ -6,7 +6,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 
 use super::news::Fate;
-use super::queue_limits::{BrokerFill, QueueLimits, QueueSize, WhenFull};
+use super::queue_limits::{Bound, BrokerFill, QueueLimits, QueueSize, WhenFull};
 use super::queued::QueuedMessage;
 use super::{ClaimKey, ImportHead};
 use crate::clock::UnixMillis;
@@ -37,6 +37,7 @@ pub struct Queue {
     /// The position of the next message.
     next: u64,
     size: QueueSize,
+    bound: Bound,
     /// See [`QueueState::sent`] and [`QueueState::maybe_sent`].
     sent: u64,
     maybe_sent: u64,
@@ -120,6 +121,7 @@ impl Queue {
             waiting: Positions::default(),
             next: 0,
             size: QueueSize::default(),
+            bound: Bound::Broker,
             sent: 0,
             maybe_sent: 0,
             connection: Connection::None,
@@ -137,6 +139,25 @@ impl Queue {
     /// The positions of its messages.
     pub fn waiting(&self) -> &Positions {
         &self.waiting
+    }
+
+    /// The position of its oldest message, or else of the next one.
+    pub fn first(&self) -> u64 {
+        self.waiting.ranges().first().map_or(self.next, |range| range.start)
+    }
+
+    /// Set if it is the log of a partition: how long it keeps messages, seconds.
+    pub fn keep_s(&self) -> Option<u32> {
+        if let Bound::Log { keep_s, .. } = self.bound { Some(keep_s) } else { None }
+    }
+
+    /// Whether it belongs to a named queue.
+    pub(super) fn is_named(&self) -> bool {
+        self.bound != Bound::Broker
+    }
+
+    pub(super) fn begin_partition(&mut self, bound: Bound, first: u64) {
+        (self.bound, self.next) = (bound, first);
     }
 
     /// The position of the next message.
@@ -185,6 +206,7 @@ impl Queue {
 
     /// Whether publishes for it must be refused.
     pub(super) fn refuses(&self, limits: QueueLimits) -> bool {
+        let (limits, _) = self.bound.apply(self.size, limits, BrokerFill::Room);
         limits.when_full == WhenFull::Refuse && self.size.reaches(self.room(limits))
     }
 
@@ -196,6 +218,7 @@ impl Queue {
         limits: QueueLimits,
         fill: BrokerFill,
     ) -> (Vec<Range<u64>>, Result<u64, Fate>) {
+        let (limits, fill) = self.bound.apply(self.size, limits, fill);
         let (one, mut room) = (QueueSize { messages: 1, bytes: message.bytes() }, self.room(limits));
         let mut displaced = Vec::new();
         match limits.when_full {
@@ -219,7 +242,7 @@ impl Queue {
         self.waiting.insert(position..position + 1);
         self.next = self.next.max(position + 1);
         self.size = self.size + QueueSize { messages: 1, bytes: message.bytes() };
-        self.expiry = match (self.expiry, message.expires()) {
+        self.expiry = match (self.expiry, message.leaves(self.keep_s())) {
             (Expiry::At(earlier), Some(at)) => Expiry::At(earlier.min(at)),
             (Expiry::Never, Some(at)) => Expiry::At(at),
             (known, _) => known,
@@ -386,8 +409,7 @@ impl Queue {
     /// client may have begun or finished any QoS 2 publish.
     pub(super) fn connection_ended(&mut self, has_served: bool) {
         if std::mem::replace(&mut self.connection, Connection::None) != Connection::Stopped && has_served {
-            let first = self.waiting.ranges().first().map_or(self.next, |range| range.start);
-            self.maybe_sent = self.maybe_sent.max(self.next.min(first.saturating_add(SEND_WINDOW)));
+            self.maybe_sent = self.maybe_sent.max(self.next.min(self.first().saturating_add(SEND_WINDOW)));
             self.change_handshakes(|it| it.publishes = OpenPublishes { are_unknown: true, ..Default::default() });
         }
     }

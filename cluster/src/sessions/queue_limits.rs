@@ -26,6 +26,33 @@ pub struct QueueLimits {
     pub when_full: WhenFull,
 }
 
+/// Which limits a queue has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Bound {
+    /// Those of its broker.
+    Broker,
+    /// It is a partition of a named queue: so many bytes, with the age and the policy of its broker.
+    Bytes(u64),
+    /// It is the log of a partition, and drops its oldest messages at this size or age.
+    Log { bytes: u64, keep_s: u32 },
+}
+
+impl Bound {
+    /// The limits of a queue that holds `size`, in a broker with `limits`.
+    pub(super) fn apply(self, size: QueueSize, limits: QueueLimits, fill: BrokerFill) -> (QueueLimits, BrokerFill) {
+        let most = |bytes| QueueSize { messages: u64::MAX, bytes };
+        match self {
+            Self::Broker => (limits, fill),
+            Self::Bytes(bytes) => (QueueLimits { most: most(bytes), ..limits }, fill),
+            Self::Log { bytes, .. } => {
+                // In a full broker, it goes on with the room that it has.
+                let most = most(if fill == BrokerFill::Room { bytes } else { bytes.min(size.bytes) });
+                (QueueLimits { most, age: 0, when_full: WhenFull::DropOldest }, BrokerFill::Room)
+            }
+        }
+    }
+}
+
 /// How the queues of a broker, in all shards together, compare with its limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum BrokerFill {

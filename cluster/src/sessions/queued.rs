@@ -121,6 +121,11 @@ impl<'a> QueuedMessage<'a> {
         (self.topic.len() + self.content.len()) as u64
     }
 
+    /// The cluster time at which it leaves its queue. `keep_s` is set for a log, see [`Queue::keep_s`](super::Queue::keep_s).
+    pub(super) fn leaves(&self, keep_s: Option<u32>) -> Option<UnixMillis> {
+        Self { lifetime: keep_s.unwrap_or(self.lifetime), ..*self }.expires()
+    }
+
     /// The cluster time at which it expires.
     pub fn expires(&self) -> Option<UnixMillis> {
         (self.lifetime > 0).then(|| UnixMillis(self.queued_at.0.saturating_add(u64::from(self.lifetime) * 1000)))

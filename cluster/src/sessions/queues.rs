@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::news::{Fate, Messages, News};
 use super::once::Seen;
+use super::partitions::NamedPartition;
 use super::queue::{Progress, Queue};
 use super::queue_limits::{QueueLimits, QueueSize};
 use super::shared::SharedQueue;
@@ -39,6 +40,8 @@ pub(super) struct Queues {
     pub(super) by_id: BTreeMap<QueueId, Queue>,
     /// The shared subscriptions that have a queue, by their whole filters.
     pub(super) shared: BTreeMap<ClaimKey, SharedQueue>,
+    /// Those among them that are partitions of named queues.
+    pub(super) partitions: BTreeMap<ClaimKey, NamedPartition>,
     /// The number of each worker's next item.
     pub(super) streams: BTreeMap<(Incarnation, WorkerId), u64>,
     pub(super) seen: Seen,
@@ -98,9 +101,9 @@ impl Queues {
         Some(result)
     }
 
-    /// Notes what has become of `count` messages of a queue.
+    /// Notes what has become of `count` messages of a queue. A log is meant to lose its oldest messages.
     pub(super) fn report(&mut self, id: QueueId, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {
-        if let Some(queue) = self.by_id.get(&id) {
+        if let Some(queue) = self.by_id.get(&id).filter(|queue| queue.keep_s().is_none()) {
             self.news.add(&queue.owner, fate, count, messages);
         }
     }
@@ -199,9 +202,10 @@ impl ShardState {
     /// Derives what a snapshot lacks of the queues. False if no shard can have made them.
     pub(super) fn derive_queues(&mut self) -> bool {
         let sessions = self.sessions.iter().map(|(key, session)| (QueueId::from(session.id), key));
-        let Queues { by_id, shared, streams, usage, due, .. } = &mut self.queues;
+        let Queues { by_id, shared, partitions, streams, usage, due, .. } = &mut self.queues;
+        let logs = partitions.iter().filter_map(|(key, it)| Some((it.log?, key)));
         let owners: BTreeMap<QueueId, &ClaimKey> =
-            sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).collect();
+            sessions.chain(shared.iter().map(|(key, it)| (it.id, key))).chain(logs).collect();
         for (id, queue) in by_id {
             let Some(owner) = owners.get(id).filter(|_| queue.is_sound()) else { return false };
             queue.owner = (*owner).clone();

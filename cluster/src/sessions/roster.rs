@@ -72,9 +72,9 @@ impl ShardState {
     pub(super) fn away_receivers(&mut self, broker: BrokerId, topic: &str) -> Vec<(&Queue, Delivery)> {
         let mut found = Vec::new();
         if self.has_queues() && self.tally(broker).has_queues() {
-            self.subscribers.of(broker, &self.sessions, &self.queues.shared).find(topic, None, &mut found);
+            self.subscribers.of(broker, &self.sessions, &self.queues).find(topic, None, &mut found);
         }
         let queues = found.into_iter().filter_map(|(id, delivery)| Some((self.queue(id)?, delivery)));
-        queues.filter(|(queue, _)| !queue.is_served()).collect()
+        queues.filter(|(queue, _)| !queue.is_served() && queue.keep_s().is_none()).collect()
     }
 }

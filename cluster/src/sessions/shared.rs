@@ -110,12 +110,12 @@ impl ShardState {
         if let Some(known) = self.queues.shared.get(key) {
             return Some(known.id);
         }
-        let filter = inner_filter(&key.client).filter(|_| self.has_queues())?;
+        inner_filter(&key.client).filter(|_| self.has_queues())?;
         let id = id.unwrap_or_else(|| QueueId(self.next_epoch().0));
         let (members, assigned, last_assignment) = Default::default();
         self.queues.shared.insert(key.clone(), SharedQueue { id, members, assigned, last_assignment });
         self.queues.add(id, key);
-        self.subscribers.set_shared(key.broker, id, &filter, true);
+        self.subscribers.set_shared(key, id, true);
         self.recount(key.broker, |tally| tally.shared += 1);
         Some(id)
     }
@@ -130,14 +130,13 @@ impl ShardState {
         self.queues.news.shared.insert(key.clone());
     }
 
-    /// Removes a shared queue that has no members with sessions.
+    /// Removes a shared queue that has no members with sessions, unless it is a partition of a named queue.
     pub(super) fn end_shared_if_unused(&mut self, key: &ClaimKey) -> Outcome {
-        if let Some(id) = self.queues.shared.get(key).filter(|it| it.members.is_empty()).map(|it| it.id) {
+        let is_unused = |shared: &&SharedQueue| shared.members.is_empty() && !self.queues.partitions.contains_key(key);
+        if let Some(id) = self.queues.shared.get(key).filter(is_unused).map(|it| it.id) {
             self.end_queue(id, Fate::NoMember);
             self.queues.shared.remove(key);
-            inner_filter(&key.client)
-                .iter()
-                .for_each(|filter| self.subscribers.set_shared(key.broker, id, filter, false));
+            self.subscribers.set_shared(key, id, false);
             self.recount(key.broker, |tally| tally.shared -= 1);
             self.forget_if_no_queues(key.broker);
             self.queues.news.shared.insert(key.clone());
@@ -150,6 +149,7 @@ impl ShardState {
         let keys = self.queues.shared.range(ClaimKey { broker, client: "".into() }..).map(|(key, _)| key.clone());
         for key in Vec::from_iter(keys.take_while(|key| key.broker == broker).take(most)) {
             self.change_members(&key, BTreeMap::clear);
+            self.end_partition(&key);
             self.end_shared_if_unused(&key);
         }
     }

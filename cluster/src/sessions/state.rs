@@ -268,6 +268,8 @@ impl ShardState {
             Command::SessionsEnded(ended) => self.end_awaited(&ended),
             Command::QueueLimits(broker, limits) => self.change_limits(broker, limits),
             Command::Import(import) => self.import(import, queued, out),
+            Command::Partition(key, terms) => self.set_partition(&key, terms),
+            Command::EndPartition(key) => self.end_partition(&key),
         };
         self.sweep_step();
         outcome

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use super::ClaimKey;
 use super::durable::Session;
 use super::queued::{Delivery, NO_LOCAL};
-use super::shared::{SharedQueue, inner_filter};
+use super::queues::Queues;
+use super::shared::inner_filter;
 use crate::ids::{BrokerId, QueueId, SessionId};
-use crate::topics::{Index, validate_filter};
+use crate::topics::{Index, Partition, PartitionTopics, validate_filter};
 
 /// An index for each broker that has had a publish. It follows from the sessions, so it is no part of the replicated
 /// state: a copy is empty, and all are equal.
@@ -19,9 +20,19 @@ pub(super) struct Subscribers {
     by_broker: BTreeMap<BrokerId, Filters>,
 }
 
-/// The options of a broker's subscriptions, by filter and queue. A shared queue has none.
+/// A broker's queues, by filter.
 #[derive(Debug)]
-pub(super) struct Filters(Index<QueueId, Option<u64>>);
+pub(super) struct Filters(Index<QueueId, Owner>);
+
+#[derive(Clone, Copy, Debug)]
+enum Owner {
+    /// A session, with the options of its subscription.
+    Session(u64),
+    /// A shared subscription.
+    Shared,
+    /// A partition of a named queue.
+    Partition(PartitionTopics),
+}
 
 impl Clone for Subscribers {
     fn clone(&self) -> Self {
@@ -39,12 +50,7 @@ impl Eq for Subscribers {}
 
 impl Subscribers {
     /// The index of a broker. The first call makes it.
-    pub(super) fn of(
-        &mut self,
-        broker: BrokerId,
-        sessions: &BTreeMap<ClaimKey, Session>,
-        shared: &BTreeMap<ClaimKey, SharedQueue>,
-    ) -> &Filters {
+    pub(super) fn of(&mut self, broker: BrokerId, sessions: &BTreeMap<ClaimKey, Session>, queues: &Queues) -> &Filters {
         self.by_broker.entry(broker).or_insert_with(|| {
             let mut filters = Filters(Index::new(self.seed));
             let from = sessions.range(ClaimKey { broker, client: "".into() }..);
@@ -54,9 +60,10 @@ impl Subscribers {
                     .iter()
                     .for_each(|(filter, options)| filters.set(session.id, filter, Some(*options)));
             }
-            let from = shared.range(ClaimKey { broker, client: "".into() }..);
+            let from = queues.shared.range(ClaimKey { broker, client: "".into() }..);
             for (key, shared) in from.take_while(|(key, _)| key.broker == broker) {
-                inner_filter(&key.client).into_iter().for_each(|filter| _ = filters.0.insert(filter, shared.id, None));
+                let log = queues.partitions.get(key).and_then(|partition| partition.log);
+                log.into_iter().chain([shared.id]).for_each(|queue| filters.set_shared(&key.client, queue, true));
             }
             filters
         })
@@ -69,12 +76,10 @@ impl Subscribers {
         }
     }
 
-    /// A shared queue for the messages of `filter` has begun, or has ended.
-    pub(super) fn set_shared(&mut self, broker: BrokerId, queue: QueueId, filter: &Arc<str>, exists: bool) {
-        match self.by_broker.get_mut(&broker) {
-            Some(filters) if exists => _ = filters.0.insert(filter.clone(), queue, None),
-            Some(filters) => _ = filters.0.remove(filter, &queue),
-            None => {}
+    /// A queue of the shared subscription `key` has begun, or has ended.
+    pub(super) fn set_shared(&mut self, key: &ClaimKey, queue: QueueId, exists: bool) {
+        if let Some(filters) = self.by_broker.get_mut(&key.broker) {
+            filters.set_shared(&key.client, queue, exists);
         }
     }
 
@@ -89,18 +94,29 @@ impl Filters {
         // The messages of a shared subscription are not those of a session.
         if validate_filter(filter).is_ok_and(|parsed| parsed.share.is_none()) {
             match options {
-                Some(options) => self.0.insert(filter.clone(), session.into(), Some(options)),
+                Some(options) => self.0.insert(filter.clone(), session.into(), Owner::Session(options)),
                 None => self.0.remove(filter, &session.into()),
             };
+        }
+    }
+
+    fn set_shared(&mut self, share: &str, queue: QueueId, exists: bool) {
+        let owner = Partition::parse(share).map_or(Owner::Shared, |partition| Owner::Partition(partition.topics));
+        match inner_filter(share) {
+            Some(filter) if exists => _ = self.0.insert(filter, queue, owner),
+            Some(filter) => _ = self.0.remove(&filter, &queue),
+            None => {}
         }
     }
 
     /// Fills `found`, which is empty, with the matching queues in the order of their IDs.
     pub(super) fn find(&self, topic: &str, publisher: Option<SessionId>, found: &mut Vec<(QueueId, Delivery)>) {
         let publisher = publisher.map(QueueId::from);
-        self.0.for_each_match(topic, |queue, options| match *options {
-            Some(options) if options & NO_LOCAL != 0 && publisher == Some(*queue) => {}
-            options => found.push((*queue, options.map_or(Delivery::SHARED, Delivery::by))),
+        self.0.for_each_match(topic, |queue, owner| match *owner {
+            Owner::Session(options) if options & NO_LOCAL != 0 && publisher == Some(*queue) => {}
+            Owner::Session(options) => found.push((*queue, Delivery::by(options))),
+            Owner::Partition(topics) if !topics.contains(topic) => {}
+            Owner::Shared | Owner::Partition(_) => found.push((*queue, Delivery::SHARED)),
         });
         found.sort_unstable_by_key(|(queue, _)| *queue);
         found.dedup_by(|(queue, later), (same, earlier)| {

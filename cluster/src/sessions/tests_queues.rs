@@ -1,5 +1,7 @@
 //! Queues of sessions.
 
+mod partitions;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 

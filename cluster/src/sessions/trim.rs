@@ -44,11 +44,11 @@ impl Trim {
         (self.next == Next::Unknown).then_some(self.expired.end)
     }
 
-    /// Looks at the messages from [`Trim::wants`] on.
-    pub fn look_at(&mut self, messages: &[Message], now: UnixMillis) {
+    /// Looks at the messages from [`Trim::wants`] on. `keep_s` is that of their [`Queue`](super::Queue::keep_s).
+    pub fn look_at(&mut self, messages: &[Message], keep_s: Option<u32>, now: UnixMillis) {
         for Message { tag, body } in messages {
             let (position, message) = (self.expired.end, QueuedMessage::decode(body));
-            match message.as_ref().and_then(QueuedMessage::expires) {
+            match message.as_ref().and_then(|message| message.leaves(keep_s)) {
                 Some(at) if at <= now => {}
                 later => return self.next = later.map_or(Next::Never, Next::At),
             }

@@ -6,6 +6,7 @@ mod cover;
 mod grammar;
 mod hash;
 mod index;
+mod named;
 mod share;
 
 pub use acl::{Acl, BadAcl, CLIENT_ID_VARIABLE, MAX_ACL_FILTERS};
@@ -15,4 +16,5 @@ pub use grammar::{
 };
 pub use hash::Seeded;
 pub use index::{Fingerprints, Index};
+pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};

@@ -240,8 +240,16 @@ impl<'a> Subscribers<'a> {
     }
 }
 
-/// The filter of a shared subscription, without `$share/GROUP/`.
+/// Whether a filter reads the named queue `named`. That has the filter `named/#`, and exists before the first publish.
+pub fn reads_named_queue(filter: &str) -> bool {
+    filter == "$queue/named" || filter.starts_with("$replay/named/")
+}
+
+/// The filter of a shared subscription, without `$share/GROUP/`, or that of the named queue.
 pub fn shared_filter(filter: &str) -> Option<&str> {
+    if reads_named_queue(filter) {
+        return Some("named/#");
+    }
     filter.strip_prefix("$share/")?.split_once('/').map(|(_, filter)| filter)
 }
 

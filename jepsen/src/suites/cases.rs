@@ -23,7 +23,7 @@ const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 -
 /// Short runs with five nodes. The load is light, because CI runs them with a debug build on two cores.
 const QUICK: [&str; 2] = [
     "--workload metadata,takeover,live,subscribe,will --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
-    "--workload revoke,retained,hook,ingest,queue,qos2,shared --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
+    "--workload revoke,retained,hook,ingest,queue,qos2,shared,named --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
 /// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have

@@ -1,12 +1,14 @@
-//! Workloads for the delivery of messages: P4 to P8, P12, and shared subscriptions.
+//! Workloads for the delivery of messages: P4 to P8, P12, shared subscriptions and named queues.
 
 use std::time::Duration;
 
 use anyhow::Result;
+use rookery_proto::admin::CreateQueueRequest;
 
 use super::clients::{Presence, Publishing, clean, connect, persistent, unrecorded};
 use super::stage::Broker;
 use super::{Env, Stage};
+use crate::hosts::Host;
 use crate::mqtt::{Client, Options};
 
 /// How often a client of a large fleet asks an idle connection for a sign of life.
@@ -193,5 +195,26 @@ pub async fn shared(stage: &mut Stage) -> Result<()> {
     stage.subscribers(sleepers, |_| Presence::Never);
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, stage.env.pace(3));
     stage.publishers(publishers, |number| Publishing::new(pace, move |_, _| format!("shared/{number}")));
+    Ok(())
+}
+
+/// No worker has a session, and at times none is connected. One replay follows the queue, and one reads it at the end.
+pub async fn named(stage: &mut Stage) -> Result<()> {
+    let broker = stage.broker("named").await?;
+    let create = async |host: &Host, request_id| {
+        let (namespace, broker) = (stage.env.namespace.clone(), broker.name.clone());
+        let (name, filter, keep_s, partitions) = ("named".into(), "named/#".into(), 86_400, Some(3));
+        let request =
+            CreateQueueRequest { namespace, broker, name, filter, keep_s, partitions, request_id, ..<_>::default() };
+        host.admin.queues().create(request).await
+    };
+    stage.env.administer("create a queue", create).await?;
+    let workers = broker.clients("worker", 3, |_| clean().subscribed("$queue/named", 1)).await?;
+    stage.subscribers(workers, |_| Presence::Roams { stays: 500..4000, away: 0..4000 });
+    let replay = |number| clean().subscribed(["$replay/named/0,0,0", "$replay/named/first"][number], 1);
+    let replays = broker.clients("replay", 2, replay).await?;
+    stage.subscribers(replays, |number| if number == 0 { Presence::Always } else { Presence::Never });
+    let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, stage.env.pace(3));
+    stage.publishers(publishers, |_| Publishing::new(pace, |_, id| format!("named/{}", id % 16)));
     Ok(())
 }

@@ -51,6 +51,8 @@ pub enum Workload {
     Events,
     /// members of a shared subscription come and go
     Shared,
+    /// the workers of a named queue come and go, and others replay it
+    Named,
     /// a push subscription
     Push,
     /// an ingest that delivers to S3
@@ -86,7 +88,7 @@ impl Workload {
             Self::Will => Promise::P10,
             Self::Hook => Promise::P11,
             Self::Events => Promise::P14,
-            Self::Shared => Promise::Shared,
+            Self::Shared | Self::Named => Promise::Shared,
             Self::Push => Promise::Push,
             Self::Ingest => Promise::Ingest,
             Self::Backup => Promise::Backup,
@@ -117,6 +119,7 @@ impl Workload {
             Self::Minority => connections::minority(stage).await,
             Self::Events => connections::events(stage).await,
             Self::Shared => messages::shared(stage).await,
+            Self::Named => messages::named(stage).await,
             Self::Push => servers::push(stage).await,
             Self::Ingest => servers::ingest(stage).await,
             Self::Backup => backup::backup(stage).await,

@@ -385,7 +385,7 @@ pub struct WaitAppliedResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
@@ -408,6 +408,9 @@ pub mod clients_request {
         /// An order about the clients of a hub, see docs/reference/formats.md.
         #[prost(bytes, tag = "7")]
         Hub(::prost::bytes::Bytes),
+        /// The partitions of this broker's named queues: 16 bytes, big-endian.
+        #[prost(bytes, tag = "8")]
+        Partitions(::prost::bytes::Bytes),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -509,6 +512,9 @@ pub struct ClientsResponse {
     /// The report on an order about the clients of a hub.
     #[prost(bytes = "bytes", repeated, tag = "9")]
     pub hub: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Partitions of named queues, each a SeenPartition of the cluster crate as postcard.
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub partitions: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// How a push subscription goes, see the cluster crate. Times are Unix milliseconds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

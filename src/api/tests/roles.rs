@@ -9,7 +9,7 @@ use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::features::{
-    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, logins, namespaces, push, tokens,
+    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, logins, namespaces, push, queues, tokens,
 };
 
 /// A call of an action.
@@ -106,6 +106,11 @@ fn one_of_each() -> Vec<Case> {
         User "update push subscription" push::actions::update, a::UpdatePushSubscriptionRequest { namespace, broker, name };
         User "pause push subscription" push::actions::pause, a::PushSubscriptionRequest { namespace, broker, name };
         User "resume push subscription" push::actions::resume, a::PushSubscriptionRequest { namespace, broker, name };
+        User "create queue" queues::actions::create, a::CreateQueueRequest { namespace, broker, name };
+        Viewer "" queues::actions::list, a::ListQueuesRequest { namespace, broker };
+        Viewer "" queues::actions::describe, a::QueueRequest { namespace, broker, name };
+        User "purge queue" queues::actions::purge, a::QueueRequest { namespace, broker, name };
+        User "delete queue" queues::actions::delete, a::QueueRequest { namespace, broker, name };
         User "delete push subscription" push::actions::delete, a::PushSubscriptionRequest { namespace, broker, name };
         User "create hub" hubs::actions::create, a::HubRequest { namespace, hub };
         Viewer "" hubs::actions::list, a::HubRequest {};

@@ -6,3 +6,4 @@ mod http;
 mod hubs;
 pub mod ingest;
 mod push;
+mod queues;

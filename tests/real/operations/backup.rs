@@ -16,8 +16,12 @@ use crate::harness::{PROGRAM, connect, credentials, folder, free_address, next_m
 use crate::mqtt::sessions::{session, settled};
 use crate::operations::bad_start::settings;
 
-/// Queues a message for a session on node `id`, and retains another one.
+/// Queues a message for a session on node `id` and in a named queue, and retains another one.
 async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), other: &(String, String)) {
+    let info = cluster.info();
+    let create =
+        format!("queue create news --filter news/# --keep 1h --broker {} --namespace {}", info.broker, info.namespace);
+    cluster.cli(id, &create.split(' ').collect::<Vec<_>>()).await.expect("is created");
     let (mut held, _) = session(cluster, id, who, |_| {}).await;
     held.subscribe(&[("news/+", QoS::AtLeastOnce)]).await.expect("subscribes");
     settled(&mut held).await;
@@ -27,9 +31,13 @@ async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), othe
     publisher.publish("state", "kept", QoS::AtLeastOnce, true).await.expect("is acknowledged");
 }
 
-/// Checks that the returning client gets both.
+/// Checks that the returning client gets them.
 async fn finds_messages(held: &mut Client) {
     assert_eq!(next_message(held).await, ("news/a".into(), "queued".into()));
+    for filter in ["$queue/news", "$replay/news/first"] {
+        held.subscribe(&[(filter, QoS::AtLeastOnce)]).await.expect("subscribes");
+        assert_eq!(next_message(held).await, ("news/a".into(), "queued".into()), "{filter}");
+    }
     held.subscribe(&[("state", QoS::AtLeastOnce)]).await.expect("subscribes");
     assert_eq!(next_message(held).await, ("state".into(), "kept".into()));
 }

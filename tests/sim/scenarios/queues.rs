@@ -2,6 +2,7 @@
 
 mod import;
 mod limits;
+mod named;
 mod publishers;
 mod shared;
 

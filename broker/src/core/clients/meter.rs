@@ -8,6 +8,9 @@ use super::client::Client;
 use crate::mqtt::codec::{ReasonCode, Subscribe, SubscribeFilter};
 use crate::mqtt::session::{Ending, Rates, allow};
 
+/// Replays that one client may have. Each makes a shard read from its disk.
+const REPLAYS: usize = 8;
+
 /// Measures how fast a client sends.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -93,7 +96,9 @@ impl Client {
         }
         allow::filter(&wanted.filter, &parsed, &self.admitted.settings, &self.admitted.acl)?;
         let known = self.has_filter(&wanted.filter);
-        if !known && self.filters.len() >= self.admitted.settings.max_subscriptions {
+        let is_replay = |filter: &str| matches!(self.admitted.settings.queue_for(filter), Some((_, Some(_))));
+        let has_all_replays = is_replay(&wanted.filter) && self.filters().filter(|it| is_replay(it)).count() >= REPLAYS;
+        if !known && (has_all_replays || self.filters.len() >= self.admitted.settings.max_subscriptions) {
             return Err(ReasonCode::QUOTA_EXCEEDED);
         }
         Ok(known)

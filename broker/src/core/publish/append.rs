@@ -1,4 +1,6 @@
-//! Sends messages of QoS 1 and 2 to the shards that queue them for their sessions.
+//! Sends messages of QoS 1 and 2 to the shards that queue them for their sessions. Named queues also get QoS 0.
+
+use std::borrow::Cow;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
@@ -7,6 +9,8 @@ use rookery_cluster::topics::name_hash;
 
 use super::Core;
 use super::pipeline::{Obstacle, Origin, Plan, Source};
+use crate::core::DropReason;
+use crate::core::dropped::Missed;
 use crate::core::keys::RouteIndex;
 use crate::core::routes::Blocked;
 use crate::core::tenants::Matches;
@@ -27,7 +31,7 @@ impl Core {
     pub(super) fn other_shards(&self, matches: &Matches, qos: QoS) -> Option<Vec<RouteIndex>> {
         let unknown = self.feeds.unknown_shards();
         match qos {
-            QoS::AtMostOnce => Some(Vec::new()),
+            QoS::AtMostOnce => Some(matches.named.clone()),
             // A shard has no filters here until they are known, so no route comes twice.
             _ => (!unknown.is_empty()).then(|| [&matches.shards, unknown].concat()),
         }
@@ -53,11 +57,11 @@ impl Core {
             return Ok(());
         }
         let refusals = self.feeds.refusals();
-        let has_no_disk = |route: &RouteIndex| matches!(self.routes.holder(*route), Holder::Shard(it) if refusals.shards.contains(&it));
+
         let reasons = [
             (plan.matches.has_full_queue, QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
-            (!refusals.shards.is_empty() && plan.shards().iter().any(has_no_disk), DISK_FULL),
+            (!refusals.shards.is_empty() && plan.shards().iter().any(|route| self.has_no_disk(*route)), DISK_FULL),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }
@@ -71,7 +75,13 @@ impl Core {
         message: &Message<'_>,
         marks: Marks,
     ) -> u16 {
-        let (waiter, tenant) = (self.waiter_for(now, origin.source, true), &self.tenants[origin.tenant]);
+        let shards = match message.qos {
+            QoS::AtMostOnce => Cow::Owned(self.shards_with_room(now, origin, plan, message)),
+            _ => Cow::Borrowed(plan.shards()),
+        };
+        let is_awaited = message.qos != QoS::AtMostOnce || matches!(origin.source, Source::Will(_));
+        let waiter = self.waiter_for(now, origin.source, true).filter(|_| is_awaited);
+        let tenant = &self.tenants[origin.tenant];
         let mut client = origin.session.and_then(|key| self.clients.active(key));
         let session = client.as_ref().and_then(|client| client.session_name());
         let packet_id = origin.packet_id.filter(|_| message.qos == QoS::ExactlyOnce);
@@ -88,7 +98,7 @@ impl Core {
         let matching = Matching { publisher: None, once, share_key: plan.members.share_key(), served: &served };
         // The list begins anew if nothing is owed any more.
         client.iter_mut().for_each(|client| _ = client.session_mut().owing_shards());
-        for &route in plan.shards() {
+        for &route in shards.iter() {
             let Holder::Shard(shard) = self.routes.holder(route) else { continue };
             let publisher = session.filter(|session| session.shard == shard).map(|session| session.id);
             let to = Receivers::Subscribers(Matching { publisher, ..matching });
@@ -96,7 +106,31 @@ impl Core {
             waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
             client.iter_mut().for_each(|client| client.session_mut().note_appended(shard, packet_id));
         }
-        self.stats.publishes_forwarded += plan.shards().len() as u64;
-        waiter.map_or(0, |_| plan.shards().len() as u16)
+        self.stats.publishes_forwarded += shards.len() as u64;
+        waiter.map_or(0, |_| shards.len() as u16)
+    }
+
+    /// The shards of `plan` that take a message of QoS 0 now. For the others it is dropped: its publisher cannot be told.
+    fn shards_with_room(
+        &mut self,
+        now: Moment,
+        origin: &Origin,
+        plan: &Plan,
+        message: &Message<'_>,
+    ) -> Vec<RouteIndex> {
+        let mut shards = plan.shards().to_vec();
+        shards.retain(|route| {
+            let why = match self.has_no_disk(*route) {
+                true => Some(DropReason::QueuesFull),
+                false => self.routes.is_stuck(*route, now).then_some(DropReason::DestinationStuck),
+            };
+            why.into_iter().for_each(|why| self.drop_message(origin.tenant, why, Missed::BySome, message));
+            why.is_none()
+        });
+        shards
+    }
+
+    fn has_no_disk(&self, route: RouteIndex) -> bool {
+        matches!(self.routes.holder(route), Holder::Shard(shard) if self.feeds.refusals().shards.contains(&shard))
     }
 }

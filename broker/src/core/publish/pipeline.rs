@@ -170,7 +170,7 @@ impl Core {
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
-        if !plan.shards().is_empty() {
+        if !plan.shards().is_empty() && message.qos != QoS::AtMostOnce {
             self.check_shards(now, origin, &plan)?;
         }
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());

@@ -156,7 +156,7 @@ fn brings_retained(wanted: &SubscribeFilter, known: bool, settings: &Settings) -
         RetainHandling::IfNew => !known,
         RetainHandling::Never => false,
     };
-    asked && settings.retain() && !wanted.filter.starts_with("$share/")
+    asked && settings.retain() && !wanted.filter.starts_with("$share/") && settings.queue_for(&wanted.filter).is_none()
 }
 
 /// A page that certainly fits into the client's queue.

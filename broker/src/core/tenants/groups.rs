@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
+use rookery_cluster::topics::{Partition, PartitionTopics};
 use slab::Slab;
 
 use super::Options;
@@ -39,6 +40,8 @@ pub struct Group {
     pub filter: Arc<str>,
     /// The route to the shard that queues its messages of QoS 1 and 2, if one does.
     pub queue: Option<RouteIndex>,
+    /// Set if it is a partition of a named queue. That has no members, and its queue also takes QoS 0.
+    pub partition: Option<PartitionTopics>,
     members: BTreeMap<ConnKey, Member>,
     /// Routes to members elsewhere, and until when these are probably busy, see [`FINISHED_IN`].
     routes: BTreeMap<RouteIndex, Moment>,
@@ -120,11 +123,23 @@ impl Groups {
         self.table.get(group as usize)
     }
 
+    /// Removes the partitions of named queues from `groups`. Returns the routes to those that get `topic`, each once.
+    pub fn take_partitions(&self, groups: &mut Vec<GroupId>, topic: &str) -> Vec<RouteIndex> {
+        let partitions = groups.extract_if(.., |id| self.get(*id).is_some_and(|group| group.partition.is_some()));
+        let takers =
+            partitions.filter_map(|id| self.get(id)).filter(|it| it.partition.is_some_and(|it| it.contains(topic)));
+        let mut routes = Vec::from_iter(takers.filter_map(|group| group.queue));
+        routes.sort_unstable();
+        routes.dedup();
+        routes
+    }
+
     /// Adds a group without members.
     pub fn add(&mut self, filter: Arc<str>) -> GroupId {
         let group = Group {
             filter: filter.clone(),
             queue: None,
+            partition: Partition::parse(&filter).map(|partition| partition.topics),
             members: BTreeMap::new(),
             routes: BTreeMap::new(),
             last_sent: None,

@@ -14,6 +14,8 @@ pub struct Matches {
     pub routes: Vec<RouteIndex>,
     /// Routes to the shards that queue the messages of QoS 1 and 2 for some of their sessions.
     pub shards: Vec<RouteIndex>,
+    /// Those among them that also queue QoS 0, for named queues.
+    pub named: Vec<RouteIndex>,
     /// Whether these messages must be refused, because one of those queues is full.
     pub has_full_queue: bool,
     /// Shared subscriptions. One of their members is chosen for each message.
@@ -31,6 +33,7 @@ impl Matches {
         size_of_val(&*self.receivers)
             + size_of_val(&*self.routes)
             + size_of_val(&*self.shards)
+            + size_of_val(&*self.named)
             + size_of_val(&*self.groups)
     }
 }

@@ -198,6 +198,8 @@ impl Tenant {
         });
         self.count_steps(topic, steps);
         self.elsewhere.for_each_match(topic, |route| routes.push(route));
+        let named = self.groups.take_partitions(&mut groups, topic);
+        routes.extend(&named);
         routes.extend(groups.iter().filter_map(|group| self.groups.get(*group)?.queue));
         routes.sort_unstable();
         routes.dedup();
@@ -211,7 +213,7 @@ impl Tenant {
         });
         let shards = routes.split_off(routes.partition_point(|route| *route < TO_SHARD));
         let has_full_queue = !routes.split_off(routes.partition_point(|route| *route < TO_FULL_QUEUES)).is_empty();
-        Matches { receivers, routes, shards, has_full_queue, groups }
+        Matches { receivers, routes, shards, named, has_full_queue, groups }
     }
 
     fn changed(&mut self) {

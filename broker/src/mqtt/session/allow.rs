@@ -1,7 +1,7 @@
 //! Checks of packets against their broker's limits and the client's token.
 
 use rookery_cluster::ids::is_generated_client_id;
-use rookery_cluster::topics::{Acl, ParsedFilter, validate_topic};
+use rookery_cluster::topics::{Acl, NamedQueue, ParsedFilter, Partition, QueueFilter, ReplayFrom, validate_topic};
 
 use super::{Ending, Settings, WillPolicy};
 use crate::mqtt::codec::{ConnackProperties, Connect, PublishRef, QoS, ReasonCode, Subscribe, Will};
@@ -120,10 +120,16 @@ pub fn publish(publish: &PublishRef<'_>, settings: &Settings) -> Result<(), Endi
 /// Checks a topic name against what the broker allows any publisher.
 ///
 /// # Errors
-/// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events.
+/// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events, or names one of its queues.
 pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
     if settings.client_events && is_below(EVENTS, name) {
         return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker publishes below $events"));
+    }
+    if settings.queue_for(name).is_some() {
+        return Err(Ending::with(
+            ReasonCode::NOT_AUTHORIZED,
+            "this names a queue: publish to a topic that its filter matches",
+        ));
     }
     if fits(name, settings) {
         return Ok(());
@@ -175,13 +181,29 @@ pub fn subscribe(subscribe: &Subscribe, settings: &Settings) -> Result<(), Endin
 /// Checks a valid filter of a SUBSCRIBE: `text` as the client sent it, and the same filter `parsed`.
 ///
 /// # Errors
-/// The reason code for SUBACK. 0x8F: it is too long or too deep. 0x87: the token does not allow every topic that it
-/// matches.
+/// The reason code for SUBACK. 0x8F: it is too long or too deep, or it names a queue or a place that does not exist.
+/// 0x87: the token does not allow every topic that it matches.
 pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> Result<(), ReasonCode> {
-    if !fits(text, settings) {
+    let begins_nowhere = |(queue, from): (&NamedQueue, Option<&str>)| {
+        from.is_some_and(|from| ReplayFrom::parse(from, queue.partitions).is_none())
+    };
+    let queue = settings.queue_for(text);
+    if !fits(text, settings) || Partition::parse(text).is_some() || queue.is_some_and(begins_nowhere) {
         return Err(ReasonCode::TOPIC_FILTER_INVALID);
     }
-    if acl.may_subscribe(parsed) { Ok(()) } else { Err(ReasonCode::NOT_AUTHORIZED) }
+    match may_subscribe(text, parsed, settings, acl) {
+        true => Ok(()),
+        false if queue.is_none() && QueueFilter::parse(text).is_some() => Err(ReasonCode::TOPIC_FILTER_INVALID),
+        false => Err(ReasonCode::NOT_AUTHORIZED),
+    }
+}
+
+/// Whether the token allows a valid filter. For a named queue, it must allow the queue's filter.
+pub fn may_subscribe(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> bool {
+    match settings.queue_for(text) {
+        Some((queue, _)) => acl.may_subscribe(&ParsedFilter { share: None, filter: &queue.filter }),
+        None => acl.may_subscribe(parsed),
+    }
 }
 
 /// Whether a topic name or filter is within the broker's limits.

@@ -49,6 +49,12 @@ impl<'a> Dequeued<'a> {
         message.expiry = message.expiry.map(left);
         Some(Self { message, marks, is_expired: queued.expires().zip(now).is_some_and(|(at, now)| at <= now) })
     }
+
+    /// The same for a replay, where only the message's own Message Expiry Interval counts.
+    pub fn replayed(queued: &QueuedMessage<'a>, now: Option<UnixMillis>) -> Option<Self> {
+        let lifetime = Message::of_content(queued.topic, queued.content)?.0.expiry.map_or(0, |seconds| seconds.max(1));
+        Self::of(&QueuedMessage { lifetime, ..*queued }, now)
+    }
 }
 
 impl<'a> Message<'a> {

@@ -159,7 +159,7 @@ impl Session {
                 continue;
             }
             let id = self.window.begin(kept.qos, None);
-            self.write_kept(out, &kept, id, left, false)?;
+            self.write_kept(out, &kept, Some(id), left, false)?;
             if (self.window.keeps || kept.share.is_some())
                 && let Some(entry) = self.window.inflight.back_mut()
             {
@@ -192,7 +192,7 @@ impl Session {
             }
             // Once its delivery has begun, a message is not dropped when it expires: the client may have it already.
             let left = kept.expiry_left(now).unwrap_or(Some(1));
-            self.write_kept(out, &kept, id, left, true)?;
+            self.write_kept(out, &kept, Some(id), left, true)?;
             self.window.inflight[at].kept = Some(kept);
             self.window.sent += 1;
         }
@@ -211,12 +211,12 @@ impl Session {
         &mut self,
         out: &mut OutBuffer,
         kept: &Kept,
-        id: PacketId,
+        id: Option<PacketId>,
         left: Option<u32>,
         dup: bool,
     ) -> Result<(), Ending> {
         let mut message = Message::of_kept(kept, left);
-        let head = PublishHead { dup, ..message.head(kept.qos, kept.retain, Some(id), &kept.ids) };
+        let head = PublishHead { dup, ..message.head(kept.qos, kept.retain, id, &kept.ids) };
         match self.write(out, &mut message, head, self.window.max_packet != usize::MAX) {
             Delivery::Dropped(_) => {
                 Err(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "a queued message could not be encoded"))

@@ -35,14 +35,16 @@ pub struct Reading {
 /// The user property that has a message's position in its queue. It is the message's last property.
 pub const POSITION: &str = "rookery-position";
 
-/// The properties of `message`, and a further user property.
-pub(super) fn with_property(message: &Message<'_>, name: &str, value: &str) -> Vec<u8> {
+/// The properties of `message`, and further user properties.
+pub(super) fn with_properties(message: &Message<'_>, further: &[(&str, u64)]) -> Vec<u8> {
     const USER_PROPERTY: u8 = 0x26;
-    let mut properties = Vec::with_capacity(message.properties.len() + 5 + name.len() + value.len());
+    let mut properties = Vec::with_capacity(message.properties.len() + 48 * further.len());
     message.properties.copy_to(&mut properties);
-    properties.push(USER_PROPERTY);
-    for text in [name, value] {
-        properties.extend((text.len() as u16).to_be_bytes().into_iter().chain(text.bytes()));
+    for (name, value) in further {
+        properties.push(USER_PROPERTY);
+        for text in [*name, &value.to_string()] {
+            properties.extend((text.len() as u16).to_be_bytes().into_iter().chain(text.bytes()));
+        }
     }
     properties
 }
@@ -83,7 +85,7 @@ impl Session {
                 Some((it, _))
                     if delivery.is_stored_copy && feed.copies.is_outdated(it.message.topic, it.marks.time) => {}
                 Some((Dequeued { message, marks, is_expired }, qos)) => {
-                    let named = feed.names_positions.then(|| with_property(&message, POSITION, &position.to_string()));
+                    let named = feed.names_positions.then(|| with_properties(&message, &[(POSITION, position)]));
                     let mut message = message;
                     message.properties = named.as_deref().map_or(message.properties, Forwardable::stored);
                     message.dedup_key = DedupKey::of_value(marks.traced.unwrap_or(0));
@@ -135,7 +137,7 @@ impl Session {
                     {
                         self.write_pubrel(out, id, ReasonCode::SUCCESS);
                     }
-                    self.write_kept(out, &kept, id, left, dup)?;
+                    self.write_kept(out, &kept, Some(id), left, dup)?;
                     Some(kept)
                 }
                 Some((left, kept)) => {

@@ -7,12 +7,16 @@ use std::sync::Arc;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{BorrowOrder, Lent, Loan, LoanCredit};
 use rookery_cluster::ids::GroupId;
+use rookery_cluster::topics::Partition;
 
+use super::deliver_queued::{POSITION, with_properties};
 use super::message::Kept;
 use super::{Dropped, Ending, Message, OutBuffer, Session};
-use crate::mqtt::codec::{PacketId, QoS};
+use crate::mqtt::codec::{Forwardable, PacketId, QoS};
 use crate::rare::Empty;
 
+/// The user property that has the partition of a replayed message.
+const PARTITION: &str = "rookery-partition";
 /// Bytes that one subscription may have borrowed. The last message may exceed them.
 const CREDIT_BYTES: i64 = 256 << 10;
 
@@ -38,7 +42,8 @@ impl Debt {
 #[derive(Debug, Default)]
 pub(super) struct Loans {
     borrowers: BTreeMap<u32, Borrowing>,
-    numbers: BTreeMap<Arc<str>, u32>,
+    /// The borrowers of each subscription. One to a named queue has a borrower for each partition.
+    numbers: BTreeMap<Arc<str>, Vec<u32>>,
     last: u32,
     /// The borrowers that have finished messages since their last order.
     due: Vec<u32>,
@@ -66,11 +71,24 @@ impl Empty for Loans {
     };
 }
 
+/// Where a borrower gets its messages.
+#[derive(Clone, Debug)]
+pub struct Lender {
+    /// The filter of the client's subscription.
+    pub filter: Arc<str>,
+    /// The shard of the queue.
+    pub shard: GroupId,
+    /// Set for a named queue.
+    pub partition: Option<Partition>,
+    /// Whether the borrower only reads the queue.
+    pub is_replay: bool,
+    /// Whether QoS 2 messages go through the session's own queue.
+    pub takes_assignments: bool,
+}
+
 #[derive(Debug)]
 struct Borrowing {
-    share: Arc<str>,
-    shard: GroupId,
-    takes_assignments: bool,
+    lender: Lender,
     finished: Vec<Lent>,
     credit: LoanCredit,
     /// The number of the last assignment that went to the session's queue.
@@ -91,50 +109,60 @@ impl Loans {
         self.sent.remove(&id).into_iter().for_each(|(debt, _)| self.finish(debt));
     }
 
+    /// Removes a borrower. If its connection `goes_on`, the client will finish what it has got; but a named queue counts on
+    /// nothing that is not acknowledged. QoS 2 messages count as finished, because no other member may get them
+    /// (MQTT-4.8.2-5).
+    fn close(&mut self, number: u32, goes_on: bool) -> impl Iterator<Item = LoanOrder> + use<> {
+        let finishes = goes_on && self.borrowers.get(&number).is_some_and(|it| it.lender.partition.is_none());
+        let sent = self.sent.values().filter(|(_, qos)| finishes || *qos == QoS::ExactlyOnce).map(|(debt, _)| debt);
+        let begun = sent.chain(self.appending.iter().filter(|_| goes_on)).filter(|debt| debt.number == number);
+        Vec::from_iter(begun.copied()).into_iter().for_each(|debt| self.finish(debt));
+        self.arrived.retain(|(debt, _)| debt.number != number);
+        self.assigned.retain(|(of, _)| *of != number);
+        let assigned = self.assigned.iter().map(|(_, loan)| LoanCredit::of(&loan.body));
+        self.bytes = self.arrived.iter().map(|(debt, _)| debt.cost).chain(assigned).map(|it| it.bytes as usize).sum();
+        let (finish, closed) = (self.order(number), self.borrowers.remove(&number));
+        finish.into_iter().chain(closed.map(|it| (it.lender.shard, number, BorrowOrder::Close { touched: it.touched })))
+    }
+
     fn order(&mut self, number: u32) -> Option<LoanOrder> {
         let borrowing = self.borrowers.get_mut(&number).filter(|it| !it.finished.is_empty())?;
         let (finished, credit) = (std::mem::take(&mut borrowing.finished), std::mem::take(&mut borrowing.credit));
-        Some((borrowing.shard, number, BorrowOrder::Finish { finished, credit }))
+        Some((borrowing.lender.shard, number, BorrowOrder::Finish { finished, credit }))
     }
 }
 
 impl Session {
-    /// Whether it borrows for this shared subscription, and if so, whether it takes assignments.
-    pub fn borrows(&self, share: &str) -> Option<bool> {
-        self.loans.numbers.get(share).and_then(|number| self.loans.borrowers.get(number)).map(|it| it.takes_assignments)
+    /// Whether it borrows for this subscription, and if so, whether it takes assignments.
+    pub fn borrows(&self, filter: &str) -> Option<bool> {
+        Some(self.lender(*self.loans.numbers.get(filter)?.first()?)?.takes_assignments)
     }
 
-    /// The shared subscription of a borrower, and its shard.
-    pub fn borrower(&self, number: u32) -> Option<(Arc<str>, GroupId)> {
-        self.loans.borrowers.get(&number).map(|it| (it.share.clone(), it.shard))
+    /// Where a borrower gets its messages.
+    pub fn lender(&self, number: u32) -> Option<&Lender> {
+        self.loans.borrowers.get(&number).map(|it| &it.lender)
     }
 
-    /// Adds a borrower. Returns its number and its credit.
-    pub fn begin_borrowing(&mut self, share: Arc<str>, shard: GroupId, takes_assignments: bool) -> (u32, LoanCredit) {
+    /// Those of all borrowers.
+    pub fn lenders(&self) -> impl Iterator<Item = &Lender> {
+        self.loans.borrowers.values().map(|it| &it.lender)
+    }
+
+    /// Adds a borrower, one of `count` for its subscription. Returns its number and its credit.
+    pub fn begin_borrowing(&mut self, lender: Lender, count: usize) -> (u32, LoanCredit) {
         let (loans, (finished, credit, touched)) = (self.loans.made(), Default::default());
         loans.last = loans.last.wrapping_add(1);
-        loans.numbers.insert(share.clone(), loans.last);
-        loans.borrowers.insert(loans.last, Borrowing { share, shard, takes_assignments, finished, credit, touched });
-        (loans.last, LoanCredit { messages: self.window.size() as i64, bytes: CREDIT_BYTES })
+        loans.numbers.entry(lender.filter.clone()).or_default().push(loans.last);
+        loans.borrowers.insert(loans.last, Borrowing { lender, finished, credit, touched });
+        let (messages, bytes) = (self.window.size().div_ceil(count) as i64, CREDIT_BYTES / count as i64);
+        (loans.last, LoanCredit { messages, bytes })
     }
 
-    /// Removes a borrower, and returns its last orders. `goes_on`: the connection does, so the client will finish what it has
-    /// got. Otherwise only QoS 2 messages count as finished, because no other member may get them (MQTT-4.8.2-5).
-    pub fn end_borrowing(&mut self, share: &str, goes_on: bool) -> Vec<LoanOrder> {
-        let Some((number, loans)) = self.loans.existing().and_then(|it| Some((it.numbers.remove(share)?, it))) else {
-            return Vec::new();
-        };
-        let sent = loans.sent.values().filter(|(_, qos)| goes_on || *qos == QoS::ExactlyOnce).map(|(debt, _)| debt);
-        let begun = sent.chain(loans.appending.iter().filter(|_| goes_on)).filter(|debt| debt.number == number);
-        Vec::from_iter(begun.copied()).into_iter().for_each(|debt| loans.finish(debt));
-        loans.arrived.retain(|(debt, _)| debt.number != number);
-        loans.assigned.retain(|(of, _)| *of != number);
-        let assigned = loans.assigned.iter().map(|(_, loan)| LoanCredit::of(&loan.body));
-        loans.bytes = loans.arrived.iter().map(|(debt, _)| debt.cost).chain(assigned).map(|it| it.bytes as usize).sum();
-        let finish = loans.order(number);
-        let close =
-            loans.borrowers.remove(&number).map(|it| (it.shard, number, BorrowOrder::Close { touched: it.touched }));
-        finish.into_iter().chain(close).collect()
+    /// Removes the borrowers of a subscription, and returns their last orders. `goes_on`: the connection does.
+    pub fn end_borrowing(&mut self, filter: &str, goes_on: bool) -> Vec<LoanOrder> {
+        let Some(loans) = self.loans.existing() else { return Vec::new() };
+        let numbers = loans.numbers.remove(filter).unwrap_or_default();
+        numbers.into_iter().flat_map(|number| loans.close(number, goes_on)).collect()
     }
 
     /// How many QoS 2 messages the client has yet to answer. They are lost if its connection ends now.
@@ -147,10 +175,15 @@ impl Session {
         &mut self,
         now: Moment,
         debt: Debt,
-        message: &mut Message<'_>,
+        message: Message<'_>,
         (qos, retain): (QoS, bool),
         ids: &[u32],
     ) {
+        let replayed = self.lender(debt.number).filter(|it| it.is_replay).and_then(|it| it.partition);
+        let place = replayed.map(|it| [(PARTITION, it.topics.number.into()), (POSITION, debt.lent.position)]);
+        let properties = place.map(|place| with_properties(&message, &place));
+        let mut message = message;
+        message.properties = properties.as_deref().map_or(message.properties, Forwardable::stored);
         let loans = self.loans.made();
         loans.bytes += debt.cost.bytes as usize;
         loans.arrived.push_back((debt, message.keep(now, qos, retain, ids)));
@@ -211,8 +244,11 @@ impl Session {
             self.loans.made().bytes -= debt.cost.bytes as usize;
             match kept.expiry_left(now) {
                 Ok(left) if !self.outgrown(&kept) => {
-                    let id = self.window.begin(kept.qos, None);
-                    self.loans.made().sent.insert(id, (debt, kept.qos));
+                    let id = (kept.qos != QoS::AtMostOnce).then(|| self.window.begin(kept.qos, None));
+                    match id {
+                        Some(id) => _ = self.loans.made().sent.insert(id, (debt, kept.qos)),
+                        None => self.finish_loan(debt),
+                    }
                     self.write_kept(out, &kept, id, left, false)?;
                 }
                 left => {

@@ -46,7 +46,7 @@ pub use feed::Feed;
 pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
 pub use import::import_parts;
-pub use loans::{Debt, LoanOrder};
+pub use loans::{Debt, Lender, LoanOrder};
 pub use message::{DedupKey, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use park::BadSession;

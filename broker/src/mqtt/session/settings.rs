@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::topics::{ShareStrategy, matches};
+use rookery_cluster::topics::{NamedQueue, QueueFilter, ShareStrategy, matches};
 
 use crate::mqtt::codec::QoS;
 
@@ -74,11 +74,19 @@ pub struct Settings {
     pub user_name: UserNameRule,
     /// For which topics the broker's on-publish hook is asked; `None`: it has no hook.
     pub hook: Option<Arc<HookTopics>>,
+    /// Its named queues, if it has any.
+    pub queues: Option<Arc<Vec<NamedQueue>>>,
     /// Whether these settings were made by [`Settings::with_exemptions`]. The exemptions outlast changes of the broker.
     pub exempt: bool,
 }
 
 impl Settings {
+    /// The named queue that a filter asks for, and where it begins if it is a replay.
+    pub fn queue_for<'f>(&self, filter: &'f str) -> Option<(&NamedQueue, Option<&'f str>)> {
+        let (queues, wanted) = (self.queues.as_ref()?, QueueFilter::parse(filter)?);
+        Some((queues.iter().find(|queue| queue.name == wanted.name)?, wanted.replay))
+    }
+
     /// The broker's settings for a session of the node itself. The limits for its connection and for its filter come
     /// from `own`.
     #[must_use]
@@ -171,6 +179,7 @@ impl Default for Settings {
             connections: 0,
             user_name: UserNameRule { max_bytes: usize::from(u16::MAX), is_client_id: false },
             hook: None,
+            queues: None,
             exempt: false,
         }
     }

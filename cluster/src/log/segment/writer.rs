@@ -231,7 +231,8 @@ impl Writer {
             apply(&mut self.written, *group, record).map_err(io::Error::other)?;
         }
         self.header.seal(kind, self.next_batch, &mut self.buffer);
-        let sync = |()| if Mutant::AcknowledgeBeforeSync.is_on() { Ok(()) } else { self.file.sync_data() };
+        let has_vote = records.iter().any(|(_, record)| matches!(record, Record::Vote(_)));
+        let sync = |()| if Mutant::AcknowledgeBeforeSync.is_on() && !has_vote { Ok(()) } else { self.file.sync_data() };
         let written = self.file.write_at(self.end, &self.buffer).and_then(sync);
         written.map_err(|e| {
             let path = segment_path(&self.dir, self.header.segment);
@@ -240,7 +241,7 @@ impl Writer {
         self.end += self.buffer.len() as u64;
         self.next_batch += 1;
         // A mark with each vote, because a lost vote would be worse than a lost entry, and votes are rare.
-        if records.iter().any(|(_, record)| matches!(record, Record::Vote(_))) {
+        if has_vote {
             self.promise(self.next_batch)?;
         }
         Ok(())

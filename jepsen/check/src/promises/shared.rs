@@ -1,10 +1,10 @@
 //! Shared subscriptions: one member of a group gets each message. Another one gets it too only if the first has left,
-//! or a node has failed.
+//! or a node has failed. The workers of a named queue are such a group, and so is each of its replays.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
-use crate::facts::{Facts, Receipt, matches, shared_filter};
+use crate::facts::{Facts, Receipt, matches, reads_named_queue, shared_filter};
 use crate::history::Effect;
 
 /// The members of a group.
@@ -22,6 +22,9 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
             let Some(filter) = shared_filter(subscription.filter) else { continue };
             let group = groups.entry((subscription.filter, filter)).or_default();
             group.members.insert(connection.client);
+            if reads_named_queue(subscription.filter) {
+                group.kept_since = Some(0);
+            }
             group.kept_since = group.kept_since.or(connection.persistent.then_some(subscription.granted));
         }
     }

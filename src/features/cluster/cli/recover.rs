@@ -26,9 +26,9 @@ fn warning(survey: &Survey) -> String {
     let Survey { cluster, name, others, shards, missing } = survey;
     let others = if others.is_empty() { "no other node".to_owned() } else { others.join(", ") };
     let sessions = match missing {
-        0 => format!("sessions and wills of all {shards} shards, as this node last had them"),
+        0 => format!("sessions, queues and wills of all {shards} shards, as this node last had them"),
         _ => format!(
-            "sessions and wills of {} of {shards} shards; clients of the others subscribe anew",
+            "sessions, queues and wills of {} of {shards} shards; clients of the others subscribe anew",
             shards - missing
         ),
     };
@@ -40,7 +40,7 @@ fn warning(survey: &Survey) -> String {
         "  recent revocations. Some changes that were reported as failed may be there.".to_owned(),
         "- retained messages, as this node last had them".to_owned(),
         format!("- {sessions}"),
-        "- messages queued on this node for clients, if it was stopped properly. Those queued on other nodes are lost."
+        "- if a node still ran 0.1.0: only the messages queued on this node, and only if it was stopped properly"
             .to_owned(),
         "The other nodes cannot be used as they are: empty their data folders, then let them join the new cluster."
             .to_owned(),
