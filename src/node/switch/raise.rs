@@ -29,10 +29,11 @@ pub(in super::super) async fn raise_levels(services: Arc<NodeServices>, consensu
             return;
         }
         let to = Level(view.level().0 + 1);
-        if consensus.status(GroupId::METADATA).leads && are_ready(&services, &view, to).await {
-            if let Err(why) = services.metadata.propose(CommandBody::RaiseLevel { to }).await {
-                tracing::warn!(level = %to, %why, "the cluster's level was not raised");
-            }
+        if consensus.status(GroupId::METADATA).leads
+            && are_ready(&services, &view, to).await
+            && let Err(why) = services.metadata.propose(CommandBody::RaiseLevel { to }).await
+        {
+            tracing::warn!(level = %to, %why, "the cluster's level was not raised");
         }
         tokio::time::sleep(ASK_AGAIN).await;
     }

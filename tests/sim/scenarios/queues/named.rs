@@ -19,7 +19,7 @@ impl Scene {
         let created = self.run_task(async |world| {
             world.call(A, request, async |api, it| QueuesClient::new(api).create(it).await).await
         });
-        assert_eq!(created.unwrap().unwrap().state, "ready");
+        assert_eq!(created.expect("the node answers").expect("it creates the queue").state, "ready");
     }
 
     fn queue(&self) -> Queue {
@@ -28,7 +28,7 @@ impl Scene {
         let described = self.run_task(async |world| {
             world.call(B, request, async |api, it| QueuesClient::new(api).describe(it).await).await
         });
-        described.unwrap().unwrap()
+        described.expect("the node answers").expect("it has the queue")
     }
 
     /// Changes the metadata, as a node does that dies before it tells the shards.
