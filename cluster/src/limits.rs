@@ -188,6 +188,8 @@ pub const QUEUED_BYTES: u64 = 16 << 30;
 /// Free bytes of a disk below which messages for queues are refused; at most a quarter of the disk. The rest is for the
 /// messages in flight, for acknowledgements and claims, and for rewriting files.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
+/// A broker whose queues hold fewer bytes may use a disk down to its reserve, whatever the other brokers hold.
+pub const SMALL_QUEUES_BYTES: u64 = 1 << 20;
 /// Revoked credentials of one broker.
 pub const MAX_REVOCATIONS: usize = 10_000;
 

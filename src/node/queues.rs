@@ -8,10 +8,10 @@ use rookery_cluster::claims::Claims;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::feeds::{BrokerQueueLimits, Feeds, FeedsConfig, FeedsHost};
+use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, Feeds, FeedsConfig, FeedsHost};
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::{BrokerId, GroupId, LogIndex, SessionId};
-use rookery_cluster::limits::{DISK_RESERVE_BYTES, QUEUED_BYTES};
+use rookery_cluster::limits::QUEUED_BYTES;
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::retained::store::Store;
 use rookery_cluster::sessions::{QueueLimits, QueueSize};
@@ -74,8 +74,8 @@ impl FeedsHost for QueueHost {
         self.retained.shared_time()
     }
 
-    fn is_disk_full(&self) -> bool {
-        self.disk.space(&self.data).is_ok_and(|(free, size)| free < DISK_RESERVE_BYTES.min(size / 4))
+    fn disk_fill(&self) -> DiskFill {
+        self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| DiskFill::of(free, size))
     }
 
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>> {

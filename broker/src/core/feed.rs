@@ -153,7 +153,7 @@ impl Core {
             }
             let Some(shard) = self.feeds.shard_of(broker, client) else { continue };
             let route = self.routes.to(Holder::Shard(shard));
-            if self.feeds.refusals.brokers.contains(&broker) || self.feeds.refusals.shards.contains(&shard) {
+            if self.feeds.refusals.brokers.contains(&broker) || self.feeds.refusals.lacks_disk(broker, shard) {
                 return Err(ReasonCode::QUOTA_EXCEEDED);
             }
             if self.routes.is_congested(route) && self.routes.is_crowded(route, broker, self.clock)

@@ -11,7 +11,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::time::sleep;
 
 use super::replica::Replica;
-use super::{Feeds, FeedsConfig, named};
+use super::{DiskFill, Feeds, FeedsConfig, named};
 use crate::blocking::spawn_blocking;
 use crate::clock::{Moment, UnixMillis};
 use crate::consensus::BoxFuture;
@@ -43,7 +43,7 @@ struct Memory {
 
 enum Done {
     Shard(GroupId, Memory),
-    Disk { is_full: bool },
+    Disk(DiskFill),
 }
 
 /// Runs for ever.
@@ -51,16 +51,18 @@ pub(super) async fn run(feeds: Feeds) {
     let config = &feeds.0.config;
     let mut idle: BTreeMap<GroupId, Memory> = config.shards.iter().map(|shard| (*shard, Memory::default())).collect();
     let mut running: FuturesUnordered<BoxFuture<'static, Done>> = FuturesUnordered::new();
-    let (mut commands, mut disk_is_full, mut looks_at_disk) = (None, false, false);
+    let (mut commands, mut disk, mut looks_at_disk) = (None, DiskFill::Room, false);
     let mut pause = Box::pin(sleep(Duration::ZERO));
     loop {
         tokio::select! {
             Some(done) = running.next() => match done {
                 Done::Shard(shard, memory) => _ = idle.insert(shard, memory),
-                Done::Disk { is_full } => {
-                    say_if_changed(std::mem::replace(&mut disk_is_full, is_full), is_full);
+                Done::Disk(fill) => {
+                    if std::mem::replace(&mut disk, fill) != fill {
+                        log_disk(fill);
+                    }
                     looks_at_disk = false;
-                    feeds.set_disk_full(is_full);
+                    feeds.set_disk_fill(fill);
                 }
             },
             () = &mut pause => {
@@ -68,7 +70,7 @@ pub(super) async fn run(feeds: Feeds) {
                 let replicas: Vec<(GroupId, Replica)> = replicas.collect();
                 let applied = replicas.iter().map(|(_, it)| it.read(|state| state.queue_commands())).reduce(u64::wrapping_add);
                 let is_busy = std::mem::replace(&mut commands, applied) != applied;
-                if (is_busy || disk_is_full) && !std::mem::replace(&mut looks_at_disk, true) {
+                if (is_busy || disk != DiskFill::Room) && !std::mem::replace(&mut looks_at_disk, true) {
                     running.push(look_at_disk(config.clone()).boxed());
                 }
                 for (shard, replica) in replicas.into_iter().filter(|(shard, _)| config.consensus.status(*shard).leads) {
@@ -85,16 +87,18 @@ pub(super) async fn run(feeds: Feeds) {
 }
 
 async fn look_at_disk(config: Arc<FeedsConfig>) -> Done {
-    Done::Disk { is_full: spawn_blocking(move || config.host.is_disk_full()).await.unwrap_or(false) }
+    Done::Disk(spawn_blocking(move || config.host.disk_fill()).await.unwrap_or_default())
 }
 
-fn say_if_changed(was_full: bool, is_full: bool) {
-    match (was_full, is_full) {
-        (false, true) => tracing::error!(
+fn log_disk(fill: DiskFill) {
+    match fill {
+        DiskFill::Full => tracing::error!(
             "the disk is nearly full; messages for sessions in this node's shards are refused until it has room again"
         ),
-        (true, false) => tracing::info!("the disk has room again; messages for sessions are accepted"),
-        _ => {}
+        DiskFill::Low => tracing::warn!(
+            "the disk has little room; messages for sessions are refused for the brokers that have queued the most"
+        ),
+        DiskFill::Room => tracing::info!("the disk has room again; messages for sessions are accepted"),
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 use crate::handle::{
     BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Reader, Stretch,
@@ -16,7 +17,7 @@ pub(super) struct Following {
     readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
     borrowers: BTreeMap<Borrower, Borrowing>,
     link: Option<Linked>,
-    is_disk_full: bool,
+    disk: DiskFill,
     /// The version of the filters that all workers have.
     seen: Option<u64>,
     /// The same of all nodes, as the leader has told it.
@@ -55,7 +56,7 @@ impl Following {
         };
         let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Await(self.awaits())]);
         let mut requests: VecDeque<_> = about_filters.chain(self.readers.iter().map(open)).collect();
-        requests.extend(self.is_disk_full.then_some(Request::DiskFull(true)));
+        requests.extend((self.disk != DiskFill::Room).then_some(Request::Disk(self.disk)));
         for (borrower, Borrowing { terms, credit, finished, .. }) in &mut self.borrowers {
             let open = BorrowOrder::Open { terms: terms.clone(), credit: *credit };
             let finish = BorrowOrder::Finish { finished: std::mem::take(finished), credit: LoanCredit::default() };
@@ -136,9 +137,9 @@ impl Following {
         by_worker
     }
 
-    pub(super) fn set_disk_full(&mut self, is_full: bool) {
-        if std::mem::replace(&mut self.is_disk_full, is_full) != is_full {
-            self.request(Request::DiskFull(is_full));
+    pub(super) fn set_disk_fill(&mut self, fill: DiskFill) {
+        if std::mem::replace(&mut self.disk, fill) != fill {
+            self.request(Request::Disk(fill));
         }
     }
 

@@ -13,7 +13,7 @@ use super::following::{Following, OutOfOrder};
 use super::pressure::Pressure;
 use super::source::until_status;
 use super::wire::{Reply, Request};
-use super::{FeedsConfig, service};
+use super::{DiskFill, FeedsConfig, service};
 use crate::backoff::Backoff;
 use crate::handle::{BorrowOrder, Borrower, FeedEvent, FeedOrder, Reader, Receipt};
 use crate::ids::{GroupId, NodeId, Nonce, WorkerId};
@@ -59,8 +59,8 @@ impl Link {
         self.change(|following| following.borrow(worker, borrower, order));
     }
 
-    pub(super) fn set_disk_full(&self, is_full: bool) {
-        self.change(|following| following.set_disk_full(is_full));
+    pub(super) fn set_disk_fill(&self, fill: DiskFill) {
+        self.change(|following| following.set_disk_fill(fill));
     }
 
     pub(super) async fn await_filters(&self, version: u64) {
@@ -166,7 +166,7 @@ impl Link {
                 let by_worker = self.state.lock().following.on_loans(loans);
                 by_worker.into_iter().for_each(|(worker, its)| config.post(worker, FeedEvent::Loans(its)));
             }
-            Reply::DiskFull(is_full) => config.press(&self.pressure, |it| it.on_disk(shard, is_full)),
+            Reply::Disk(fill) => config.press(&self.pressure, |it| it.on_disk(shard, fill)),
             Reply::Usage { changes, is_whole } => {
                 let limits = |broker| config.host.limits(broker);
                 config.press(&self.pressure, |it| it.on_usage(shard, (changes, is_whole), limits));

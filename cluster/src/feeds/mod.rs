@@ -36,8 +36,8 @@ use tokio::task::JoinSet;
 use self::appender::Appender;
 pub use self::inspect::{MessagesCursor, MessagesPart, copy_messages};
 use self::link::Link;
-pub use self::pressure::BrokerQueueLimits;
 use self::pressure::Pressure;
+pub use self::pressure::{BrokerQueueLimits, DiskFill};
 pub use self::replica::{OnApplied, Replica, Sources};
 pub use self::service::add_service_to;
 use crate::clock::{SharedClock, UnixMillis};
@@ -63,8 +63,8 @@ pub trait FeedsHost: Send + Sync + 'static {
     fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>);
     /// See [`Sharding::time`].
     fn time(&self) -> Option<UnixMillis>;
-    /// Whether the disk has reached its reserve. Blocks.
-    fn is_disk_full(&self) -> bool;
+    /// How full the disk is. Blocks.
+    fn disk_fill(&self) -> DiskFill;
     /// Those of these sessions of a shard that have ended. `None` if no replica answers.
     fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>>;
 }
@@ -199,14 +199,16 @@ impl Feeds {
         usage.flatten().fold(QueueSize::default(), |all, (_, size)| all + size)
     }
 
-    /// The number of shards for which this node refuses publishes, because a disk has reached its reserve.
+    /// The number of shards for which this node refuses publishes, because a disk is nearly full.
     pub fn shards_without_room(&self) -> usize {
         self.0.pressure.lock().shards_without_room()
     }
 
-    fn set_disk_full(&self, is_full: bool) {
+    fn set_disk_fill(&self, fill: DiskFill) {
         let Inner { config, links, .. } = &*self.0;
-        links.iter().for_each(|(shard, link)| link.set_disk_full(is_full && config.sources.replica(*shard).is_some()));
+        for (shard, link) in links {
+            link.set_disk_fill(config.sources.replica(*shard).map_or(DiskFill::Room, |_| fill));
+        }
     }
 
     /// Waits until all workers of all live nodes have this version of a shard's filters. False at the timeout.

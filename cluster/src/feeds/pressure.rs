@@ -1,9 +1,12 @@
 //! PURE. What a node knows of how full the queues and disks of all shards are, and which publishes it refuses for that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
 
 use crate::handle::Refusals;
 use crate::ids::{BrokerId, GroupId};
+use crate::limits::{DISK_RESERVE_BYTES, SMALL_QUEUES_BYTES};
 use crate::sessions::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 
 /// What a broker's queues may hold.
@@ -15,8 +18,34 @@ pub struct BrokerQueueLimits {
     pub total: QueueSize,
 }
 
+/// Whose messages a disk still takes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum DiskFill {
+    /// Those of all brokers.
+    #[default]
+    Room,
+    /// Not those of the brokers that have queued the most. So these cannot take the last room from the others.
+    Low,
+    /// None: only its reserve is left.
+    Full,
+}
+
+impl DiskFill {
+    /// For a disk of `size` bytes, of which so many are `free`.
+    pub fn of(free: u64, size: u64) -> Self {
+        let reserve = DISK_RESERVE_BYTES.min(size / 4);
+        match free {
+            _ if free < reserve => Self::Full,
+            _ if free < reserve + reserve / 2 => Self::Low,
+            _ => Self::Room,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
+    /// The sum of `usage`.
+    bytes: u64,
     /// Only brokers and shards with messages.
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, QueueSize>>,
     /// Only brokers without room.
@@ -42,10 +71,11 @@ impl Pressure {
         all.extend(changes);
         for (broker, size) in all {
             let shards = self.usage.entry(broker).or_default();
-            match size.messages {
+            let before = match size.messages {
                 0 => shards.remove(&shard),
                 _ => shards.insert(shard, size),
             };
+            self.bytes = self.bytes + shards.get(&shard).map_or(0, |it| it.bytes) - before.map_or(0, |it| it.bytes);
             if shards.is_empty() {
                 self.usage.remove(&broker);
             }
@@ -59,27 +89,94 @@ impl Pressure {
     }
 
     fn compare(&mut self, broker: BrokerId, BrokerQueueLimits { each, total }: BrokerQueueLimits) {
-        let held =
-            self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one));
-        let fill = held.map(|held| BrokerFill::of(held, total)).filter(|fill| *fill != BrokerFill::Room);
+        let fill = self.held(broker).map(|held| BrokerFill::of(held, total)).filter(|fill| *fill != BrokerFill::Room);
         self.fills.remove(&broker);
         self.fills.extend(fill.map(|fill| (broker, fill)));
-        let brokers = &mut self.refusals.brokers;
         let refuses = fill.is_some() && each.when_full == WhenFull::Refuse;
-        self.has_changed |= if refuses { brokers.insert(broker) } else { brokers.remove(&broker) };
+        self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
+        self.compare_with_others(broker);
+    }
+
+    fn held(&self, broker: BrokerId) -> Option<QueueSize> {
+        self.usage.get(&broker).map(|shards| shards.values().fold(QueueSize::default(), |all, one| all + *one))
+    }
+
+    /// A broker is large if it has queued at least the average of the brokers with messages.
+    fn compare_with_others(&mut self, broker: BrokerId) {
+        let least = SMALL_QUEUES_BYTES.max(self.bytes / self.usage.len().max(1) as u64);
+        let is_large = !self.refusals.low_shards.is_empty() && self.held(broker).is_some_and(|it| it.bytes >= least);
+        self.has_changed |= set(&mut self.refusals.large_brokers, broker, is_large);
     }
 
     pub(super) fn shards_without_room(&self) -> usize {
-        self.refusals.shards.len()
+        self.refusals.full_shards.len() + self.refusals.low_shards.len()
     }
 
-    pub(super) fn on_disk(&mut self, shard: GroupId, is_full: bool) {
-        let shards = &mut self.refusals.shards;
-        self.has_changed |= if is_full { shards.insert(shard) } else { shards.remove(&shard) };
+    /// Takes the state of a shard's fullest disk.
+    pub(super) fn on_disk(&mut self, shard: GroupId, fill: DiskFill) {
+        self.has_changed |= set(&mut self.refusals.full_shards, shard, fill == DiskFill::Full);
+        if set(&mut self.refusals.low_shards, shard, fill == DiskFill::Low) {
+            self.has_changed = true;
+            Vec::from_iter(self.usage.keys().copied()).into_iter().for_each(|broker| self.compare_with_others(broker));
+        }
     }
 
     /// What workers must refuse, if it has changed since the last call.
     pub(super) fn take_refusals(&mut self) -> Option<Refusals> {
         std::mem::take(&mut self.has_changed).then(|| self.refusals.clone())
+    }
+}
+
+/// Adds or removes a member. Returns whether that has changed anything.
+fn set<T: Ord>(members: &mut BTreeSet<T>, member: T, is_in: bool) -> bool {
+    if is_in { members.insert(member) } else { members.remove(&member) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+    const SHARD: GroupId = GroupId(1);
+
+    fn holds(pressure: &mut Pressure, broker: u128, bytes: u64) {
+        let size = QueueSize { messages: bytes.min(1), bytes };
+        let total = QueueSize { messages: u64::MAX, bytes: u64::MAX };
+        pressure.on_usage(SHARD, (vec![(BrokerId(broker), size)], false), |_| BrokerQueueLimits {
+            total,
+            ..<_>::default()
+        });
+    }
+
+    fn refused(pressure: &Pressure) -> Vec<u128> {
+        (1..=4).filter(|broker| pressure.refusals.lacks_disk(BrokerId(*broker), SHARD)).collect()
+    }
+
+    #[test]
+    fn a_disk_that_fills_up_refuses_the_largest_brokers_first() {
+        let mut pressure = Pressure::default();
+        [(1, 900 * MIB), (2, 50 * MIB), (3, 10)].into_iter().for_each(|(id, bytes)| holds(&mut pressure, id, bytes));
+        assert_eq!((refused(&pressure), pressure.take_refusals()), (vec![], None));
+        pressure.on_disk(SHARD, DiskFill::Low);
+        assert_eq!(refused(&pressure), [1]);
+        assert!(!pressure.refusals.lacks_disk(BrokerId(1), GroupId(2)), "other shards have other disks");
+        holds(&mut pressure, 2, 500 * MIB);
+        assert_eq!(refused(&pressure), [1, 2]);
+        holds(&mut pressure, 1, 0);
+        holds(&mut pressure, 2, 0);
+        holds(&mut pressure, 3, SMALL_QUEUES_BYTES - 1);
+        assert_eq!(refused(&pressure), [0u128; 0]);
+        pressure.on_disk(SHARD, DiskFill::Full);
+        assert_eq!(refused(&pressure), [1, 2, 3, 4]);
+        pressure.on_disk(SHARD, DiskFill::Room);
+        assert_eq!(pressure.take_refusals(), Some(Refusals::default()));
+    }
+
+    #[test]
+    fn a_small_disk_has_a_smaller_reserve() {
+        let fills = |size, free: [u64; 4]| free.map(|free| DiskFill::of(free * MIB, size * MIB));
+        let expected = [DiskFill::Full, DiskFill::Low, DiskFill::Low, DiskFill::Room];
+        assert_eq!(fills(100_000, [1023, 1024, 1535, 1536]), expected);
+        assert_eq!(fills(400, [99, 100, 149, 150]), expected);
     }
 }

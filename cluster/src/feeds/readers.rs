@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use imbl::ordmap::DiffItem;
 
+use super::DiskFill;
 use super::lendings::Lendings;
 use super::wire::{Cursor, LinkId, Reply, Request, frames};
 use crate::handle::{Borrower, FeedOrder, Loan, Reader, Stretch};
@@ -55,9 +56,9 @@ struct Follower {
     has_news: bool,
     /// Bounded by the credit of its borrowers.
     loans: Vec<(Borrower, Loan)>,
-    is_disk_full: bool,
+    disk: DiskFill,
     /// What it was last told about disks, and about what the queues hold.
-    told_disk_full: Option<bool>,
+    told_disk: Option<DiskFill>,
     told_usage: Option<QueueUsage>,
 }
 
@@ -86,7 +87,7 @@ impl Readers {
     }
 
     pub(super) fn end_link(&mut self, link: LinkId) {
-        if self.links.remove(&link).is_some_and(|follower| follower.is_disk_full) {
+        if self.links.remove(&link).is_some_and(|follower| follower.disk != DiskFill::Room) {
             self.wake_all();
         }
         self.by_queue.retain(|_, reading| reading.link != link);
@@ -144,8 +145,8 @@ impl Readers {
         match request {
             Request::Feed(reader, order) => self.on_order(link, reader, order),
             Request::Borrow(borrower, order) => self.lendings.on_order((link, borrower), order),
-            Request::DiskFull(is_full) => {
-                follower.is_disk_full = is_full;
+            Request::Disk(fill) => {
+                follower.disk = fill;
                 self.wake_all();
             }
             Request::Await(awaits) => (follower.awaits, follower.has_news) = (awaits, awaits),
@@ -211,11 +212,11 @@ impl Readers {
 
     /// The link's loans, and what it has yet to be told about disks and about what the queues hold.
     pub(super) fn next_news(&mut self, link: LinkId) -> Vec<Reply> {
-        let is_full = self.links.values().any(|follower| follower.is_disk_full);
+        let fullest = self.links.values().map(|follower| follower.disk).max().unwrap_or_default();
         let Some(follower) = self.links.get_mut(&link) else { return Vec::new() };
         let loans = frames(std::mem::take(&mut follower.loans), |(_, loan)| loan.body.len() + 48);
         let mut replies = Vec::from_iter(loans.into_iter().map(Reply::Loans));
-        replies.extend((follower.told_disk_full.replace(is_full) != Some(is_full)).then_some(Reply::DiskFull(is_full)));
+        replies.extend((follower.told_disk.replace(fullest) != Some(fullest)).then_some(Reply::Disk(fullest)));
         if let Some(now) =
             self.usage.as_ref().filter(|now| follower.told_usage.as_ref().is_none_or(|it| !it.ptr_eq(now)))
         {

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::DiskFill;
 use crate::handle::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
 use crate::ids::{BrokerId, Incarnation};
 use crate::queues::Positions;
@@ -22,8 +23,8 @@ pub(super) enum Request {
     /// Whether it wants [`Reply::Seen`].
     Await(bool),
     Borrow(Borrower, BorrowOrder),
-    /// Whether it has a replica of the shard, and has reached the reserve of its disk.
-    DiskFull(bool),
+    /// How full its disk is, if it has a replica of the shard.
+    Disk(DiskFill),
 }
 
 /// From the leader to a node.
@@ -38,8 +39,8 @@ pub(super) enum Reply {
     Seen(Vec<(Incarnation, u64)>),
     Messages(Vec<(Reader, Stretch)>),
     Loans(Vec<(Borrower, Loan)>),
-    /// Whether any node has said [`Request::DiskFull`].
-    DiskFull(bool),
+    /// The fullest disk of any [`Request::Disk`].
+    Disk(DiskFill),
     /// What the queues of some brokers hold now. A link's first such reply `is_whole`: other brokers have no messages.
     Usage {
         changes: Vec<(BrokerId, QueueSize)>,

@@ -35,7 +35,18 @@ pub struct Refusals {
     /// All publishes for queues of these brokers, which have reached their total limit.
     pub brokers: BTreeSet<BrokerId>,
     /// Those for these shards. One of their replicas has reached the reserve of its disk.
-    pub shards: BTreeSet<GroupId>,
+    pub full_shards: BTreeSet<GroupId>,
+    /// Those of `large_brokers` for these shards. One of their replicas is near the reserve of its disk.
+    pub low_shards: BTreeSet<GroupId>,
+    /// The brokers that have queued the most, while there are `low_shards`.
+    pub large_brokers: BTreeSet<BrokerId>,
+}
+
+impl Refusals {
+    /// Whether a disk of the shard has no room for the broker's messages.
+    pub fn lacks_disk(&self, broker: BrokerId, shard: GroupId) -> bool {
+        self.full_shards.contains(&shard) || self.low_shards.contains(&shard) && self.large_brokers.contains(&broker)
+    }
 }
 
 /// Consecutive messages of one queue.

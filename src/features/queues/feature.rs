@@ -17,7 +17,7 @@ pub fn metrics(feeds: Option<&Feeds>, state: &State, page: &mut Page) {
     page.gauge("rookery_queued_bytes", "Bytes in all queues of the shards that this node leads.", queued.bytes);
     page.gauge(
         "rookery_shards_without_disk",
-        "Shards for which this node refuses publishes, because the disk of a replica has reached its reserve.",
+        "Shards for which this node refuses publishes, because the disk of a replica is nearly full.",
         feeds.map_or(0, Feeds::shards_without_room),
     );
     let labelled = feeds.map(Feeds::partitions).unwrap_or_default().into_iter().filter_map(|seen| {

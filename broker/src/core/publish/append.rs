@@ -57,11 +57,10 @@ impl Core {
             return Ok(());
         }
         let refusals = self.feeds.refusals();
-
         let reasons = [
             (plan.matches.has_full_queue, QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
-            (!refusals.shards.is_empty() && plan.shards().iter().any(|route| self.has_no_disk(*route)), DISK_FULL),
+            (plan.shards().iter().any(|route| self.lacks_disk(origin, *route)), DISK_FULL),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }
@@ -120,7 +119,7 @@ impl Core {
     ) -> Vec<RouteIndex> {
         let mut shards = plan.shards().to_vec();
         shards.retain(|route| {
-            let why = match self.has_no_disk(*route) {
+            let why = match self.lacks_disk(origin, *route) {
                 true => Some(DropReason::QueuesFull),
                 false => self.routes.is_stuck(*route, now).then_some(DropReason::DestinationStuck),
             };
@@ -130,7 +129,8 @@ impl Core {
         shards
     }
 
-    fn has_no_disk(&self, route: RouteIndex) -> bool {
-        matches!(self.routes.holder(route), Holder::Shard(shard) if self.feeds.refusals().shards.contains(&shard))
+    fn lacks_disk(&self, origin: &Origin, route: RouteIndex) -> bool {
+        let broker = self.tenants[origin.tenant].broker();
+        matches!(self.routes.holder(route), Holder::Shard(shard) if self.feeds.refusals().lacks_disk(broker, shard))
     }
 }

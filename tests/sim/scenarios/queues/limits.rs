@@ -112,3 +112,32 @@ fn publishes_for_queues_are_refused_while_a_replicas_disk_is_at_its_reserve() {
         s.end();
     });
 }
+
+#[test]
+fn a_disk_near_its_reserve_takes_messages_only_while_their_broker_has_queued_little() {
+    scene(|s| {
+        s.away("kay", A, AtLeastOnce);
+        let (publisher, disk) = (s.up("ann", A), s.machine(B).disk.clone());
+        let leave_a_third_free = || {
+            disk.set_capacity(Some(u64::MAX));
+            let (free, size) = disk.space(Path::new("/")).expect("its space");
+            disk.set_capacity(Some((size - free) / 2 * 3));
+        };
+        leave_a_third_free();
+        let small = s.one_by_one(publisher, 2);
+        s.must_accept(&small);
+        disk.set_capacity(None);
+        s.run(3000);
+        let large = Vec::from_iter((0..20).map(|_| s.publish_sized(publisher, "t", 60_000, false)));
+        s.must_accept(&large);
+        s.run(3000);
+        leave_a_third_free();
+        // A node looks at its disk only while queues change.
+        let last = s.one_by_one(publisher, 1);
+        let refused = s.one_by_one(publisher, 1);
+        assert_eq!(s.answer(refused[0]), Some(ReasonCode::QUOTA_EXCEEDED));
+        disk.set_capacity(None);
+        s.resumes_to("kay", C, &[small, large, last].concat());
+        s.end();
+    });
+}
