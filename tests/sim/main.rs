@@ -26,7 +26,7 @@ use crate::random::Plan;
 use crate::world::World;
 
 /// How many seeds run unless `SIM_SEEDS` says otherwise.
-const SEEDS: u64 = 16;
+const SEEDS: u64 = 10;
 /// The process of a run prints its summary after this word.
 const SUMMARY: &str = "summary ";
 

@@ -79,6 +79,7 @@ const CONTROL: &str = "cluster/src/control";
 const DISTANCE: &str = "cluster/src/distance";
 const DISK: &str = "cluster/src/disk";
 const FEEDS: &str = "cluster/src/feeds";
+const FEEDS_PRESSURE: &str = "cluster/src/feeds/pressure";
 const FEEDS_WIRE: &str = "cluster/src/feeds/wire";
 const HANDLE: &str = "cluster/src/handle";
 const BLOCKING: &str = "cluster/src/blocking";
@@ -251,10 +252,10 @@ pub const MODULES: &[Module] = &[
         &["futures_util", "parking_lot", "tokio"],
         &[CLOCK, CONSENSUS, CONTROL, IDS, LIMITS, NAMES, "cluster/src/leases/holder", "cluster/src/leases/table"],
     ),
-    pure(FEEDS_WIRE, &[], &[HANDLE, IDS, QUEUES, SESSIONS]),
+    pure(FEEDS_WIRE, &[], &[FEEDS_PRESSURE, HANDLE, IDS, QUEUES, SESSIONS]),
     pure("cluster/src/feeds/appends", &[], &[BACKOFF, CLOCK, HANDLE, IDS, LIMITS, SESSIONS]),
-    pure("cluster/src/feeds/following", &[], &[FEEDS_WIRE, HANDLE, IDS, SESSIONS, TOPICS]),
-    pure("cluster/src/feeds/pressure", &[], &[HANDLE, IDS, SESSIONS]),
+    pure("cluster/src/feeds/following", &[], &[FEEDS_PRESSURE, FEEDS_WIRE, HANDLE, IDS, SESSIONS, TOPICS]),
+    pure(FEEDS_PRESSURE, &[], &[HANDLE, IDS, LIMITS, SESSIONS]),
     pure("cluster/src/feeds/lending", &[], &[FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, TOPICS]),
     pure(
         "cluster/src/feeds/lendings",
@@ -269,7 +270,7 @@ pub const MODULES: &[Module] = &[
     pure(
         "cluster/src/feeds/readers",
         &["imbl"],
-        &[FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, "cluster/src/feeds/lendings"],
+        &[FEEDS_PRESSURE, FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, "cluster/src/feeds/lendings"],
     ),
     driver(
         FEEDS,
@@ -294,7 +295,7 @@ pub const MODULES: &[Module] = &[
             "cluster/src/feeds/following",
             "cluster/src/feeds/lending",
             "cluster/src/feeds/lendings",
-            "cluster/src/feeds/pressure",
+            FEEDS_PRESSURE,
             "cluster/src/feeds/readers",
         ],
     ),

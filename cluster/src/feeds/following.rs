@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::DiskFill;
+use super::pressure::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 use crate::handle::{
     BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Reader, Stretch,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use imbl::ordmap::DiffItem;
 
-use super::DiskFill;
 use super::lendings::Lendings;
+use super::pressure::DiskFill;
 use super::wire::{Cursor, LinkId, Reply, Request, frames};
 use crate::handle::{Borrower, FeedOrder, Loan, Reader, Stretch};
 use crate::ids::{Epoch, Incarnation, QueueId};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::DiskFill;
+use super::pressure::DiskFill;
 use crate::handle::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
 use crate::ids::{BrokerId, Incarnation};
 use crate::queues::Positions;

@@ -1,10 +1,11 @@
 //! Named queues: commands, rights, workers, replays and metrics.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::Duration;
 
 use rookery::client::{Client, ClientError, Event};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_cluster::clock::{Clock, SystemClock};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -71,7 +72,8 @@ async fn a_queue_is_created_worked_off_replayed_purged_and_deleted() {
     };
     publish(0..20).await;
     let described = cli(&cluster, "queue describe jobs").await;
-    let (positions, time) = (described["next_positions"].to_string(), OffsetDateTime::from(SystemTime::now()));
+    let positions = described["next_positions"].to_string();
+    let time = OffsetDateTime::UNIX_EPOCH + Duration::from_millis(SystemClock.wall().0);
     assert_eq!(cli(&cluster, "queue list").await[0]["messages"], 20);
     publish(20..30).await;
 
