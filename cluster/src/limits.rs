@@ -188,7 +188,8 @@ pub const QUEUED_BYTES: u64 = 16 << 30;
 /// Free bytes of a disk below which messages for queues are refused; at most a quarter of the disk. The rest is for the
 /// messages in flight, for acknowledgements and claims, and for rewriting files.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
-/// A broker whose queues hold fewer bytes may use a disk down to its reserve, whatever the other brokers hold.
+/// When a disk runs low, the brokers that have queued the most are refused first. A broker with fewer queued bytes
+/// than this is never one of them.
 pub const SMALL_QUEUES_BYTES: u64 = 1 << 20;
 /// Revoked credentials of one broker.
 pub const MAX_REVOCATIONS: usize = 10_000;

@@ -18,15 +18,15 @@ pub struct BrokerQueueLimits {
     pub total: QueueSize,
 }
 
-/// Whose messages a disk still takes.
+/// How full a disk is. That decides which brokers may still queue messages on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DiskFill {
-    /// Those of all brokers.
+    /// All brokers may.
     #[default]
     Room,
-    /// Not those of the brokers that have queued the most. So these cannot take the last room from the others.
+    /// The brokers that have queued the most are refused, which leaves the remaining room to the others.
     Low,
-    /// None: only its reserve is left.
+    /// Only the reserve is left, so all brokers are refused.
     Full,
 }
 
