@@ -44,8 +44,6 @@ impl DiskFill {
 
 #[derive(Debug, Default)]
 pub(super) struct Pressure {
-    /// The sum of `usage`.
-    bytes: u64,
     /// Only brokers and shards with messages.
     usage: BTreeMap<BrokerId, BTreeMap<GroupId, QueueSize>>,
     /// Only brokers without room.
@@ -71,16 +69,16 @@ impl Pressure {
         all.extend(changes);
         for (broker, size) in all {
             let shards = self.usage.entry(broker).or_default();
-            let before = match size.messages {
+            match size.messages {
                 0 => shards.remove(&shard),
                 _ => shards.insert(shard, size),
             };
-            self.bytes = self.bytes + shards.get(&shard).map_or(0, |it| it.bytes) - before.map_or(0, |it| it.bytes);
             if shards.is_empty() {
                 self.usage.remove(&broker);
             }
             self.compare(broker, limits(broker));
         }
+        self.find_large_brokers();
     }
 
     /// The limits of any broker may have changed.
@@ -94,7 +92,6 @@ impl Pressure {
         self.fills.extend(fill.map(|fill| (broker, fill)));
         let refuses = fill.is_some() && each.when_full == WhenFull::Refuse;
         self.has_changed |= set(&mut self.refusals.brokers, broker, refuses);
-        self.compare_with_others(broker);
     }
 
     fn held(&self, broker: BrokerId) -> Option<QueueSize> {
@@ -102,14 +99,21 @@ impl Pressure {
     }
 
     /// A broker is large if it has queued at least the average of the brokers with messages.
-    fn compare_with_others(&mut self, broker: BrokerId) {
-        let least = SMALL_QUEUES_BYTES.max(self.bytes / self.usage.len().max(1) as u64);
-        let is_large = !self.refusals.low_shards.is_empty() && self.held(broker).is_some_and(|it| it.bytes >= least);
-        self.has_changed |= set(&mut self.refusals.large_brokers, broker, is_large);
+    fn find_large_brokers(&mut self) {
+        let mut large = BTreeSet::new();
+        if !self.refusals.low_shards.is_empty() {
+            let held = Vec::from_iter(self.usage.keys().filter_map(|it| Some((*it, self.held(*it)?.bytes))));
+            let average = held.iter().map(|(_, bytes)| bytes).sum::<u64>() / held.len().max(1) as u64;
+            large.extend(held.iter().filter(|(_, bytes)| *bytes >= average.max(SMALL_QUEUES_BYTES)).map(|it| it.0));
+        }
+        self.has_changed |= large != self.refusals.large_brokers;
+        self.refusals.large_brokers = large;
     }
 
+    /// The shards that refuse the messages of any broker.
     pub(super) fn shards_without_room(&self) -> usize {
-        self.refusals.full_shards.len() + self.refusals.low_shards.len()
+        let Refusals { full_shards, low_shards, large_brokers, .. } = &self.refusals;
+        full_shards.len() + if large_brokers.is_empty() { 0 } else { low_shards.len() }
     }
 
     /// Takes the state of a shard's fullest disk.
@@ -117,7 +121,7 @@ impl Pressure {
         self.has_changed |= set(&mut self.refusals.full_shards, shard, fill == DiskFill::Full);
         if set(&mut self.refusals.low_shards, shard, fill == DiskFill::Low) {
             self.has_changed = true;
-            Vec::from_iter(self.usage.keys().copied()).into_iter().for_each(|broker| self.compare_with_others(broker));
+            self.find_large_brokers();
         }
     }
 
@@ -162,10 +166,12 @@ mod tests {
         assert!(!pressure.refusals.lacks_disk(BrokerId(1), GroupId(2)), "other shards have other disks");
         holds(&mut pressure, 2, 500 * MIB);
         assert_eq!(refused(&pressure), [1, 2]);
+        holds(&mut pressure, 2, 9000 * MIB);
+        assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![2], 1), "it has outgrown the first");
         holds(&mut pressure, 1, 0);
         holds(&mut pressure, 2, 0);
         holds(&mut pressure, 3, SMALL_QUEUES_BYTES - 1);
-        assert_eq!(refused(&pressure), [0u128; 0]);
+        assert_eq!((refused(&pressure), pressure.shards_without_room()), (vec![], 0));
         pressure.on_disk(SHARD, DiskFill::Full);
         assert_eq!(refused(&pressure), [1, 2, 3, 4]);
         pressure.on_disk(SHARD, DiskFill::Room);

@@ -95,16 +95,16 @@ fn groups_share_segments_and_old_ones_go() {
         }
     }
     assert!(log.stats().segments > 10);
-    for group in &groups {
-        wait(|d| group.purge(LogIndex(97), Bytes::from_static(b"p"), d)).unwrap();
-        assert_eq!(all(&**group), entries(98..100, &"x".repeat(200)));
-    }
     log.close();
     let by_hand = SegmentLogConfig { by_hand: true, ..small() };
     let log = SegmentLog::open(&dir(), Arc::new(disk.clone()), by_hand).unwrap();
+    for group in log.groups() {
+        log.group(group).purge(LogIndex(97), Bytes::from_static(b"p"), Box::new(Result::unwrap));
+    }
     while log.turn() {}
-    // Their exact number depends on what the log has moved between the purges.
-    assert!(segments(&disk).len() < 8, "{:?}", segments(&disk));
+    assert!(segments(&disk).len() < 4, "{:?}", segments(&disk));
+    drop(log);
+    let log = open(&disk);
     assert_eq!(log.groups(), [GroupId(1), GroupId(2), GroupId(3)]);
     assert_eq!(all(&*log.group(GroupId(2))), entries(98..100, &"x".repeat(200)));
 }
