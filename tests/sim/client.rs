@@ -96,7 +96,7 @@ pub struct Session {
     /// Unfinished publishes, the oldest first. The message is `None` after the PUBREC.
     pub unfinished: Vec<(PacketId, Option<(Message, Publish)>)>,
     /// Messages of QoS 2 that wait for their PUBREL.
-    unreleased: BTreeSet<PacketId>,
+    pub unreleased: BTreeSet<PacketId>,
 }
 
 #[derive(Default)]

@@ -11,7 +11,7 @@ use super::news::Fate;
 use super::state::Claim;
 use super::tick::Timer;
 use super::wills::{DueWill, Will};
-use super::{ClaimKey, Claimant, Effect, Outcome, Queue, RECALL_BYTES, Refusal, ShardLimits, ShardState};
+use super::{ClaimKey, Claimant, EXPIRY_STEP, Effect, Outcome, Queue, RECALL_BYTES, Refusal, ShardLimits, ShardState};
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
 use crate::ids::{Epoch, Incarnation, SessionId, WorkerId};
 use crate::level::Level;
@@ -225,9 +225,13 @@ impl ShardState {
 
     /// Ends expired sessions. Each turn removes an entry of `ending`, even if no session belongs to it.
     pub(super) fn end_overdue(&mut self, out: &mut Vec<Effect>) {
-        while self.ending.first().is_some_and(|(ends, _)| *ends <= self.time)
+        // Replicas of 0.1.0 end all at once, and all replicas must decide alike.
+        let mut left = if self.has_queues() { EXPIRY_STEP } else { usize::MAX };
+        while left > 0
+            && self.ending.first().is_some_and(|(ends, _)| *ends <= self.time)
             && let Some((ends, key)) = self.ending.pop_first()
         {
+            left -= 1;
             if self.sessions.get(&key).is_some_and(|session| session.ends == Some(ends)) {
                 self.end_session(&key, out);
             }

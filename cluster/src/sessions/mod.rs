@@ -98,6 +98,8 @@ pub const GONE_MEMORY: usize = 8;
 pub const RECALL_BYTES: usize = 256 << 10;
 /// Sessions of a deleted broker that one command removes, and as many of its wills.
 pub const FORGET_STEP: usize = 256;
+/// Expired sessions that one tick ends, once the shard has queues. The next tick follows at once.
+pub const EXPIRY_STEP: usize = 1024;
 /// Unpublished events of one broker at which the shard refuses its watched claims. The ends of connections still get
 /// their events.
 pub const EVENT_BACKLOG: usize = 65_536;

@@ -1,5 +1,6 @@
 //! Queues of sessions.
 
+mod endings;
 mod partitions;
 
 use std::collections::BTreeMap;

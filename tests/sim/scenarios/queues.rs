@@ -4,6 +4,7 @@ mod import;
 mod limits;
 mod named;
 mod publishers;
+mod races;
 mod shared;
 
 use rookery_broker::mqtt::codec::QoS;

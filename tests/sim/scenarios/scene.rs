@@ -15,7 +15,7 @@ use crate::operator::{BROKER, NAMESPACE};
 use crate::process::isolated;
 use crate::world::{Shape, World};
 
-const CLIENTS: &str = "ann bob cid dot gil hal ida kay lou max ned";
+pub const CLIENTS: &str = "ann bob cid dot gil hal ida kay lou max ned";
 
 pub struct Scene(World);
 

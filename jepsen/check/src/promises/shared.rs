@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Finding;
+use super::{AFTERMATH, Finding};
 use crate::facts::{Facts, Receipt, matches, reads_named_queue, shared_filter};
 use crate::history::Effect;
 
@@ -48,8 +48,10 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
                 newest.is_some_and(|newest| facts.messages[&newest.message].sent > until)
             };
             // A message for a node that fails goes to a member elsewhere. That node may have delivered or kept it.
+            // When it is back, shards change their leaders, which lend unfinished messages again.
             let may_have_failed = |until: usize| {
-                let mut faults = facts.faults.between(facts.time(message.sent), facts.time(until));
+                let mut faults =
+                    facts.faults.between(facts.time(message.sent).saturating_sub(AFTERMATH), facts.time(until));
                 faults.any(|fault| fault.effect != Effect::None)
             };
             if let [first, second, ..] = got[..]

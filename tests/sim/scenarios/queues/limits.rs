@@ -141,3 +141,26 @@ fn a_disk_near_its_reserve_takes_messages_only_while_their_broker_has_queued_lit
         s.end();
     });
 }
+
+#[test]
+fn queues_are_emptied_while_all_disks_are_at_their_reserve() {
+    scene(|s| {
+        s.away("kay", A, AtLeastOnce);
+        let publisher = s.up("ann", A);
+        let mut messages = Vec::from_iter((0..10).map(|_| s.publish_sized(publisher, "t", 60_000, false)));
+        s.must_accept(&messages);
+        s.run(3000);
+        let disks = [A, B, C].map(|node| s.machine(node).disk.clone());
+        for disk in &disks {
+            disk.set_capacity(Some(u64::MAX));
+            let (free, size) = disk.space(Path::new("/")).expect("its space");
+            disk.set_capacity(Some((size - free) / 4 * 5));
+        }
+        messages.extend(s.one_by_one(publisher, 1));
+        assert_eq!(s.answer(s.one_by_one(publisher, 1)[0]), Some(ReasonCode::QUOTA_EXCEEDED));
+        s.disconnect(s.resumes_to("kay", B, &messages));
+        s.resumes_to("kay", C, &[]);
+        disks.iter().for_each(|disk| disk.set_capacity(None));
+        s.end();
+    });
+}
