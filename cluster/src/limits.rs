@@ -191,6 +191,8 @@ pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
 /// When a disk runs low, the brokers that have queued the most are refused first. A broker with fewer queued bytes
 /// than this is never one of them.
 pub const SMALL_QUEUES_BYTES: u64 = 1 << 20;
+/// A worker remembers at least so many open QoS 2 handshakes of a broker's publishers, and at most twice as many.
+pub const DELIVERED_HANDSHAKES: usize = 1 << 15;
 /// Revoked credentials of one broker.
 pub const MAX_REVOCATIONS: usize = 10_000;
 

@@ -1,15 +1,47 @@
-//! Ends the QoS 2 handshakes of publishers whose sessions are in shards, see `mqtt::session::Handshakes`.
+//! Delivers the QoS 2 messages of publishers with sessions once, see `mqtt::session::Handshakes`.
 
+use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
-use rookery_cluster::sessions::{Handshake, Item};
+use rookery_cluster::sessions::Handshake;
 
+use super::keys::{RouteIndex, TenantIndex};
 use super::routes::Waiter;
+use super::tenants::Receiver;
 use super::{ConnKey, Core};
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
-use crate::mqtt::session::Remembering;
+use crate::mqtt::session::{HandshakeKey, Message, Remembering};
 
 impl Core {
-    /// Answers a PUBREL, once no shard remembers its packet identifier.
+    /// The handshake of a QoS 2 publish that is about to take `routes`. `None` if its publisher has no session.
+    pub(super) fn begin_handshake(
+        &mut self,
+        (key, packet_id): (ConnKey, PacketId),
+        routes: impl Iterator<Item = RouteIndex>,
+    ) -> Option<HandshakeKey> {
+        let client = self.clients.active(key)?;
+        let handshake = Handshake { session: client.session_name()?, packet_id: packet_id.get() };
+        let handshakes = client.session_mut().handshakes()?;
+        routes.for_each(|route| handshakes.note_sent(packet_id, self.routes.holder(route)));
+        Some(HandshakeKey { handshake, may_repeat: handshakes.may_repeat(packet_id) })
+    }
+
+    /// Delivers a message, unless it repeats a QoS 2 message that this worker has delivered.
+    #[inline]
+    pub(super) fn deliver_once(
+        &mut self,
+        now: Moment,
+        tenant: TenantIndex,
+        to: &[Receiver],
+        publisher: Option<ConnKey>,
+        message: &mut Message<'_>,
+    ) {
+        let key = message.handshake.filter(|_| !to.is_empty());
+        if key.is_none_or(|key| self.tenants[tenant].delivered().is_new(key, message.topic, message.payload)) {
+            self.deliver(now, tenant, to, publisher, message);
+        }
+    }
+
+    /// Answers a PUBREL, once nobody remembers its packet identifier.
     pub(super) fn complete(&mut self, key: ConnKey, packet_id: PacketId, reason: ReasonCode) {
         let Some(client) = self.clients.active(key) else { return };
         let Some(ack) = client.session_mut().handshakes().map(|it| it.completions.next_number()) else {
@@ -32,22 +64,27 @@ impl Core {
         }
     }
 
-    /// Returns for how many shards `waiter` waits.
+    /// Returns for how many shards, workers and nodes `waiter` waits.
     fn release_identifier(&mut self, key: ConnKey, packet_id: PacketId, waiter: Waiter) -> u16 {
         let Some(client) = self.clients.active(key) else { return 0 };
         let Some(session) = client.session_name() else { return 0 };
         let is_released = matches!(waiter, Waiter::Release { .. });
-        let shards = match client.session_mut().handshakes().map(|it| it.end(packet_id, is_released)) {
-            Some(Remembering::Shards(shards)) => shards,
-            Some(Remembering::Any) | None => self.feeds.shards(),
+        let holders = match client.session_mut().handshakes().map(|it| it.end(packet_id, is_released)) {
+            Some(Remembering::These(holders)) => holders,
+            Some(Remembering::Any) | None => {
+                self.feeds.shards().into_iter().map(Holder::Shard).chain(self.routes.workers_and_peers()).collect()
+            }
         };
-        let release = Item::Release(Handshake { session, packet_id: packet_id.get() });
-        for shard in &shards {
-            let route = self.routes.to(Holder::Shard(*shard));
-            let appended = self.routes.append(route, client.broker(), |body| body.put_item(&release));
+        let handshake = Handshake { session, packet_id: packet_id.get() };
+        self.tenants[client.tenant()].delivered().release(handshake);
+        for &holder in &holders {
+            let route = self.routes.to(holder);
+            let appended = self.routes.release(route, client.broker(), handshake);
             self.routes.await_appended(route, appended, waiter, false);
-            client.session_mut().note_appended(*shard, None);
+            if let Holder::Shard(shard) = holder {
+                client.session_mut().note_appended(shard);
+            }
         }
-        shards.len() as u16
+        holders.len() as u16
     }
 }

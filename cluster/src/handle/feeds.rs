@@ -43,6 +43,11 @@ pub struct Refusals {
 }
 
 impl Refusals {
+    /// Whether any disk lacks room for any broker's messages.
+    pub fn any_disk(&self) -> bool {
+        !self.full_shards.is_empty() || !self.large_brokers.is_empty()
+    }
+
     /// Whether a disk of the shard has no room for the broker's messages.
     pub fn lacks_disk(&self, broker: BrokerId, shard: GroupId) -> bool {
         self.full_shards.contains(&shard) || self.low_shards.contains(&shard) && self.large_brokers.contains(&broker)

@@ -85,6 +85,8 @@ pub async fn qos2(stage: &mut Stage) -> Result<()> {
     let subscribers = broker.clients("subscriber", 4, |number| options(number).subscribed("qos2/#", 2)).await?;
     let roams = || Presence::Roams { stays: 500..5000, away: 0..500 };
     stage.subscribers(subscribers, |number| if number < 2 { Presence::Always } else { roams() });
+    let without_session = broker.clients("clean", 2, |_| clean().subscribed("qos2/#", 2)).await?;
+    stage.subscribers(without_session, |_| Presence::Always);
     let (publishers, pace) = (broker.clients("publisher", 2 * nodes, options).await?, stage.env.pace(2 * nodes as u64));
     stage.publishers(publishers, |number| {
         let plan = Publishing { qos: 2, ..Publishing::new(pace, move |_, _| format!("qos2/{number}")) };

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
-use rookery_cluster::sessions::{Handshake, Matching, Once, Receivers};
+use rookery_cluster::sessions::{Matching, Once, Receivers};
 use rookery_cluster::topics::name_hash;
 
 use super::Core;
@@ -60,7 +60,7 @@ impl Core {
         let reasons = [
             (plan.matches.has_full_queue, QUEUE_FULL),
             (refusals.brokers.contains(&tenant.broker()), BROKER_FULL),
-            (plan.shards().iter().any(|route| self.lacks_disk(origin, *route)), DISK_FULL),
+            (refusals.any_disk() && plan.shards().iter().any(|route| self.lacks_disk(origin, *route)), DISK_FULL),
         ];
         reasons.into_iter().find(|(holds, _)| *holds).map_or(Ok(()), |(_, why)| Err(Obstacle::Refused(why)))
     }
@@ -83,14 +83,11 @@ impl Core {
         let tenant = &self.tenants[origin.tenant];
         let mut client = origin.session.and_then(|key| self.clients.active(key));
         let session = client.as_ref().and_then(|client| client.session_name());
-        let packet_id = origin.packet_id.filter(|_| message.qos == QoS::ExactlyOnce);
         let once = match message.will.map(|will| will.name) {
             Some(name) => {
                 Some(name.event().map_or(Once::Will(name.shard, name.epoch), |it| Once::Event(name.shard, it)))
             }
-            None => {
-                session.zip(packet_id).map(|(session, id)| Once::Handshake(Handshake { session, packet_id: id.get() }))
-            }
+            None => message.handshake.map(|key| Once::Handshake(key.handshake)),
         };
         let served = plan.members.groups().take(SERVED_GROUPS).filter_map(|group| tenant.group_at(group));
         let served = Vec::from_iter(served.flat_map(|group| name_hash(&group.filter).to_be_bytes()));
@@ -103,7 +100,7 @@ impl Core {
             let to = Receivers::Subscribers(Matching { publisher, ..matching });
             let appended = self.routes.append(route, tenant.broker(), |body| body.put_queued(message, marks, to));
             waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
-            client.iter_mut().for_each(|client| client.session_mut().note_appended(shard, packet_id));
+            client.iter_mut().for_each(|client| client.session_mut().note_appended(shard));
         }
         self.stats.publishes_forwarded += shards.len() as u64;
         waiter.map_or(0, |_| shards.len() as u16)

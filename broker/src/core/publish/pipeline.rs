@@ -227,7 +227,10 @@ impl Core {
         message.dedup_key = self.next_dedup_key(message.qos);
         let broker = self.tenants[tenant].broker();
         let receivers = self.wills.receivers(now, &self.clients, broker, message.will, &matches.receivers);
-        self.deliver(now, tenant, &receivers, origin.session, message);
+        if let Some(publish) = origin.session.zip(origin.packet_id).filter(|_| message.qos == QoS::ExactlyOnce) {
+            message.handshake = self.begin_handshake(publish, plan.routes().iter().chain(plan.shards()).copied());
+        }
+        self.deliver_once(now, tenant, &receivers, origin.session, message);
         self.deliver_to_members(now, tenant, members, message);
         let mut waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
         if !plan.shards().is_empty() {

@@ -12,7 +12,18 @@ use crate::core::routes::encoding::{self, Framed, Group, Item, Payloads};
 use crate::core::tenants::{Matches, Receiver};
 use crate::core::{Dropped, Via};
 use crate::mqtt::codec::{QoS, Sender, Version, decode_publish};
-use crate::mqtt::session::{DedupKey, Message};
+use crate::mqtt::session::{DedupKey, HandshakeKey, Message};
+
+/// A PUBLISH from another worker: its first byte, its body, and its handshake.
+type Packet<'a> = (u8, &'a [u8], Option<HandshakeKey>);
+
+/// `None` if the packet is invalid.
+fn message_in(origin: u64, (first, body, handshake): Packet<'_>) -> Option<Message<'_>> {
+    let publish = decode_publish(Version::V5, Sender::Client, first, body).ok()?;
+    let mut message = Message::new(publish.topic, &publish);
+    (message.dedup_key, message.handshake) = (DedupKey { origin, number: publish.packet_id }, handshake);
+    Some(message)
+}
 
 impl Core {
     pub(in crate::core) fn on_forwarded(&mut self, now: Moment, origin: u64, via: Via<'_>, runs: &[Run]) {
@@ -34,7 +45,11 @@ impl Core {
         let mut recent: Option<(&str, Rc<Matches>)> = None;
         let broker = self.tenants[tenant].broker();
         while !rest.is_empty() {
-            let Some(Framed { name, directions, item }) = encoding::take(&mut rest) else { return false };
+            let Some(Framed { handshake, name, directions, item }) = encoding::take(&mut rest) else { return false };
+            if let Item::Release(handshake) = item {
+                self.tenants[tenant].delivered().release(handshake);
+                continue;
+            }
             let Some(bytes) = item.topic() else { return false };
             let (topic, matches) = match &recent {
                 Some((topic, matches)) if topic.as_bytes() == bytes => (*topic, matches.clone()),
@@ -48,7 +63,7 @@ impl Core {
             let receivers = &*self.wills.receivers(now, &self.clients, broker, name, &matches.receivers);
             if let Some(directions) = directions {
                 let Item::Publish(head, body) = item else { return false };
-                if !self.deliver_directed(now, tenant, receivers, origin, via, directions, (head, body)) {
+                if !self.deliver_directed(now, tenant, receivers, origin, via, directions, (head, body, handshake)) {
                     return false;
                 }
                 continue;
@@ -60,7 +75,10 @@ impl Core {
             }
             let done = match item {
                 Item::Group(group) => self.deliver_group(now, tenant, receivers, origin, topic, group),
-                Item::Publish(first, body) => self.deliver_packet(now, tenant, receivers, origin, first, body),
+                Item::Publish(first, body) => {
+                    self.deliver_packet(now, tenant, receivers, origin, (first, body, handshake))
+                }
+                Item::Release(_) => true,
             };
             if !done {
                 return false;
@@ -80,18 +98,16 @@ impl Core {
         origin: u64,
         via: Via<'_>,
         directions: Directions<'_>,
-        (first, body): (u8, &[u8]),
+        packet: Packet<'_>,
     ) -> bool {
         let chooses = directions.filters().any(|filter| self.chooses_for(via, filter));
         let ordinary = directions.ordinary && !to.is_empty();
         if !chooses && !ordinary {
             return true;
         }
-        let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
-        let mut message = Message::new(publish.topic, &publish);
-        message.dedup_key = DedupKey { origin, number: publish.packet_id };
+        let Some(mut message) = message_in(origin, packet) else { return false };
         if ordinary {
-            self.deliver(now, tenant, to, None, &mut message);
+            self.deliver_once(now, tenant, to, None, &mut message);
         }
         if chooses {
             self.deliver_shared(now, tenant, &directions, via, &mut message);
@@ -105,13 +121,10 @@ impl Core {
         tenant: TenantIndex,
         to: &[Receiver],
         origin: u64,
-        first: u8,
-        body: &[u8],
+        packet: Packet<'_>,
     ) -> bool {
-        let Ok(publish) = decode_publish(Version::V5, Sender::Client, first, body) else { return false };
-        let mut message = Message::new(publish.topic, &publish);
-        message.dedup_key = DedupKey { origin, number: publish.packet_id };
-        self.deliver(now, tenant, to, None, &mut message);
+        let Some(mut message) = message_in(origin, packet) else { return false };
+        self.deliver_once(now, tenant, to, None, &mut message);
         true
     }
 

@@ -7,12 +7,12 @@
 //! payload (2), above QoS 0 the number of its deduplication key (2), and the payload. Numbers are big-endian.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::sessions::{Item as ShardItem, Publish, Receivers};
+use rookery_cluster::sessions::{Handshake, Item as ShardItem, Publish, Receivers};
 
 use super::directions::Directions;
-use super::will_name;
+use super::{handshake_name, will_name};
 use crate::mqtt::codec::{MAX_PACKET, PacketId, PublishProperties, PublishRef, QoS, split};
-use crate::mqtt::session::{Marks, Message, SHARE_FROM, WillKey};
+use crate::mqtt::session::{HandshakeKey, Marks, Message, SHARE_FROM, WillKey};
 
 const _: () = assert!(SHARE_FROM <= u16::MAX as usize);
 
@@ -36,6 +36,8 @@ pub enum Item<'a> {
     Publish(u8, &'a [u8]),
     /// Publishes of one topic.
     Group(Group<'a>),
+    /// The end of a publisher's QoS 2 handshake.
+    Release(Handshake),
 }
 
 /// Publishes without properties and RETAIN.
@@ -113,7 +115,16 @@ impl Encoder {
         item.encode(&mut self.body);
     }
 
+    /// Appends the end of a handshake, for another worker or node.
+    pub fn put_release(&mut self, handshake: Handshake) {
+        self.group = None;
+        handshake_name::encode_release(&mut self.body, handshake);
+    }
+
     fn put_name(&mut self, message: &Message<'_>) {
+        if let Some(key) = message.handshake {
+            handshake_name::encode(&mut self.body, key);
+        }
         if let Some(name) = message.will {
             will_name::encode(&mut self.body, name);
         }
@@ -155,13 +166,16 @@ impl Encoder {
 /// The kind of group for the message; `None` if it must be a PUBLISH packet. So must large payloads, because
 /// subscribers share their memory.
 fn kind(message: &Message<'_>) -> Option<u8> {
-    let plain = !message.retain && message.expiry.is_none() && message.properties.is_empty() && message.will.is_none();
+    let is_named = message.will.is_some() || message.handshake.is_some();
+    let plain = !message.retain && message.expiry.is_none() && message.properties.is_empty() && !is_named;
     (plain && message.payload.len() < SHARE_FROM).then_some(GROUP + message.qos as u8)
 }
 
 /// An item with the frames before it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Framed<'a> {
+    /// Its handshake, if it has QoS 2 and its publisher has a session.
+    pub handshake: Option<HandshakeKey>,
     /// The will's name, if it is a will.
     pub name: Option<WillKey>,
     /// The shared subscriptions that it is for.
@@ -172,7 +186,7 @@ pub struct Framed<'a> {
 /// Removes the first item from `body`, with the frames before it. `None` if the bytes are invalid.
 #[inline]
 pub fn take<'a>(body: &mut &'a [u8]) -> Option<Framed<'a>> {
-    let (mut name, mut directions) = (None, None);
+    let (handshake, mut name, mut directions) = (handshake_name::take(body), None, None);
     if will_name::ahead(body) {
         let (read, after) = will_name::decode(body)?;
         (name, *body) = (Some(read), after);
@@ -181,12 +195,15 @@ pub fn take<'a>(body: &mut &'a [u8]) -> Option<Framed<'a>> {
         let (read, after) = Directions::decode(body)?;
         (directions, *body) = (Some(read), after);
     }
-    Some(Framed { name, directions, item: take_item(body)? })
+    Some(Framed { handshake, name, directions, item: take_item(body)? })
 }
 
 /// Removes the first item from `body`. `None` if the bytes are invalid.
 fn take_item<'a>(body: &mut &'a [u8]) -> Option<Item<'a>> {
     let Some(qos) = body.first()?.checked_sub(GROUP).and_then(QoS::from_u8) else {
+        if let Some(handshake) = handshake_name::take_release(body) {
+            return Some(Item::Release(handshake));
+        }
         let frame = split(body, MAX_PACKET).ok()??;
         let packet = frame.body(body);
         *body = &body[frame.total..];
@@ -201,10 +218,11 @@ fn take_item<'a>(body: &mut &'a [u8]) -> Option<Item<'a>> {
 }
 
 impl<'a> Item<'a> {
-    /// The bytes of the topic name (MQTT 5 §3.3.2.1). `None` if the packet is invalid.
+    /// The bytes of the topic name (MQTT 5 §3.3.2.1). `None` if the item has none, or is invalid.
     pub fn topic(&self) -> Option<&'a [u8]> {
         match self {
             Item::Group(group) => Some(group.topic),
+            Item::Release(_) => None,
             Item::Publish(_, packet) => {
                 let (len, rest) = packet.split_first_chunk()?;
                 rest.get(..usize::from(u16::from_be_bytes(*len)))
@@ -279,6 +297,7 @@ mod tests {
                     let p = decode_publish(Version::V5, Sender::Client, first, packet).ok()?;
                     all.push((p.topic.to_owned(), p.qos, p.retain, p.packet_id, p.payload.to_vec()));
                 }
+                Item::Release(_) => {}
                 Item::Group(group) => {
                     let topic = std::str::from_utf8(group.topic).ok()?.to_owned();
                     for (number, payload) in group.payloads()? {
@@ -314,12 +333,13 @@ mod tests {
         to.put(&Message::new("t", &plain));
         let body = to.into_body();
         let mut rest = &body[..];
-        let Some(Framed { name: Some(read), directions: Some(directions), item: Item::Publish(..) }) = take(&mut rest)
+        let Some(Framed { name: Some(read), directions: Some(directions), item: Item::Publish(..), .. }) =
+            take(&mut rest)
         else {
             panic!("all of it")
         };
         assert_eq!((read, directions.hops, rest), (name, 1, &body[all..]));
-        assert!(matches!(take(&mut rest), Some(Framed { name: None, directions: None, item: Item::Group(_) })));
+        assert!(matches!(take(&mut rest), Some(Framed { name: None, directions: None, item: Item::Group(_), .. })));
         assert!(rest.is_empty());
         for cut in 0..all {
             assert_eq!(take(&mut &body[..cut]), None);

@@ -3,6 +3,7 @@
 
 pub mod directions;
 pub mod encoding;
+pub mod handshake_name;
 mod queue;
 mod route;
 pub mod will_name;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, Retained};
 use rookery_cluster::ids::BrokerId;
+use rookery_cluster::sessions::Handshake;
 
 use self::encoding::Encoder;
 pub use self::queue::Appended;
@@ -123,6 +125,18 @@ impl Routes {
         let appended = self.at_mut(route).append(broker, write);
         self.schedule(route);
         appended
+    }
+
+    /// Queues the end of a publisher's QoS 2 handshake.
+    pub fn release(&mut self, route: RouteIndex, broker: BrokerId, handshake: Handshake) -> Appended {
+        let appended = self.at_mut(route).release(broker, handshake);
+        self.schedule(route);
+        appended
+    }
+
+    /// The other workers and nodes that have a route.
+    pub fn workers_and_peers(&self) -> impl Iterator<Item = Holder> {
+        self.by_holder.keys().copied().filter(|holder| matches!(holder, Holder::Worker(_) | Holder::Peer(_)))
     }
 
     /// Queues the stored form of a retained message. If the publish itself takes the same route, it must come first.

@@ -82,6 +82,11 @@ impl Chunk {
 impl Queues {
     /// Appends a publish of `broker`, which `write` encodes.
     pub fn append(&mut self, broker: BrokerId, write: impl FnOnce(&mut Encoder)) -> Appended {
+        self.append_counting(broker, 1, write)
+    }
+
+    /// Appends what `write` encodes, which counts as so many `publishes`.
+    pub fn append_counting(&mut self, broker: BrokerId, publishes: u32, write: impl FnOnce(&mut Encoder)) -> Appended {
         let at = self.queue(broker);
         let queue = &mut self.queues[at];
         if queue.chunks.back().is_none_or(|chunk| chunk.size() >= FORWARD_QUANTUM_BYTES) {
@@ -90,7 +95,7 @@ impl Queues {
         if let Some(chunk) = queue.chunks.back_mut() {
             let before = chunk.body.len();
             write(&mut chunk.body);
-            chunk.count += 1;
+            chunk.count += publishes;
             let added = chunk.body.len() - before;
             queue.bytes += added;
             self.bytes += added;

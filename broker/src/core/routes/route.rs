@@ -9,6 +9,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, Retained, Run};
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
+use rookery_cluster::sessions::{Handshake, Item};
 
 use super::encoding::Encoder;
 use super::queue::{Appended, Queues};
@@ -132,6 +133,15 @@ impl Route {
     /// See [`super::Routes::append`].
     pub fn append(&mut self, broker: BrokerId, write: impl FnOnce(&mut Encoder)) -> Appended {
         self.waiting.append(broker, write)
+    }
+
+    /// See [`super::Routes::release`].
+    pub fn release(&mut self, broker: BrokerId, handshake: Handshake) -> Appended {
+        match self.holder {
+            // A shard numbers all items alike.
+            Holder::Shard(_) => self.waiting.append(broker, |body| body.put_item(&Item::Release(handshake))),
+            _ => self.waiting.append_counting(broker, 0, |body| body.put_release(handshake)),
+        }
     }
 
     /// See [`super::Routes::retain`].

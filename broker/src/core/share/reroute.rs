@@ -40,7 +40,7 @@ impl Core {
     ) -> Option<()> {
         let mut rest = &unaccepted.body[..];
         while !rest.is_empty() {
-            let Framed { name, directions, item } = encoding::take(&mut rest)?;
+            let Framed { name, directions, item, .. } = encoding::take(&mut rest)?;
             let (Some(directions), Item::Publish(first, body)) = (directions, item) else { continue };
             let publish = decode_publish(Version::V5, Sender::Client, first, body).ok()?;
             let mut message = Message::new(publish.topic, &publish);

@@ -52,7 +52,7 @@ fn of_wildcards(filter: &str) -> usize {
 #[derive(Debug, Default)]
 pub(super) struct KeptBytes {
     pub filters: usize,
-    /// Of sessions and wills. They are added up again at each tick.
+    /// Of sessions, their open handshakes, and wills. They are added up again at each tick.
     pub sessions: usize,
     booked: usize,
 }

@@ -2,6 +2,7 @@
 
 mod account;
 mod counts;
+mod delivered;
 mod groups;
 mod kept_bytes;
 mod matches;

@@ -12,6 +12,7 @@ use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
 use super::account::Account;
+use super::delivered::Delivered;
 use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
@@ -89,6 +90,7 @@ pub struct Tenant {
     subscriptions: u64,
     /// Those among them whose filter begins with [`SYS`].
     to_figures: u64,
+    delivered: Delivered,
     pub(super) redelivery: Redelivery,
     pub(super) account: Account,
     pub(super) kept_bytes: KeptBytes,
@@ -117,6 +119,7 @@ impl Tenant {
             parked: 0,
             subscriptions: 0,
             to_figures: 0,
+            delivered: Delivered::default(),
             redelivery: Redelivery::default(),
             account: Account::default(),
             kept_bytes: KeptBytes::default(),
@@ -156,6 +159,11 @@ impl Tenant {
     /// Changes with every change of the subscriptions.
     pub fn generation(&self) -> u64 {
         self.generation
+    }
+
+    /// The QoS 2 messages that its subscribers here have got.
+    pub fn delivered(&mut self) -> &mut Delivered {
+        &mut self.delivered
     }
 
     /// The receivers of messages on `topic`.
@@ -276,6 +284,10 @@ impl Tenant {
             self.changed();
         }
         self.subscriptions -= 1;
+        if self.subscriptions == 0 {
+            // Releases may not reach this worker any more.
+            self.delivered = Delivered::default();
+        }
         self.kept_bytes.filters -= kept_bytes::of_subscription(filter);
         self.to_figures -= u64::from(filter.starts_with(SYS));
         let last = !self.is_held(filter);

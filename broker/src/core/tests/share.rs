@@ -60,6 +60,7 @@ fn told(batch: &Batch) -> Vec<Told> {
                 told = (read.ordinary, read.hops, read.filters().map(String::from).collect());
             }
             let count = match framed.item {
+                routes::encoding::Item::Release(_) => continue,
                 routes::encoding::Item::Publish(..) => 1,
                 routes::encoding::Item::Group(group) => group.payloads().expect("well formed").count(),
             };

@@ -1,11 +1,12 @@
 //! The QoS 2 publishes of a client whose session is in a shard.
 //!
-//! Each shard that queues such a message remembers its packet identifier, and skips a repetition from any node. PUBCOMP
-//! waits until these shards have released the identifier. Otherwise they would skip the next message that has it.
+//! Each shard that queues such a message, and each worker that delivers it, remembers its packet identifier, and skips a
+//! repetition from any node. PUBCOMP waits until they have released the identifier. Otherwise they would skip the next
+//! message that has it.
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::handle::OpenPublishes;
+use rookery_cluster::handle::{Holder, OpenPublishes};
 use rookery_cluster::ids::GroupId;
 use rookery_cluster::queues::Positions;
 
@@ -15,11 +16,11 @@ use crate::mqtt::codec::PacketId;
 /// Most ranges of identifiers that a report names, so that it fits into a command.
 const REPORTED_RANGES: usize = 1000;
 
-/// The shards that may remember a packet identifier.
+/// The shards, nodes and other workers that may remember a packet identifier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remembering {
     /// These.
-    Shards(Vec<GroupId>),
+    These(Vec<Holder>),
     /// Any, because an earlier connection may have published the message.
     Any,
 }
@@ -42,14 +43,26 @@ impl Handshakes {
     /// A QoS 2 publish has come. Some clients repeat one without DUP.
     pub(super) fn begin(&mut self, id: PacketId, dup: bool) {
         let may_repeat = self.has_unknown && (dup || !self.has_caught_up);
-        self.open.insert(id, if may_repeat { Remembering::Any } else { Remembering::Shards(Vec::new()) });
+        self.open.insert(id, if may_repeat { Remembering::Any } else { Remembering::These(Vec::new()) });
+    }
+
+    /// Whether an earlier connection may have published the message that has `id`.
+    pub fn may_repeat(&self, id: PacketId) -> bool {
+        self.open.get(&id) == Some(&Remembering::Any)
+    }
+
+    /// The message that has `id` is on its way to `holder`, which will remember the identifier.
+    pub fn note_sent(&mut self, id: PacketId, holder: Holder) {
+        if let Some(Remembering::These(holders)) = self.open.get_mut(&id) {
+            holders.push(holder);
+        }
     }
 
     /// The handshake is over. `is_released`: by a PUBREL.
     pub fn end(&mut self, id: PacketId, is_released: bool) -> Remembering {
         let known = self.open.remove(&id);
         self.has_caught_up |= is_released && known.is_some();
-        known.unwrap_or(if self.has_unknown { Remembering::Any } else { Remembering::Shards(Vec::new()) })
+        known.unwrap_or(if self.has_unknown { Remembering::Any } else { Remembering::These(Vec::new()) })
     }
 }
 
@@ -67,13 +80,10 @@ impl Session {
         self.handshakes().into_iter().for_each(|handshakes| handshakes.has_unknown = has_unknown);
     }
 
-    /// A publish or a release of this connection is on its way to `shard`. `id`: the shard will remember that identifier.
-    pub fn note_appended(&mut self, shard: GroupId, id: Option<PacketId>) {
-        let Some(Handshakes { open, owing, .. }) = self.handshakes() else { return };
+    /// A publish or a release of this connection is on its way to `shard`.
+    pub fn note_appended(&mut self, shard: GroupId) {
+        let Some(Handshakes { owing, .. }) = self.handshakes() else { return };
         owing.extend((!owing.contains(&shard)).then_some(shard));
-        if let Some(Remembering::Shards(shards)) = id.and_then(|id| open.get_mut(&id)) {
-            shards.push(shard);
-        }
     }
 
     /// The shards that may have yet to commit a publish or a release of this connection.

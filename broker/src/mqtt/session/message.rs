@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::WillName;
+pub use rookery_cluster::sessions::Handshake;
 
 use super::{OutBuffer, SHARE_FROM};
 use crate::mqtt::codec::{
@@ -49,6 +50,15 @@ pub struct WillKey {
     pub client: Option<u64>,
 }
 
+/// Identifies the QoS 2 message of a publisher with a session on every node, until its PUBREL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HandshakeKey {
+    /// The publisher, and its packet identifier.
+    pub handshake: Handshake,
+    /// Whether an earlier connection may have published it.
+    pub may_repeat: bool,
+}
+
 /// A message to be delivered.
 #[derive(Debug)]
 pub struct Message<'a> {
@@ -71,6 +81,8 @@ pub struct Message<'a> {
     pub dedup_key: DedupKey,
     /// Set if it is a will or a client event.
     pub will: Option<WillKey>,
+    /// Set if it has QoS 2, and its publisher has a session.
+    pub handshake: Option<HandshakeKey>,
     /// Encoded QoS 0 packets by version, kept as soon as a second client of that version needs one.
     encoded: [Encoded; 2],
     shared: Option<Bytes>,
@@ -144,6 +156,7 @@ impl<'a> Message<'a> {
             payload: publish.payload,
             share: None,
             will: None,
+            handshake: None,
             dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: None,
@@ -176,6 +189,7 @@ impl<'a> Message<'a> {
             properties: Forwardable::stored(&stored.properties),
             payload: &stored.payload,
             will: None,
+            handshake: None,
             share: kept.share.clone(),
             dedup_key: DedupKey::default(),
             encoded: Default::default(),

@@ -47,7 +47,7 @@ pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};
 pub use import::import_parts;
 pub use loans::{Debt, Lender, LoanOrder};
-pub use message::{DedupKey, Message, WillKey};
+pub use message::{DedupKey, Handshake, HandshakeKey, Message, WillKey};
 pub use out_buffer::{OutBuffer, SHARE_FROM};
 pub use park::BadSession;
 pub use publish::Incoming;

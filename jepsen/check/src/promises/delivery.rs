@@ -133,7 +133,9 @@ fn once_for_each_client(facts: &Facts<'_>, finding: &mut Finding, id: Message, m
     let mut first = BTreeMap::new();
     for receipt in message.live().filter(|receipt| receipt.qos == 2) {
         let client = facts.client(receipt.conn);
-        match first.insert(client, receipt.position) {
+        // Each connection without a session is a new subscriber, and may get what the publisher sends again.
+        let is_new = message.last_sent != message.sent && !facts.connections[&receipt.conn].persistent;
+        match first.insert((client, is_new.then_some(receipt.conn)), receipt.position) {
             None => finding.checked += 1,
             Some(earlier) => {
                 let evidence = [message.sent, message.last_sent, earlier, receipt.position];

@@ -63,3 +63,52 @@ fn a_packet_identifier_is_free_after_its_pubcomp() {
         s.end();
     });
 }
+
+/// The copies arrive at `B`, but their acceptance does not arrive at the publisher's node.
+fn repeats_for_a_subscriber_without_a_session(returns_at: Node) {
+    scene(|s| {
+        let subscriber = s.subscribes(s.up("kay", B), "t", ExactlyOnce);
+        let first = s.kept("ann", A);
+        s.cut(&[B], &[A], true);
+        let messages = [(); 3].map(|()| s.publish(first, "t", ExactlyOnce));
+        s.must("the copies arrive", 300, || s.got(subscriber) == messages);
+        s.ended(A);
+        assert_eq!(s.answer(messages[0]), None);
+        s.resumes_to("ann", returns_at, &[]);
+        s.must_accept(&messages);
+        s.run(200);
+        assert_eq!(s.got(subscriber), messages);
+        s.end();
+    });
+}
+
+#[test]
+fn a_subscriber_without_a_session_gets_a_publish_once_that_is_repeated_at_its_node() {
+    repeats_for_a_subscriber_without_a_session(B);
+}
+
+#[test]
+fn a_subscriber_without_a_session_gets_a_publish_once_that_is_repeated_elsewhere() {
+    repeats_for_a_subscriber_without_a_session(C);
+}
+
+/// Otherwise the subscriber's node could take the next message with that identifier for a repetition.
+#[test]
+fn pubcomp_waits_until_the_subscribers_node_has_released_the_identifier() {
+    scene(|s| {
+        let subscriber = s.subscribes(s.up("kay", B), "t", ExactlyOnce);
+        let publisher = s.kept("ann", A);
+        s.conn_mut(publisher).is_deaf = true;
+        let messages = [s.publish(publisher, "t", ExactlyOnce)];
+        s.run(200);
+        assert_eq!(s.got(subscriber), messages);
+        s.stall(B, 1000);
+        s.conn_mut(publisher).is_deaf = false;
+        s.serve_clients(A);
+        s.run(900);
+        let is_open = || !s.conn(publisher).session.borrow().unfinished.is_empty();
+        assert!(s.accepted(&messages) && is_open());
+        s.must("the handshake ends", 300, || !is_open());
+        s.end();
+    });
+}

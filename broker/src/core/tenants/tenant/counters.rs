@@ -100,7 +100,7 @@ impl Tenant {
     }
 
     pub(in crate::core::tenants) fn begin_recount(&mut self) {
-        self.kept_bytes.sessions = 0;
+        self.kept_bytes.sessions = self.delivered.bytes();
         self.account.begin_recount(self.redelivery.bytes());
     }
 
