@@ -103,6 +103,9 @@ fn groups_share_segments_and_old_ones_go() {
     }
     while log.turn() {}
     assert!(segments(&disk).len() < 4, "{:?}", segments(&disk));
+    for group in log.groups() {
+        assert_eq!(all(&*log.group(group)), entries(98..100, &"x".repeat(200)));
+    }
     drop(log);
     let log = open(&disk);
     assert_eq!(log.groups(), [GroupId(1), GroupId(2), GroupId(3)]);
