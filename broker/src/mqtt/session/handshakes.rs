@@ -1,8 +1,7 @@
 //! The QoS 2 publishes of a client whose session is in a shard.
 //!
-//! Each shard that queues such a message, and each worker that delivers it, remembers its packet identifier, and skips a
-//! repetition from any node. PUBCOMP waits until they have released the identifier. Otherwise they would skip the next
-//! message that has it.
+//! Shards and workers remember the packet identifiers of these messages, so they can skip one that the client sends again.
+//! PUBCOMP waits until they have released the identifier. Otherwise they would skip the next message that has it.
 
 use std::collections::BTreeMap;
 
