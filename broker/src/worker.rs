@@ -245,7 +245,7 @@ impl Shared {
                 self.config.mailboxes[usize::from(to.0)].post(mail);
             }
             Effect::Send { to: Holder::Peer(peer), batch } => self.send(peer, batch),
-            Effect::Send { to: Holder::Shard(_) | Holder::FullQueues(_), .. }
+            Effect::Send { to: Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..), .. }
             | Effect::Feed { .. }
             | Effect::Borrow { .. }
             | Effect::ReadDropped { .. } => self.tell_feeds(effect),

@@ -111,6 +111,8 @@ pub enum Holder {
     Shard(GroupId),
     /// The full queues of this shard. Messages of QoS 1 and 2 for them are refused.
     FullQueues(GroupId),
+    /// Up to so many queues of this shard, which all get the same messages.
+    Fanout(GroupId, u32),
 }
 
 /// One change of interest.

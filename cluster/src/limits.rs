@@ -31,6 +31,8 @@ pub const FORWARD_WINDOW_BYTES: usize = 4 << 20;
 pub const FORWARD_WAITING_BYTES: usize = 2 * FORWARD_WINDOW_BYTES;
 /// Bytes of one broker that go into a batch before the next broker has its turn (R19).
 pub const FORWARD_QUANTUM_BYTES: usize = 64 << 10;
+/// On the way to a shard, a message for many queues counts as so many more bytes for each of them.
+pub const FANOUT_BYTES: usize = 64;
 /// A worker reports to the node's accountant once what it keeps for a broker has changed by this much, bytes. Per
 /// broker, the accountant therefore lags by at most this, and by what one turn of the worker's loop adds (R19).
 pub const ACCOUNT_STEP_BYTES: usize = 1 << 20;

@@ -22,7 +22,7 @@ use crate::nemesis::{Nemesis, steps};
 use crate::options::{Foreign, Plan, Start};
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;
-use crate::workloads::{Env, Phase, Stage, Workload, start_bystanders, start_probes};
+use crate::workloads::{Env, Newcomers, Phase, Stage, Workload, start_bystanders, start_probes};
 
 /// The load goes on for this long after the cluster has recovered, so that each workload meets the healed cluster.
 const AFTER_RECOVERY: Duration = Duration::from_secs(2);
@@ -121,9 +121,13 @@ async fn on_own_cluster(plan: &Plan, cluster: &Rc<Cluster>, history: &Recorder) 
         let servers = Some(Servers::start(cluster.network.address(CLIENTS).into(), history).await?);
         let mut stage =
             Stage::new(Env { servers, cluster: Some(cluster.clone()), ..env(plan, &cluster.hosts, history) });
+        let newcomers = Rc::new(Newcomers::default());
+        if plan.has(|fault| fault.needs_newcomers()) {
+            newcomers.start(&mut stage).await?;
+        }
         let failing = prepare(plan, &mut stage, MAX_NODES).await?;
         let servers = stage.env.servers.as_ref().context("no servers")?;
-        let nemesis = Nemesis::new(cluster, servers, &monitor, history, plan.seed);
+        let nemesis = Nemesis::new(cluster, servers, &monitor, &newcomers, history, plan.seed);
         nemesis.run(steps(&plan.faults, plan.hold, plan.seed), plan.time).await?;
         // What the clients still get is worth knowing even if the cluster does not say that it has recovered.
         cluster.settle().await.unwrap_or_else(|error| record_failure(history, error));

@@ -2,8 +2,7 @@
 //! home is the worker that queues messages for the session. First a worker of this node adds the session's
 //! subscriptions. Then the session's shard makes this worker the home, or says which worker is.
 
-mod lost;
-mod offers;
+mod handover;
 mod saved;
 
 use std::sync::Arc;
@@ -16,9 +15,9 @@ use rookery_cluster::handle::{Home, KeptSession, SessionOffer, Subscription};
 use rookery_cluster::ids::WorkerId;
 use rookery_cluster::metadata::Level;
 
-pub(super) use self::lost::{look_after, shards_here};
-use self::offers::offer_to;
-pub(super) use self::offers::{leave, offered};
+pub(super) use self::handover::lost::{look_after, shards_here};
+use self::handover::offers::offer_to;
+pub(super) use self::handover::offers::{leave, offered};
 pub(super) use self::saved::{SessionSaver, open_saved, read_saved, remove_saved, take_up};
 use super::services::NodeServices;
 use crate::admission::settings_of;

@@ -15,12 +15,12 @@
 mod admin;
 mod clients;
 mod follow;
+mod handover;
 mod homes;
 mod host;
 mod incarnation;
 mod local;
 mod monitoring;
-mod moves;
 mod peer_port;
 mod queues;
 mod services;

@@ -31,8 +31,8 @@ use rookery_cluster::sessions::Progress;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
 
+use super::handover;
 use super::local::LocalNode;
-use super::moves;
 use super::switch::Stage;
 use crate::admission::Admission;
 use crate::features::Features;
@@ -67,7 +67,7 @@ pub struct NodeServices {
     /// Permits to count subscribers on other nodes.
     counts: Semaphore,
     figures: Option<NodeFigures>,
-    pub(super) drains: moves::Drains,
+    pub(super) drains: handover::Drains,
     mailboxes: Vec<Arc<Mailbox>>,
     pub(super) store: Store,
     forward: OnceLock<Forward>,
@@ -120,7 +120,7 @@ impl NodeServices {
             quota: SharedQuota::default(),
             counts: Semaphore::new(COUNTS_AT_ONCE),
             figures,
-            drains: moves::Drains::default(),
+            drains: handover::Drains::default(),
             mailboxes,
             store,
             forward: OnceLock::new(),
@@ -208,7 +208,7 @@ impl Services for NodeServices {
     fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce) {
         match self.feeds() {
             Some(_) => self.sessions.recall(broker, client, nonce),
-            None => moves::recall(self, worker, broker, client, nonce),
+            None => handover::recall(self, worker, broker, client, nonce),
         }
     }
 
@@ -225,7 +225,7 @@ impl Services for NodeServices {
     }
 
     fn fetch(self: Arc<Self>, worker: WorkerId, home: Home, asked: SessionAsked, answer: Answer) {
-        moves::fetch(self, worker, home, asked, answer);
+        handover::fetch(self, worker, home, asked, answer);
     }
 
     fn store(&self) -> Option<Store> {

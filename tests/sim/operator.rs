@@ -85,7 +85,7 @@ impl World {
 
     /// Gets a credential for each client.
     pub async fn issue(&self, node: Node, client_ids: Vec<String>) -> Result<(), Status> {
-        let (publish, subscribe) = (vec!["#".to_owned()], vec!["#".to_owned(), "$events/#".to_owned()]);
+        let (publish, subscribe) = (vec!["#".to_owned()], ["#", "$events/#", "$queue/#"].map(str::to_owned).into());
         let (namespace, broker) = (NAMESPACE.into(), BROKER.into());
         let request = IssueRequest { namespace, broker, client_ids, publish, subscribe, ..Default::default() };
         let issued =

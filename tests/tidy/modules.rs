@@ -1085,7 +1085,7 @@ pub const MODULES: &[Module] = &[
         &["clap", "clap_complete", "clap_mangen"],
         &[RESOURCE_CLI, "src/bench", "src/cli", "src/plain", "src/telemetry"],
     ),
-    driver("src/main", &[], &["src/cli"]),
+    driver("src/main", &["mimalloc"], &["src/cli"]),
     pure(CHECK, &[], &[]),
     // The chaos suite. Of the product it knows only the generated messages, so it shares no mistake with it.
     driver(

@@ -26,7 +26,7 @@ const HANDLERS: &[&str] = &[
     "park",
     "end",
     "connack",
-    "moving",
+    "resume",
     "switch",
     "from_shard",
     "roster",

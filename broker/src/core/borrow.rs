@@ -19,6 +19,10 @@ use crate::mqtt::session::{Debt, Dequeued, Ending, Lender, LoanOrder, Settings};
 
 const QUEUE_DELETED: Ending =
     Ending::with(ReasonCode::ADMINISTRATIVE_ACTION, "a queue that this client reads was deleted");
+const QUEUE_CREATED: Ending = Ending::with(
+    ReasonCode::ADMINISTRATIVE_ACTION,
+    "a subscription of this client names a queue that was just created",
+);
 
 /// The shared queues from which a subscription borrows, and where it begins in each if it is a replay.
 fn sources(settings: &Settings, filter: &Arc<str>) -> Vec<(Arc<str>, Option<ReplayFrom>)> {
@@ -85,18 +89,22 @@ impl Core {
         }
     }
 
-    /// The connections that must end, because they read a named queue which the broker's `settings` lack.
-    /// MQTT cannot end one subscription.
-    pub(super) fn readers_of_deleted_queues(&self, broker: BrokerId, settings: &Settings) -> Vec<(ConnKey, Ending)> {
+    /// The connections that must end, because a subscription names a queue that the broker's `settings` have lost or
+    /// gained. MQTT cannot end or refuse one subscription afterwards.
+    pub(super) fn readers_of_changed_queues(&self, broker: BrokerId, settings: &Settings) -> Vec<(ConnKey, Ending)> {
         let is_deleted = |lender: &Lender| {
             let now = settings.queue_for(&lender.filter).map(|(queue, _)| queue.id);
             lender.partition.is_some_and(|partition| Some(partition.queue) != now)
         };
-        let reads_deleted =
-            |key: &ConnKey| self.clients.served(*key).is_some_and(|it| it.session().lenders().any(is_deleted));
-        let readers =
-            self.clients.admitted().filter(|(_, it)| it.broker == broker).map(|(key, _)| key).filter(reads_deleted);
-        readers.map(|key| (key, QUEUE_DELETED)).collect()
+        let ending = |client: &Client| {
+            if client.session().lenders().any(is_deleted) {
+                return Some(QUEUE_DELETED);
+            }
+            let is_new = |it: &Arc<str>| settings.queue_for(it).is_some() && client.session().borrows(it).is_none();
+            (settings.queues.is_some() && client.filters().any(is_new)).then_some(QUEUE_CREATED)
+        };
+        let own = self.clients.admitted().filter(|(_, it)| it.broker == broker);
+        own.filter_map(|(key, _)| Some((key, ending(self.clients.served(key)?)?))).collect()
     }
 
     /// Takes a message for a member.

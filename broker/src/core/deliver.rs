@@ -23,6 +23,9 @@ impl Core {
         publisher: Option<ConnKey>,
         message: &mut Message<'_>,
     ) {
+        if message.handshake.is_some() && self.is_repetition(tenant, to, message) {
+            return;
+        }
         let limit = self.tenants[tenant].memory_limit();
         let mut delivered = 0;
         for receiver in to {
@@ -56,6 +59,16 @@ impl Core {
         }
         self.stats.publishes_delivered += delivered;
         self.tenants[tenant].count_delivered(delivered);
+    }
+
+    /// Whether this worker has delivered the message before. If not, remembers it. Shards do that for the sessions that
+    /// they feed, and nobody does for members of shared subscriptions.
+    fn is_repetition(&mut self, tenant: TenantIndex, to: &[Receiver], message: &Message<'_>) -> bool {
+        let is_fed = |to: &Receiver| {
+            to.qos != QoS::AtMostOnce && self.clients.served(to.conn).is_some_and(|it| it.session().feed().is_some())
+        };
+        let key = message.handshake.filter(|_| message.share.is_none() && !to.iter().all(is_fed));
+        key.is_some_and(|key| !self.tenants[tenant].delivered().is_new(key, message.topic, message.payload))
     }
 
     /// Delivers a message to those of the named clients that are here, and queues it for their sessions.

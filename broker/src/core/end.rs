@@ -39,6 +39,15 @@ impl Farewell {
         Self { fire_will: true, expiry: Some(0), cause }
     }
 
+    /// The server ends the connection.
+    fn after(ending: Ending) -> Self {
+        match ending.reason {
+            // The broker was deleted, and its sessions with it.
+            ReasonCode::ADMINISTRATIVE_ACTION => Self::for_good(Cause::Server(ending)),
+            _ => Self::lost(Cause::Server(ending)),
+        }
+    }
+
     /// As requested by the client's DISCONNECT (MQTT 5 §3.14.2).
     fn of(client: &Client, disconnect: &Disconnect) -> Result<Self, Ending> {
         let expiry = disconnect.properties.session_expiry;
@@ -82,10 +91,7 @@ impl Core {
     /// Ends a connection: with DISCONNECT if the client is served, with CONNACK if its CONNECT is not answered. The
     /// claim is released once that packet is flushed.
     pub(super) fn end(&mut self, key: ConnKey, ending: Ending, out: &mut Vec<Effect>) {
-        let cause = Cause::Server(ending);
-        // The broker was deleted, and its sessions with it.
-        let for_good = ending.reason == ReasonCode::ADMINISTRATIVE_ACTION;
-        self.end_with(key, ending, if for_good { Farewell::for_good(cause) } else { Farewell::lost(cause) }, out);
+        self.end_with(key, ending, Farewell::after(ending), out);
     }
 
     fn end_with(&mut self, key: ConnKey, ending: Ending, farewell: Farewell, out: &mut Vec<Effect>) {
@@ -242,9 +248,18 @@ impl Core {
     /// Ends several connections. Their unacknowledged shared messages are not given to each other, except to sessions
     /// that remain.
     pub(super) fn end_all(&mut self, all: Vec<(ConnKey, Ending)>, out: &mut Vec<Effect>) {
+        self.end_all_with(all, Farewell::after, out);
+    }
+
+    /// The same, but their sessions go on whatever the reason code is.
+    pub(super) fn end_all_keeping_sessions(&mut self, all: Vec<(ConnKey, Ending)>, out: &mut Vec<Effect>) {
+        self.end_all_with(all, |ending| Farewell::lost(Cause::Server(ending)), out);
+    }
+
+    fn end_all_with(&mut self, all: Vec<(ConnKey, Ending)>, farewell: fn(Ending) -> Farewell, out: &mut Vec<Effect>) {
         self.clients.set_ending(all.iter().map(|(key, _)| *key).collect());
         for (key, ending) in all {
-            self.end(key, ending, out);
+            self.end_with(key, ending, farewell(ending), out);
         }
         self.clients.set_ending(BTreeSet::new());
         self.redeliver_waiting(self.clock);

@@ -1,15 +1,13 @@
 //! Delivers the QoS 2 messages of publishers with sessions once, see `mqtt::session::Handshakes`.
 
-use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Holder;
 use rookery_cluster::sessions::Handshake;
 
-use super::keys::{RouteIndex, TenantIndex};
+use super::keys::RouteIndex;
 use super::routes::Waiter;
-use super::tenants::Receiver;
 use super::{ConnKey, Core};
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
-use crate::mqtt::session::{HandshakeKey, Message, Remembering};
+use crate::mqtt::session::{HandshakeKey, Remembering};
 
 impl Core {
     /// The handshake of a QoS 2 publish that is about to take `routes`. `None` if its publisher has no session.
@@ -23,22 +21,6 @@ impl Core {
         let handshakes = client.session_mut().handshakes()?;
         routes.for_each(|route| handshakes.note_sent(packet_id, self.routes.holder(route)));
         Some(HandshakeKey { handshake, may_repeat: handshakes.may_repeat(packet_id) })
-    }
-
-    /// Delivers a message, unless it repeats a QoS 2 message that this worker has delivered.
-    #[inline]
-    pub(super) fn deliver_once(
-        &mut self,
-        now: Moment,
-        tenant: TenantIndex,
-        to: &[Receiver],
-        publisher: Option<ConnKey>,
-        message: &mut Message<'_>,
-    ) {
-        let key = message.handshake.filter(|_| !to.is_empty());
-        if key.is_none_or(|key| self.tenants[tenant].delivered().is_new(key, message.topic, message.payload)) {
-            self.deliver(now, tenant, to, publisher, message);
-        }
     }
 
     /// Answers a PUBREL, once nobody remembers its packet identifier.

@@ -6,7 +6,7 @@ use rookery_cluster::handle::Home;
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, SessionId};
 
 use super::clients::Client;
-use super::moving::Pending;
+use super::resume::handover::Pending;
 use super::{ConnKey, Core, Effect};
 
 impl Core {

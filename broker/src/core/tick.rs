@@ -72,7 +72,7 @@ impl Core {
     /// The broker's limits or its named queues have changed.
     pub(super) fn on_reconfigured(&mut self, broker: BrokerId, settings: &Arc<Settings>, out: &mut Vec<Effect>) {
         self.clients.reconfigure(broker, settings);
-        self.end_all(self.readers_of_deleted_queues(broker, settings), out);
+        self.end_all_keeping_sessions(self.readers_of_changed_queues(broker, settings), out);
         if let Some(tenant) = self.tenants.find(broker) {
             self.tenants[tenant].set_strategy(settings.shared_strategy);
         }

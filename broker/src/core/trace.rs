@@ -141,7 +141,7 @@ impl Core {
             let _ = match self.routes.holder(*route) {
                 Holder::Worker(worker) => write!(detail, ", some at worker {worker} of this node"),
                 Holder::Peer(node) => write!(detail, ", some at node {node}"),
-                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) => Ok(()),
+                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => Ok(()),
             };
         }
         if groups > 0 {

@@ -8,8 +8,7 @@
 //! Notices may be lost: revocations are repeated until the claim is released, and waiting claims are proposed again.
 //! All proposals go through numbered streams, one for each shard (R13).
 
-mod ended;
-mod homes;
+mod handover;
 mod import;
 mod lead;
 mod local_shards;
@@ -33,7 +32,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-pub use self::homes::Rehomed;
+pub use self::handover::Rehomed;
 pub use self::local_shards::LocalShards;
 use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;

@@ -26,8 +26,21 @@ impl Claims {
 
     /// Reads a session's subscriptions from its shard. Answered by [`ClaimEvent::Recalled`].
     pub fn recall(&self, broker: BrokerId, client: ClientId, nonce: Nonce) {
-        let Some(holder) = self.0.registry.lock().holder(nonce) else { return };
-        self.0.runtime.spawn(self.clone().answer(Query::recall(holder, ClaimKey { broker, client }, nonce)));
+        let mut registry = self.0.registry.lock();
+        let (Some(holder), known) = (registry.holder(nonce), registry.take_resumption(nonce)) else { return };
+        drop(registry);
+        let mut query = Query::recall(holder, ClaimKey { broker, client }, nonce);
+        if let Some(resumption) = known {
+            self.take_outcome(&mut query, Some(Outcome::Resumed(resumption)));
+        }
+        self.0.runtime.spawn(self.clone().answer(query));
+    }
+
+    fn take_outcome(&self, query: &mut Query, outcome: Option<Outcome>) {
+        if let (Some(Outcome::Resumed(resumption)), Some(feeds)) = (&outcome, self.0.feeds.get()) {
+            feeds.note_ended(&resumption.ended);
+        }
+        query.answered(outcome);
     }
 
     async fn answer(self, mut query: Query) {
@@ -36,7 +49,7 @@ impl Claims {
                 Step::Propose(proposal) => {
                     let key = if let Proposal::Share { key, .. } = &proposal { key } else { &query.key };
                     let outcome = self.ask(key, query.by, &proposal).await;
-                    query.answered(outcome);
+                    self.take_outcome(&mut query, outcome);
                 }
                 Step::Answer(worker, event) => {
                     if let ClaimEvent::OverQuota { .. } = event {
@@ -55,12 +68,7 @@ impl Claims {
             match self.propose_and_wait(key, by, proposal.clone()).await.ok()? {
                 Outcome::NoQueuesYet if self.0.clock.now() < until => tokio::time::sleep(ASK_AGAIN).await,
                 Outcome::Subscribed { version } => return self.await_filters(key, version).await,
-                outcome => {
-                    if let (Outcome::Resumed { ended, .. }, Some(feeds)) = (&outcome, self.0.feeds.get()) {
-                        feeds.note_ended(ended);
-                    }
-                    return Some(outcome);
-                }
+                outcome => return Some(outcome),
             }
         }
     }

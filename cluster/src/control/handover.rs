@@ -1,5 +1,7 @@
 //! Moves a session from its home to the node where its client is connected (R14): the call, and its encoding.
 
+pub(super) mod offers;
+
 use std::pin::Pin;
 use std::time::Duration;
 

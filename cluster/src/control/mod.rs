@@ -10,7 +10,6 @@ pub mod fuzz;
 mod grpc;
 mod handover;
 mod metadata;
-mod offers;
 mod ports;
 mod readiness;
 mod service;

@@ -10,8 +10,7 @@ use tonic::{Request, Response, Status};
 use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire, notice_from_wire, verdict_to_wire};
 use super::ports::until;
 use super::{
-    AppliedPort, ClaimsPort, KeptSessions, SessionReply, SharedMeta, SubscribersPort, census, clients, copies,
-    handover, offers,
+    AppliedPort, ClaimsPort, KeptSessions, SessionReply, SharedMeta, SubscribersPort, census, clients, copies, handover,
 };
 use crate::ids::{GroupId, LogIndex, NodeId, SessionId};
 use crate::leases::Renewal;
@@ -103,7 +102,12 @@ impl Control for ControlService {
         request: Request<wire::OfferSessionsRequest>,
     ) -> Result<Response<wire::OfferSessionsResponse>, Status> {
         peer(&request)?;
-        let offers = request.into_inner().sessions.into_iter().map(offers::from_wire).collect::<Result<Vec<_>, _>>()?;
+        let offers = request
+            .into_inner()
+            .sessions
+            .into_iter()
+            .map(handover::offers::from_wire)
+            .collect::<Result<Vec<_>, _>>()?;
         Ok(Response::new(wire::OfferSessionsResponse { taken: self.kept.offered(offers).await }))
     }
 

@@ -1,6 +1,6 @@
 //! PURE. A node's end of its link to one shard. When the link breaks, the next link resumes from this state.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::pressure::DiskFill;
@@ -18,6 +18,8 @@ pub(super) struct Following {
     borrowers: BTreeMap<Borrower, Borrowing>,
     link: Option<Linked>,
     disk: DiskFill,
+    /// The holders of the filters that workers have got from any link.
+    holders: BTreeSet<Holder>,
     /// The version of the filters that all workers have.
     seen: Option<u64>,
     /// The same of all nodes, as the leader has told it.
@@ -171,14 +173,21 @@ impl Following {
         if !is_last {
             return None;
         }
-        let holder = |demand| if demand == Demand::Queue { Holder::Shard(shard) } else { Holder::FullQueues(shard) };
         let is_first = !std::mem::replace(&mut link.has_filters, true);
-        let replace = [Demand::Queue, Demand::Refuse].map(|demand| InterestChange::Replace { holder: holder(demand) });
-        let changes = std::mem::take(&mut link.changes).into_iter().map(|((broker, filter, demand), has)| match has {
-            true => InterestChange::Add { holder: holder(demand), broker, filter },
-            false => InterestChange::Remove { holder: holder(demand), broker, filter },
+        let replaced = if is_first { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
+        let changes = std::mem::take(&mut link.changes).into_iter().map(|((broker, filter, demand), has)| {
+            let holder = match demand {
+                Demand::Queue => Holder::Shard(shard),
+                Demand::Refuse => Holder::FullQueues(shard),
+                Demand::Fanout(queues) => Holder::Fanout(shard, queues),
+            };
+            self.holders.insert(holder);
+            match has {
+                true => InterestChange::Add { holder, broker, filter },
+                false => InterestChange::Remove { holder, broker, filter },
+            }
         });
-        Some(replace.into_iter().filter(|_| is_first).chain(changes).collect())
+        Some(replaced.into_iter().map(|holder| InterestChange::Replace { holder }).chain(changes).collect())
     }
 
     /// All workers have applied this version.

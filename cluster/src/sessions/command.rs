@@ -209,16 +209,29 @@ pub enum Outcome {
         version: u64,
     },
     /// The last page of a session's subscriptions, in a shard that has its queue.
-    Resumed {
-        /// Sorted by filter.
-        subscriptions: Vec<Subscription>,
-        /// The queue.
-        queue: Box<QueueState>,
-        /// The last incarnation of each node that has ended, see [`super::AppendHead::ended`].
-        ended: Vec<Incarnation>,
-    },
+    Resumed(Box<Resumption>),
     /// Nothing changed, because the shard or a session has yet to switch to queues. The proposer may ask again.
     NoQueuesYet,
+    /// The claimant now serves the client, and need not ask for its session.
+    GrantedResumed {
+        /// As in [`Outcome::GrantedSession`].
+        epoch: Epoch,
+        /// The session.
+        session: SessionGrant,
+        /// All its subscriptions, and its queue.
+        resumption: Box<Resumption>,
+    },
+}
+
+/// What a connection needs to go on with a session whose queue is in the shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resumption {
+    /// Sorted by filter.
+    pub subscriptions: Vec<Subscription>,
+    /// The queue.
+    pub queue: QueueState,
+    /// The last incarnation of each node that has ended, see [`super::AppendHead::ended`].
+    pub ended: Vec<Incarnation>,
 }
 
 /// Why a claim or a change was refused.

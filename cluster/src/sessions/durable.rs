@@ -11,11 +11,16 @@ use super::news::Fate;
 use super::state::Claim;
 use super::tick::Timer;
 use super::wills::{DueWill, Will};
-use super::{ClaimKey, Claimant, EXPIRY_STEP, Effect, Outcome, Queue, RECALL_BYTES, Refusal, ShardLimits, ShardState};
+use super::{
+    ClaimKey, Claimant, EXPIRY_STEP, Effect, Outcome, Queue, RECALL_BYTES, Refusal, Resumption, ShardLimits, ShardState,
+};
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
 use crate::ids::{Epoch, Incarnation, SessionId, WorkerId};
 use crate::level::Level;
 use crate::small_map::SmallMap;
+
+/// Most bytes of filters that come with the answer to a claim. The answers to hundreds of claims share one message.
+const RESUMED_WITH_CLAIM_BYTES: u64 = 8 << 10;
 
 /// A client's session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -307,11 +312,24 @@ impl ShardState {
                 if self.sessions.get_mut(key).and_then(|session| session.home.take()).is_some() {
                     self.queues.change(id.into(), Queue::lose_identifiers);
                 }
-                let queue = Box::new(self.queue(id).map(Queue::state).unwrap_or_default());
+                let queue = self.queue(id).map(Queue::state).unwrap_or_default();
                 let ended = self.expired.iter().map(|(node, number)| Incarnation { node: *node, number: *number });
-                Outcome::Resumed { subscriptions, queue, ended: ended.collect() }
+                Outcome::Resumed(Box::new(Resumption { subscriptions, queue, ended: ended.collect() }))
             }
             (_, page) => page,
         }
+    }
+
+    /// Adds the session to the `answer` to a claim, if it is granted and the session fits. That saves the claimant a commit.
+    pub(super) fn with_resumption(&mut self, key: &ClaimKey, by: Claimant, answer: Outcome) -> Outcome {
+        if let Outcome::GrantedSession { epoch, session: session @ SessionGrant { present: true, home: None, .. } } =
+            answer
+            && self.has_queues()
+            && self.sessions.get(key).is_some_and(|it| it.filter_bytes() <= RESUMED_WITH_CLAIM_BYTES)
+            && let Outcome::Resumed(resumption) = self.recall(key, by, None)
+        {
+            return Outcome::GrantedResumed { epoch, session, resumption };
+        }
+        answer
     }
 }

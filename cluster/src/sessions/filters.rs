@@ -19,7 +19,20 @@ pub enum Demand {
     Queue,
     /// Refuse them, because a queue is full.
     Refuse,
+    /// Send few of them at a time, because each goes into up to so many queues.
+    Fanout(u32),
 }
+
+impl Demand {
+    /// The demand that follows from so many queues behind one filter. It changes only at powers of four, so that nodes
+    /// hear of few subscriptions.
+    fn fanout(queues: u32) -> Option<Self> {
+        (queues > SMALL_FANOUT).then(|| Self::Fanout(4_u32.saturating_pow((queues - 1).ilog(4) + 1)))
+    }
+}
+
+/// Up to so many queues behind a filter, a message costs its shard little more than its bytes.
+const SMALL_FANOUT: u32 = 16;
 
 /// The number of queues behind each filter and demand.
 pub(super) type FilterCounts = OrdMap<(BrokerId, Arc<str>, Demand), u32>;
@@ -81,14 +94,19 @@ impl ShardState {
     /// One more queue has this demand, or one less.
     pub(super) fn count_filter(&mut self, (broker, filter, demand): (BrokerId, &Arc<str>, Demand), is_more: bool) {
         let key = (broker, filter.clone(), demand);
-        let count = self.filter_counts.get(&key).copied().unwrap_or(0);
-        let count = if is_more { count + 1 } else { count.saturating_sub(1) };
+        let before = self.filter_counts.get(&key).copied().unwrap_or(0);
+        let count = if is_more { before + 1 } else { before.saturating_sub(1) };
         match count {
             0 => self.filter_counts.remove(&key),
             count => self.filter_counts.insert(key, count),
         };
         if count == u32::from(is_more) {
             self.queues.filters_version = self.queues.filters_version.wrapping_add(1);
+        }
+        let [was, is] = [before, count].map(Demand::fanout);
+        if demand == Demand::Queue && was != is {
+            was.into_iter().for_each(|fanout| self.count_filter((broker, filter, fanout), false));
+            is.into_iter().for_each(|fanout| self.count_filter((broker, filter, fanout), true));
         }
     }
 
@@ -107,6 +125,10 @@ impl ShardState {
         for (broker, (_, queues)) in &self.queues.refusing {
             let filters = queues.iter().flat_map(|queue| self.filters_of(*queue));
             filters.for_each(|filter| count(*broker, filter, Demand::Refuse));
+        }
+        for ((broker, filter, demand), queues) in &counts.clone() {
+            let fanout = Demand::fanout(*queues).filter(|_| *demand == Demand::Queue);
+            counts.extend(fanout.map(|fanout| ((*broker, filter.clone(), fanout), 1_u32)));
         }
         self.filter_counts = counts;
     }

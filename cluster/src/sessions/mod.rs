@@ -67,7 +67,7 @@ mod wills;
 pub use append::{Addressed, Append, AppendHead, AppendRun, Handshake, Item, Matching, Once, Publish, Receivers};
 pub use backup::{BackupEntry, Cursor, Part, StoredMessage};
 pub use bounds::{Bounded, ShardLimits, Tally};
-pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal};
+pub use command::{ClaimKey, Claimant, Command, Effect, Outcome, Refusal, Resumption};
 pub use events::Unpublished;
 pub use filters::{Demand, FilterChange, QueuedFilters};
 pub use homes::Homeless;

@@ -209,7 +209,9 @@ impl ShardState {
         match what {
             Proposal::Nothing => Outcome::Done,
             Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will } => {
-                self.claim(key, Claim { by: by(nonce), clean_start, session_expiry }, will, Some(heard), limits, out)
+                let claim = Claim { by: by(nonce), clean_start, session_expiry };
+                let answer = self.claim(key.clone(), claim, will, Some(heard), limits, out);
+                self.with_resumption(&key, claim.by, answer)
             }
             Proposal::Release { key, nonce, epoch, leave } => {
                 self.release(&key, by(nonce), Some(epoch), Some(leave), out)
@@ -232,9 +234,10 @@ impl ShardState {
             Proposal::Describe { key, session, after } => self.describe(&key, session, after.as_ref()),
             Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry };
-                self.watching(key.clone(), claim.by, connection, |it| {
-                    it.claim(key, claim, will, Some(heard), limits, out)
-                })
+                let answer = self.watching(key.clone(), claim.by, connection, |it| {
+                    it.claim(key.clone(), claim, will, Some(heard), limits, out)
+                });
+                self.with_resumption(&key, claim.by, answer)
             }
             Proposal::Progress { key, nonce, epoch, progress } => self.progress(&key, by(nonce), epoch, &progress),
             Proposal::Share { key, membership } => self.change_membership(&key, membership),

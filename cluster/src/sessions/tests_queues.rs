@@ -1,7 +1,9 @@
 //! Queues of sessions.
 
 mod endings;
+mod filters;
 mod partitions;
+mod resuming;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -123,7 +125,11 @@ impl Shard {
             heard: Epoch(u64::MAX),
             will: None,
         };
-        let Outcome::GrantedSession { epoch, session } = self.propose(on, claim) else { panic!("{client} is served") };
+        let (Outcome::GrantedSession { epoch, session } | Outcome::GrantedResumed { epoch, session, .. }) =
+            self.propose(on, claim)
+        else {
+            panic!("{client} is served")
+        };
         Client { key, on, nonce, epoch, session: session.id }
     }
 
@@ -384,29 +390,6 @@ proptest! {
             prop_assert_eq!((count(&retention.needed), count(&retention.kept)), (waiting, waiting));
         }
     }
-}
-
-#[test]
-fn the_filters_are_those_that_a_session_has_at_qos_1_or_2() {
-    let mut shard = Shard::at(Level::BEFORE_QUEUES, 1);
-    let one = shard.subscriber("one", &[("a", 1), ("b", 0), ("$share/g/c", 1)]);
-    assert_eq!(shard.state().view().filters, None);
-    shard.apply(&Command::Level { to: Level::REPLICATED_QUEUES }.encode());
-    let mut seen = QueuedFilters::default();
-    let mut changes = |shard: &Shard| {
-        let now = shard.state().view().filters.unwrap();
-        assert_eq!(ShardState::restore(&shard.state().snapshot()).unwrap().view().filters.as_ref(), Some(&now));
-        let changes =
-            now.changes_since(&seen).into_iter().map(|((_, filter, _), is_added)| (filter.to_string(), is_added));
-        (Vec::from_iter(changes), std::mem::replace(&mut seen, now).version < seen.version)
-    };
-    assert_eq!(changes(&shard).0, [("a".to_owned(), true)]);
-    let two = shard.subscriber("two", &[("a", 2), ("b", 1)]);
-    assert_eq!(changes(&shard), (vec![("b".to_owned(), true)], true));
-    shard.subscribe(&one, "a", Some(0));
-    assert_eq!(changes(&shard), (vec![], false));
-    shard.release(&two, Leave::default());
-    assert_eq!(changes(&shard), (vec![("a".to_owned(), false), ("b".to_owned(), false)], true));
 }
 
 #[test]

@@ -97,6 +97,14 @@ impl Disk {
         Ok(())
     }
 
+    /// Leaves a sixth of the disk. That is less than the reserve, which queues must not use.
+    pub fn fill_most(&self) -> Result<()> {
+        let filler = File::create(self.folder.join(FILLER)).context("cannot fill the disk")?;
+        let space = rustix::fs::fstatvfs(&filler).context("cannot look at the disk")?;
+        let length = space.f_bavail.saturating_sub(space.f_blocks / 6).max(1) * space.f_frsize;
+        fallocate(&filler, FallocateFlags::empty(), 0, length).context("cannot fill the disk")
+    }
+
     pub fn make_room(&self) -> Result<()> {
         fs::remove_file(self.folder.join(FILLER)).context("cannot make room on the disk")
     }

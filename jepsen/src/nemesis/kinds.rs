@@ -43,12 +43,13 @@ pub enum Lasting {
     Network(Quality),
     Clock,
     DiskFull,
+    DiskReserve,
     DiskSlow,
     DiskHung,
     Server(Mode),
 }
 
-/// A fault that ends with steps of the manual, which need a healthy cluster.
+/// A fault of several steps, mostly from the manual, which need a healthy cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Procedure {
     FlipBit,
@@ -58,6 +59,8 @@ pub enum Procedure {
     Replace,
     RollingRestart,
     Upgrade,
+    /// This hits right after a new session's first SUBACK, and again after the first PUBACK of a message for it.
+    AtFirstAcks(Lasting),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +84,11 @@ const fn procedure(name: &'static str, fault: Procedure) -> Fault {
     Fault { name, action: Action::Procedure(fault) }
 }
 
-pub const FAULTS: [Fault; 35] = [
+pub const FAULTS: [Fault; 38] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
+    procedure("kill-first-ack", Procedure::AtFirstAcks(Lasting::Kill(Share::All))),
     lasting("pause-one", Lasting::Pause(Share::One)),
     lasting("pause-minority", Lasting::Pause(Share::Minority)),
     lasting("pause-all", Lasting::Pause(Share::All)),
@@ -105,7 +109,9 @@ pub const FAULTS: [Fault; 35] = [
     lasting("power-one", Lasting::Power(Share::One)),
     lasting("power-minority", Lasting::Power(Share::Minority)),
     lasting("power-all", Lasting::Power(Share::All)),
+    procedure("power-first-ack", Procedure::AtFirstAcks(Lasting::Power(Share::All))),
     lasting("disk-full", Lasting::DiskFull),
+    lasting("disk-reserve", Lasting::DiskReserve),
     lasting("disk-slow", Lasting::DiskSlow),
     lasting("disk-hung", Lasting::DiskHung),
     procedure("disk-flip", Procedure::FlipBit),
@@ -131,9 +137,12 @@ impl Fault {
     pub fn needs(self) -> Option<Ability> {
         match self.action {
             Action::Lasting(Lasting::Vanish | Lasting::Partition(_) | Lasting::Network(_)) => Some(Ability::Network),
-            Action::Lasting(Lasting::DiskFull | Lasting::DiskSlow | Lasting::DiskHung) => Some(Ability::Disk),
+            Action::Lasting(Lasting::DiskFull | Lasting::DiskReserve | Lasting::DiskSlow | Lasting::DiskHung) => {
+                Some(Ability::Disk)
+            }
             Action::Lasting(Lasting::Power(_)) => Some(Ability::Power),
             Action::Lasting(Lasting::Clock) => Some(Ability::Clock),
+            Action::Procedure(Procedure::AtFirstAcks(fault)) => lasting(self.name, fault).needs(),
             _ => None,
         }
     }
@@ -165,6 +174,10 @@ impl Fault {
 
     pub fn needs_regions(self) -> bool {
         self.action == Action::Lasting(Lasting::Partition(Partition::Region))
+    }
+
+    pub fn needs_newcomers(self) -> bool {
+        matches!(self.action, Action::Procedure(Procedure::AtFirstAcks(_)))
     }
 
     /// Whether it makes a node lose data that it had synced.

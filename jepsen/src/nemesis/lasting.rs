@@ -34,6 +34,7 @@ impl Nemesis<'_> {
             // A node that stops takes some seconds, in which it counts for the majority.
             Lasting::Stop(share) => (share, Effect::Unreliable),
             Lasting::DiskSlow | Lasting::DiskHung => (Share::One, Effect::Unreliable),
+            Lasting::DiskReserve => (Share::One, Effect::None),
             Lasting::DiskFull => (Share::One, Effect::Failing),
         };
         let targets = if share == Share::Minority { self.targets_of_one_shard().await } else { targets };
@@ -52,6 +53,7 @@ impl Nemesis<'_> {
         match fault {
             Lasting::Pause(_) => self.pause(number, &nodes, time).await,
             Lasting::DiskFull => self.disk(number, nodes[0], [Disk::fill, Disk::make_room], time).await?,
+            Lasting::DiskReserve => self.disk(number, nodes[0], [Disk::fill_most, Disk::make_room], time).await?,
             Lasting::DiskHung => self.disk(number, nodes[0], [Disk::freeze, Disk::thaw], time).await?,
             Lasting::DiskSlow => self.slow_disk(number, nodes[0], time).await?,
             _ => self.outage(number, fault, &nodes, time).await?,

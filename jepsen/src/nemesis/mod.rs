@@ -22,6 +22,7 @@ use crate::dice::Dice;
 use crate::monitor::{Monitor, shard_voters};
 use crate::recorder::{Recorder, now};
 use crate::servers::Servers;
+use crate::workloads::Newcomers;
 
 /// The time of load before the first fault.
 const WARM_UP: Duration = Duration::from_secs(2);
@@ -37,6 +38,7 @@ pub struct Nemesis<'a> {
     cluster: &'a Cluster,
     servers: &'a Servers,
     monitor: &'a Monitor,
+    newcomers: &'a Newcomers,
     history: &'a Recorder,
     dice: Dice,
     /// The nodes whose process or disk a fault holds. No second fault may touch them.
@@ -48,10 +50,12 @@ impl<'a> Nemesis<'a> {
         cluster: &'a Cluster,
         servers: &'a Servers,
         monitor: &'a Monitor,
+        newcomers: &'a Newcomers,
         history: &'a Recorder,
         seed: u64,
     ) -> Self {
-        Self { cluster, servers, monitor, history, dice: Dice::new(seed, "nemesis"), taken: RefCell::default() }
+        let dice = Dice::new(seed, "nemesis");
+        Self { cluster, servers, monitor, newcomers, history, dice, taken: RefCell::default() }
     }
 
     /// Takes the steps for this long, and finishes the last one. Everything is healed afterwards.

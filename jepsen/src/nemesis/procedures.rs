@@ -1,4 +1,4 @@
-//! Faults that an operator causes or mends by following the manual.
+//! Faults of several steps. An operator causes or mends most of them by following the manual.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use rookery_check::history::{Effect, Node};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::kinds::Procedure;
+use super::kinds::{Lasting, Procedure};
 use super::{Hit, Nemesis};
 use crate::cluster::MAX_NODES;
 
@@ -36,7 +36,17 @@ impl Nemesis<'_> {
             Procedure::RollingRestart | Procedure::Upgrade => {
                 self.restart_each(kind, procedure == Procedure::Upgrade).await
             }
+            Procedure::AtFirstAcks(fault) => self.at_first_acks(kind, fault, hold).await,
         }
+    }
+
+    async fn at_first_acks(&self, kind: &str, fault: Lasting, hold: Duration) -> Result<()> {
+        for packet in ["SUBACK", "PUBACK"] {
+            self.newcomers.next_acknowledgement(packet).await?;
+            self.hold(kind, fault, hold / 2).await?;
+            self.cluster.settle().await?;
+        }
+        Ok(())
     }
 
     fn begin_at(&self, kind: &str, node: Node, effect: Effect) -> u64 {

@@ -90,7 +90,7 @@ impl Stage {
     }
 }
 
-async fn subscribe(env: &Env, mut client: Client, place: usize, presence: Presence) {
+pub async fn subscribe(env: &Env, mut client: Client, place: usize, presence: Presence) {
     let come = async |client: &mut Client, place| {
         let _missing = Missing::new(env);
         connect(env, client, place).await;

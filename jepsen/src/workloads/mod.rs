@@ -5,6 +5,7 @@ mod backup;
 mod clients;
 mod connections;
 mod messages;
+mod newcomers;
 mod probes;
 mod retained;
 mod servers;
@@ -15,6 +16,7 @@ use clap::ValueEnum;
 use rookery_check::Promise;
 
 pub use self::messages::start_bystanders;
+pub use self::newcomers::Newcomers;
 pub use self::probes::start_probes;
 pub use self::stage::{Env, Phase, Stage};
 

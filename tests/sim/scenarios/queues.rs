@@ -67,6 +67,22 @@ fn acknowledged_messages_outlive_a_power_failure_of_all_nodes() {
 }
 
 #[test]
+fn a_session_resumes_in_three_round_trips() {
+    scene_of(
+        |shape| shape.distance = ms(50),
+        |s| {
+            s.away("kay", B, AtLeastOnce);
+            s.run(2000);
+            // To the shard's leader, from there to a replica, and to all nodes with the subscription.
+            let conn = s.connect("kay", B, Terms::KEEP);
+            s.must("connected", 400, || s.is_up(conn));
+            assert!(s.present(conn));
+            s.end();
+        },
+    );
+}
+
+#[test]
 fn no_puback_leaves_before_a_majority_has_synced_and_others_do_not_wait() {
     scene(|s| {
         s.away("kay", A, AtLeastOnce);

@@ -102,6 +102,9 @@ impl Core {
             waiter.into_iter().for_each(|waiter| self.routes.await_appended(route, appended, waiter, false));
             client.iter_mut().for_each(|client| client.session_mut().note_appended(shard));
         }
+        if message.qos != QoS::AtMostOnce {
+            plan.matches.fanouts.iter().for_each(|fanout| self.routes.add_fanout(*fanout, tenant.broker()));
+        }
         self.stats.publishes_forwarded += shards.len() as u64;
         waiter.map_or(0, |_| shards.len() as u16)
     }

@@ -230,7 +230,7 @@ impl Core {
         if let Some(publish) = origin.session.zip(origin.packet_id).filter(|_| message.qos == QoS::ExactlyOnce) {
             message.handshake = self.begin_handshake(publish, plan.routes().iter().chain(plan.shards()).copied());
         }
-        self.deliver_once(now, tenant, &receivers, origin.session, message);
+        self.deliver(now, tenant, &receivers, origin.session, message);
         self.deliver_to_members(now, tenant, members, message);
         let mut waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
         if !plan.shards().is_empty() {

@@ -107,7 +107,7 @@ impl Core {
         }
         let Some(mut message) = message_in(origin, packet) else { return false };
         if ordinary {
-            self.deliver_once(now, tenant, to, None, &mut message);
+            self.deliver(now, tenant, to, None, &mut message);
         }
         if chooses {
             self.deliver_shared(now, tenant, &directions, via, &mut message);
@@ -124,7 +124,7 @@ impl Core {
         packet: Packet<'_>,
     ) -> bool {
         let Some(mut message) = message_in(origin, packet) else { return false };
-        self.deliver_once(now, tenant, to, None, &mut message);
+        self.deliver(now, tenant, to, None, &mut message);
         true
     }
 

@@ -15,13 +15,14 @@ use std::sync::Arc;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, Retained};
 use rookery_cluster::ids::BrokerId;
+use rookery_cluster::limits::{FANOUT_BYTES, FORWARD_WINDOW_BYTES};
 use rookery_cluster::sessions::Handshake;
 
 use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::keys::{RouteIndex, TO_FULL_QUEUES, TO_SHARD};
+use super::keys::{RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 
 /// Why a message has to wait before it is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,7 @@ impl Routes {
         let kind = match holder {
             Holder::Shard(_) => TO_SHARD,
             Holder::FullQueues(_) => TO_FULL_QUEUES,
+            Holder::Fanout(..) => TO_FANOUT,
             Holder::Peer(_) | Holder::Worker(_) | Holder::Store => 0,
         };
         let index = self.all.len() as RouteIndex | kind;
@@ -125,6 +127,17 @@ impl Routes {
         let appended = self.at_mut(route).append(broker, write);
         self.schedule(route);
         appended
+    }
+
+    /// The publish that `broker` has just queued for a shard goes into the many queues that `fanout` stands for. It takes
+    /// credit for each of them. Otherwise a burst of small broadcasts would keep the shard busy for minutes.
+    pub fn add_fanout(&mut self, fanout: RouteIndex, broker: BrokerId) {
+        if let Holder::Fanout(shard, queues) = self.holder(fanout)
+            && let Some(route) = self.find(Holder::Shard(shard))
+        {
+            let weight = (queues as usize).saturating_mul(FANOUT_BYTES).min(FORWARD_WINDOW_BYTES);
+            self.at_mut(route).add_weight(broker, weight);
+        }
     }
 
     /// Queues the end of a publisher's QoS 2 handshake.

@@ -24,6 +24,8 @@ pub(super) struct Chunk {
     /// Messages among them that are to be retained.
     pub retained: Vec<Arc<Retained>>,
     retained_bytes: usize,
+    /// See [`Queues::add_weight`].
+    weight: usize,
     /// Told when the chunk is accepted.
     pub waiters: Vec<Waiter>,
     /// Whether some publishes are for members of shared subscriptions.
@@ -56,6 +58,8 @@ struct Queue {
     /// Without empty chunks.
     chunks: VecDeque<Chunk>,
     bytes: usize,
+    /// The part of `bytes` that takes no memory.
+    weight: usize,
     /// Bytes it may still send in this turn.
     deficit: usize,
 }
@@ -68,6 +72,7 @@ impl Chunk {
             body: Encoder::with_capacity(capacity),
             retained: Vec::new(),
             retained_bytes: 0,
+            weight: 0,
             waiters: Vec::new(),
             shared: false,
             shared_waiters: Vec::new(),
@@ -75,7 +80,7 @@ impl Chunk {
     }
 
     fn size(&self) -> usize {
-        self.body.len() + self.retained_bytes
+        self.body.len() + self.retained_bytes + self.weight
     }
 }
 
@@ -121,12 +126,24 @@ impl Queues {
         Appended(at)
     }
 
+    /// The last publish of `broker` counts as so many more bytes, for credit and for the broker's share.
+    pub fn add_weight(&mut self, broker: BrokerId, weight: usize) {
+        if let Some(queue) = self.by_broker.get(&broker).map(|&at| &mut self.queues[at])
+            && let Some(chunk) = queue.chunks.back_mut()
+        {
+            chunk.weight += weight;
+            queue.weight += weight;
+            queue.bytes += weight;
+            self.bytes += weight;
+        }
+    }
+
     fn queue(&mut self, broker: BrokerId) -> usize {
         if self.queues.get(self.last).is_some_and(|queue| queue.broker == broker) {
             return self.last;
         }
         self.last = *self.by_broker.entry(broker).or_insert_with(|| {
-            let at = self.queues.insert(Queue { broker, chunks: VecDeque::new(), bytes: 0, deficit: 0 });
+            let at = self.queues.insert(Queue { broker, chunks: VecDeque::new(), bytes: 0, weight: 0, deficit: 0 });
             self.ring.push_back(at);
             at
         });
@@ -167,7 +184,7 @@ impl Queues {
 
     /// The queued bytes of each broker.
     pub fn by_broker(&self) -> impl Iterator<Item = (BrokerId, usize)> {
-        self.queues.iter().map(|(_, queue)| (queue.broker, queue.bytes))
+        self.queues.iter().map(|(_, queue)| (queue.broker, queue.bytes - queue.weight))
     }
 
     /// Whether nothing waits.
@@ -203,8 +220,9 @@ impl Queues {
                 bytes += len;
                 queue.deficit -= len;
                 queue.bytes -= len;
+                queue.weight -= chunk.weight;
                 self.bytes -= len;
-                self.grown = len.min(FORWARD_QUANTUM_BYTES);
+                self.grown = (len - chunk.weight).min(FORWARD_QUANTUM_BYTES);
                 taken.extend(queue.chunks.pop_front());
             }
             self.ring.pop_front();

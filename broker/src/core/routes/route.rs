@@ -22,7 +22,7 @@ pub struct Batch {
     pub seq: u64,
     /// Its publishes.
     pub runs: Vec<Run>,
-    /// Their size.
+    /// The credit that they take, bytes.
     pub bytes: usize,
 }
 
@@ -133,6 +133,11 @@ impl Route {
     /// See [`super::Routes::append`].
     pub fn append(&mut self, broker: BrokerId, write: impl FnOnce(&mut Encoder)) -> Appended {
         self.waiting.append(broker, write)
+    }
+
+    /// See [`Queues::add_weight`].
+    pub fn add_weight(&mut self, broker: BrokerId, weight: usize) {
+        self.waiting.add_weight(broker, weight);
     }
 
     /// See [`super::Routes::release`].

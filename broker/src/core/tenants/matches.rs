@@ -16,6 +16,8 @@ pub struct Matches {
     pub shards: Vec<RouteIndex>,
     /// Those among them that also queue QoS 0, for named queues.
     pub named: Vec<RouteIndex>,
+    /// Routes that stand for the fan-out in those shards where it is large.
+    pub fanouts: Vec<RouteIndex>,
     /// Whether these messages must be refused, because one of those queues is full.
     pub has_full_queue: bool,
     /// Shared subscriptions. One of their members is chosen for each message.
@@ -34,6 +36,7 @@ impl Matches {
             + size_of_val(&*self.routes)
             + size_of_val(&*self.shards)
             + size_of_val(&*self.named)
+            + size_of_val(&*self.fanouts)
             + size_of_val(&*self.groups)
     }
 }

@@ -17,7 +17,7 @@ use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
 use super::{Counts, GroupId, Matches, Member, Options, Receiver};
-use crate::core::keys::{ConnKey, RouteIndex, TO_FULL_QUEUES, TO_SHARD};
+use crate::core::keys::{ConnKey, RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
 use crate::mqtt::session::allow::{EVENTS, is_below};
@@ -219,9 +219,9 @@ impl Tenant {
             }
             same
         });
-        let shards = routes.split_off(routes.partition_point(|route| *route < TO_SHARD));
-        let has_full_queue = !routes.split_off(routes.partition_point(|route| *route < TO_FULL_QUEUES)).is_empty();
-        Matches { receivers, routes, shards, named, has_full_queue, groups }
+        let mut split = |kind| routes.split_off(routes.partition_point(|route| *route < kind));
+        let (fanouts, shards, full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
+        Matches { receivers, routes, shards, named, fanouts, has_full_queue: !full_queues.is_empty(), groups }
     }
 
     fn changed(&mut self) {

@@ -24,8 +24,12 @@ impl Sharding for TwoShards {
 
 impl World {
     fn shard_wants(&mut self, shard: u32, filter: &str) {
-        let (shard, receipt) = (GroupId(shard), Arc::new(Receipt::new(1, Box::new(|| ()))));
-        let changes = [InterestChange::Add { holder: Holder::Shard(shard), broker: B, filter: filter.into() }].into();
+        self.announce(GroupId(shard), Holder::Shard(GroupId(shard)), filter);
+    }
+
+    fn announce(&mut self, shard: GroupId, holder: Holder, filter: &str) {
+        let receipt = Arc::new(Receipt::new(1, Box::new(|| ())));
+        let changes = [InterestChange::Add { holder, broker: B, filter: filter.into() }].into();
         self.step(Input::Feed(&FeedEvent::Filters { shard, changes, receipt }));
     }
 
@@ -60,4 +64,25 @@ fn puback_waits_for_every_shard() {
         w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(shard), through: 1 }));
         assert_eq!(w.sent(conn, Version::V5).len(), acknowledgements);
     }
+}
+
+#[test]
+fn broadcasts_to_many_queues_go_to_their_shard_a_few_at_a_time() {
+    let mut w = World::new();
+    w.core.use_shard_queues(Box::new(TwoShards));
+    let (conn, _) = w.connect(Version::V5, "p");
+    w.shard_wants(1, "all");
+    w.shard_wants(2, "other");
+    w.announce(GroupId(1), Holder::Fanout(GroupId(1), 16_384), "all");
+    (1..=100).for_each(|packet_id| drop(w.publish(conn, "all", Some(packet_id))));
+    let mut sent = 0;
+    for _ in 0..100 {
+        for effect in w.flush() {
+            let Effect::Send { to: Holder::Shard(_), batch } = effect else { continue };
+            sent += batch.runs.iter().map(|run| run.count).sum::<u32>();
+        }
+    }
+    assert_eq!(sent, 3, "each takes a little more than a quarter of the window");
+    w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(1), through: 1 }));
+    assert_eq!(w.sent(conn, Version::V5).len(), 1, "a PUBACK does not wait for later broadcasts");
 }

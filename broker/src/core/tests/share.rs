@@ -445,7 +445,9 @@ impl Cluster {
             let to = match to {
                 Holder::Worker(worker) => at / WORKERS * WORKERS + usize::from(worker.0),
                 Holder::Peer(node) => node.0 as usize * WORKERS,
-                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) => panic!("nothing is retained here"),
+                Holder::Store | Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..) => {
+                    panic!("nothing is retained here")
+                }
             };
             self.links.entry((at, to)).or_default().push_back(batch);
         }

@@ -14,7 +14,7 @@ use super::connect;
 use super::keepalive::KeepAlive;
 use super::message::{Kept, Stored};
 use super::window::Inflight;
-use super::{Delivery, Dropped, Message, Session, Settings, merge};
+use super::{Delivery, Dropped, Message, Session, Settings, handover};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
 use crate::rare::Rare;
 
@@ -140,7 +140,7 @@ impl Session {
     }
 
     /// Adopts the state that [`Session::export`] wrote elsewhere and merges the messages that came here meanwhile, see
-    /// [`merge::merge`].
+    /// [`handover::merge`].
     ///
     /// # Errors
     /// The bytes are not the state of a session. Then nothing changes.
@@ -168,10 +168,10 @@ impl Session {
         let sent = inflight.iter().filter_map(|entry: &Inflight| entry.kept.as_deref());
         // Only messages of the time of the move can have come to both places. Marks of older ones may be in use again.
         let recent = |kept: &&Kept| now.since(kept.since) < MOVE_AT_MOST;
-        let there: BTreeSet<_> = sent.chain(&queue).filter(recent).map(merge::identity).collect();
+        let there: BTreeSet<_> = sent.chain(&queue).filter(recent).map(handover::identity).collect();
         let here = std::mem::take(&mut self.window.queue);
         (self.received, self.doubtful, self.forgot) = (received, doubtful, besides.forgot);
-        self.window.adopt(inflight, releasing, next, merge::merge(queue, here, &there));
+        self.window.adopt(inflight, releasing, next, handover::merge(queue, here, &there));
         Ok(())
     }
 }

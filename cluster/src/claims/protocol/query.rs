@@ -8,7 +8,7 @@ use super::sizes::CHANGE_OVERHEAD;
 use crate::handle::{ClaimEvent, Membership, Subscription, SubscriptionChanges};
 use crate::ids::{Epoch, Nonce, WorkerId};
 use crate::limits::MAX_WILL_BYTES;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
+use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Resumption};
 
 /// Most bytes of changes in one proposal. A single filter above it is refused.
 const CHANGES_BYTES: usize = MAX_WILL_BYTES;
@@ -116,9 +116,10 @@ impl Query {
                         }
                         Some(std::mem::take(found))
                     }
-                    Some(Outcome::Resumed { subscriptions, queue, .. }) => {
+                    Some(Outcome::Resumed(resumption)) => {
+                        let Resumption { subscriptions, queue, .. } = *resumption;
                         let (nonce, subscriptions) = (*nonce, [std::mem::take(found), subscriptions].concat());
-                        self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue });
+                        self.phase = Phase::Done(ClaimEvent::Resumed { nonce, subscriptions, queue: queue.into() });
                         return;
                     }
                     _ => None,

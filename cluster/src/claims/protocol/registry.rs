@@ -26,7 +26,7 @@ use crate::consensus::ProposeError;
 use crate::control::{Notice, NoticeKind};
 use crate::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
 use crate::ids::{Epoch, Incarnation, Nonce, WorkerId};
-use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal};
+use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal, Resumption};
 
 /// The bounds of a [`Registry`].
 #[derive(Clone, Copy, Debug)]
@@ -92,6 +92,8 @@ struct Connection {
     claim: Claim,
     /// Whether it has neither a will nor events, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
+    /// The session that came with the grant, until the worker asks for it.
+    resumption: Option<Box<Resumption>>,
 }
 
 #[derive(Debug)]
@@ -140,6 +142,11 @@ impl Registry {
         })
     }
 
+    /// The session of the connection `nonce`, if it came with the grant.
+    pub fn take_resumption(&mut self, nonce: Nonce) -> Option<Box<Resumption>> {
+        self.connections.get_mut(&nonce)?.resumption.take()
+    }
+
     // ---- events from workers ----
 
     /// A connection claims its client ID. `incarnation` is this node's own.
@@ -167,7 +174,8 @@ impl Registry {
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
         let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient));
         self.pending.add(broker, nonce, claim.timer());
-        self.connections.insert(nonce, Connection { key, by, worker, claim: Claim::Pending(claim), can_rest });
+        let claim = Claim::Pending(claim);
+        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None });
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -177,7 +185,7 @@ impl Registry {
         let (broker, client) = (key.broker, key.client.clone());
         let claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::Needed });
         self.reused_by.insert(grant.by.nonce, by.nonce);
-        self.connections.insert(by.nonce, Connection { key, by, worker, claim, can_rest: true });
+        self.connections.insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None });
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
     }
@@ -304,36 +312,6 @@ impl Registry {
             }
             _ => None,
         }
-    }
-
-    fn revoked(&mut self, key: ClaimKey, by: Claimant, epoch: Epoch) -> Vec<Action> {
-        let revoked = Grant { by, epoch };
-        if self.resting.take_grant(&key, revoked) {
-            return Vec::from_iter(self.release_rested(key, revoked, Urgency::Now));
-        }
-        if let Some((nonce, worker, claim)) = self.granted_to(by)
-            && (claim.grant.epoch == epoch || claim.renewal == Renewal::Proposed)
-        {
-            claim.contested = true;
-            match claim.renewal {
-                Renewal::Needed => {
-                    claim.renewal = Renewal::Proposed;
-                    let grant = claim.grant;
-                    return vec![self.renew(key, grant)];
-                }
-                // The revocation was sent before the claim was renewed.
-                Renewal::Proposed if epoch <= claim.grant.epoch => return Vec::new(),
-                // The claim was renewed, and the answer that says so is late or lost.
-                Renewal::Proposed => (claim.grant.epoch, claim.renewal) = (epoch, Renewal::NotNeeded),
-                Renewal::NotNeeded => {}
-            }
-            let ClaimKey { broker, client } = key;
-            return vec![Action::Post(worker, ClaimEvent::Revoked { broker, client, nonce, epoch })];
-        }
-        // This node never heard of the grant, so the connection never served.
-        let mut actions = self.refuse(by, ClaimRefusal::Superseded);
-        actions.extend(self.start_release(key, revoked, Leave::NEVER_SERVED, Urgency::Now, Renewal::NotNeeded));
-        actions
     }
 
     /// Refuses the claim of `by`, if it is pending.

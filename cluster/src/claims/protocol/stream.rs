@@ -323,7 +323,10 @@ fn decoded(outcome: &Bytes) -> Answer {
 /// The last epoch that the shard has given, if the outcome contains it.
 fn epoch_in(outcome: &Outcome) -> Epoch {
     match outcome {
-        Outcome::Granted { epoch, .. } | Outcome::GrantedSession { epoch, .. } | Outcome::Outdated { epoch } => *epoch,
+        Outcome::Granted { epoch, .. }
+        | Outcome::GrantedSession { epoch, .. }
+        | Outcome::GrantedResumed { epoch, .. }
+        | Outcome::Outdated { epoch } => *epoch,
         _ => Epoch(0),
     }
 }

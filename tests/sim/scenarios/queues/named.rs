@@ -73,6 +73,35 @@ fn a_queue_fills_without_subscribers_and_outlives_a_power_failure_of_all_nodes()
 }
 
 #[test]
+fn a_worker_that_came_before_its_queue_must_connect_again_and_a_replay_beyond_the_end_begins_there() {
+    scene(|s| {
+        let (early, publisher) = (s.subscribes(s.kept("kay", A), WORK, AtLeastOnce), s.up("ann", B));
+        s.create_queue(CreateQueueRequest { keep_s: 3600, ..<_>::default() });
+        s.must("it is disconnected", 1000, || !s.is_up(early));
+        let replay = s.subscribed("lou", C, "$replay/jobs/1000");
+        s.run(100);
+        let messages = s.many(publisher, 3);
+        s.must_get(replay, &messages);
+        s.resumes_to("kay", A, &messages);
+        s.end();
+    });
+}
+
+#[test]
+fn deleting_a_queue_disconnects_a_worker_and_leaves_its_session() {
+    scene(|s| {
+        s.create_queue(<_>::default());
+        let worker = s.subscribes(s.subscribes(s.kept("kay", A), WORK, AtLeastOnce), "u", AtLeastOnce);
+        s.commit_only(QueueChange::Delete { broker: s.broker(A), name: Name::parse("jobs").unwrap() });
+        assert!(!s.is_up(worker));
+        let own = [s.publish(s.up("ann", B), "u", AtLeastOnce)];
+        s.must_accept(&own);
+        s.resumes_to("kay", B, &own);
+        s.end();
+    });
+}
+
+#[test]
 fn what_a_worker_has_not_acknowledged_goes_to_another_one() {
     scene(|s| {
         s.create_queue(<_>::default());

@@ -142,6 +142,14 @@ impl Registry {
         match answer {
             Ok(Outcome::Granted { epoch, .. }) => return self.granted(now, key, by, epoch, None),
             Ok(Outcome::GrantedSession { epoch, session }) => return self.granted(now, key, by, epoch, Some(session)),
+            Ok(Outcome::GrantedResumed { epoch, session, resumption }) => {
+                if let Some(connection) = self.connections.get_mut(&by.nonce).filter(|it| it.by == by)
+                    && matches!(connection.claim, Claim::Pending(_))
+                {
+                    connection.resumption = Some(resumption);
+                }
+                return self.granted(now, key, by, epoch, Some(session));
+            }
             Ok(Outcome::Refused(why)) => {
                 self.stats.sessions_refused += u64::from(why == Refusal::QuotaExceeded);
                 return self.refuse(by, refusal(why));
@@ -162,7 +170,7 @@ impl Registry {
                 | Outcome::Kept { .. }
                 | Outcome::Appended { .. }
                 | Outcome::Subscribed { .. }
-                | Outcome::Resumed { .. }
+                | Outcome::Resumed(_)
                 | Outcome::NoQueuesYet,
             ) => {
                 return Vec::from_iter(self.propose_claim(by));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::join_all;
 use tracing::debug;
 
-use super::Claims;
+use crate::claims::Claims;
 use crate::handle::{ClaimEvent, KeptSession};
 use crate::ids::{GroupId, SessionId, WorkerId};
 
@@ -53,7 +53,7 @@ impl Claims {
     }
 
     /// `None` if this node has no replica of `group`, or one that applies nothing any more.
-    pub(super) fn ended_here(&self, group: GroupId, names: &[SessionId]) -> Option<Vec<SessionId>> {
+    pub(in crate::claims) fn ended_here(&self, group: GroupId, names: &[SessionId]) -> Option<Vec<SessionId>> {
         let placed = self.0.meta.replicas(group).contains(&self.0.node);
         if !placed || self.0.consensus.status(group).stopped.is_some() {
             return None;

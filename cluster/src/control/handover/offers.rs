@@ -7,8 +7,8 @@ use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
 use tonic::{Request, Status};
 
-use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
-use super::{ControlError, Handover};
+use crate::control::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
+use crate::control::{ControlError, Handover};
 use crate::handle::{Home, KeptSession, SessionOffer};
 use crate::ids::{NodeId, SessionId, WorkerId};
 use crate::net::Purpose;
@@ -48,7 +48,7 @@ fn to_wire(offer: &SessionOffer) -> wire::OfferedSession {
     }
 }
 
-pub(super) fn from_wire(offer: wire::OfferedSession) -> Result<SessionOffer, Status> {
+pub(in crate::control) fn from_wire(offer: wire::OfferedSession) -> Result<SessionOffer, Status> {
     let worker = |id| u16::try_from(id).map(WorkerId).map_err(|_| Status::invalid_argument("a worker id has 16 bits"));
     let home = |incarnation, id| {
         Ok::<_, Status>(Home { incarnation: incarnation_from_wire(incarnation)?, worker: worker(id)? })

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::Claims;
+use crate::claims::Claims;
 use crate::consensus::ProposeError;
 use crate::handle::{Home, KeptSession, Subscription};
 use crate::ids::{Epoch, GroupId, Nonce};

@@ -10,7 +10,12 @@ use crate::core::clients::Importing;
 
 impl Core {
     /// Only the subscriptions are left of the session that the connection `key` waits for.
-    pub(super) fn on_state_lost(&mut self, key: ConnKey, subscriptions: &[Subscription], out: &mut Vec<Effect>) {
+    pub(in crate::core::resume) fn on_state_lost(
+        &mut self,
+        key: ConnKey,
+        subscriptions: &[Subscription],
+        out: &mut Vec<Effect>,
+    ) {
         if !ends_with_its_state(subscriptions.iter().map(|(_, options)| *options)) {
             if let Some(importing) = self.clients.importing(key) {
                 importing.client_mut().session_mut().forget_received();

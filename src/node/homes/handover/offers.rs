@@ -18,9 +18,9 @@ use rookery_cluster::ids::{Epoch, NodeId, WorkerId};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::super::moves::fetched;
-use super::super::services::NodeServices;
-use super::{Coming, may_move, take_in};
+use crate::node::handover::fetched;
+use crate::node::homes::{Coming, may_move, take_in, worker_for};
+use crate::node::services::NodeServices;
 
 /// How long a stopping node waits for others to take its sessions over. It writes the rest to its disk. A container is
 /// killed ten seconds after it was told to stop.
@@ -42,7 +42,7 @@ const CALL: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Ends all connections when this node stops, and hands over as many sessions as other nodes accept.
-pub(in super::super) async fn leave(services: &Arc<NodeServices>, reason: ReasonCode) {
+pub(in crate::node) async fn leave(services: &Arc<NodeServices>, reason: ReasonCode) {
     let away = kept(services).await;
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::CloseAll { reason }));
     let _ = tokio::time::timeout(REPORTED_WITHIN, reported(services)).await;
@@ -104,7 +104,7 @@ async fn hand_over(services: &Arc<NodeServices>, others: &[NodeId], all: Vec<(Wo
 }
 
 /// Offers sessions to a node and waits until the accepted ones have moved there. Returns whether the node accepted any.
-pub(super) async fn offer_to(services: &NodeServices, node: NodeId, offers: Vec<SessionOffer>) -> bool {
+pub(in crate::node::homes) async fn offer_to(services: &NodeServices, node: NodeId, offers: Vec<SessionOffer>) -> bool {
     let taken = match services.handover.offer(node, &offers, CALL).await {
         Ok(taken) => taken,
         Err(why) => {
@@ -130,7 +130,7 @@ fn describes(offer: &SessionOffer) -> SessionAsked {
 }
 
 /// Handles an offer from another node. Returns whether this node keeps the session from now on.
-pub(in super::super) async fn offered(services: Arc<NodeServices>, offer: SessionOffer) -> bool {
+pub(in crate::node) async fn offered(services: Arc<NodeServices>, offer: SessionOffer) -> bool {
     let Some(incarnation) = services.incarnation().filter(|_| !services.stops.load(Ordering::Relaxed)) else {
         return false;
     };
@@ -141,7 +141,7 @@ pub(in super::super) async fn offered(services: Arc<NodeServices>, offer: Sessio
     if !services.is_home.load(Ordering::Relaxed) || !may_move(services.metadata.view().level()) {
         return false;
     }
-    let worker = super::worker_for(&services, &offer.session);
+    let worker = worker_for(&services, &offer.session);
     let here = Home { incarnation, worker };
     let Fetched::Described(subscriptions) = fetched(&services, here, offer.at, describes(&offer)).await else {
         return false;

@@ -13,8 +13,8 @@ use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::metadata::Level;
 use tokio::task::JoinSet;
 
-use super::super::services::NodeServices;
-use super::{AT_ONCE, Coming, may_move, take_in, worker_for};
+use crate::node::homes::{AT_ONCE, Coming, may_move, take_in, worker_for};
+use crate::node::services::NodeServices;
 
 /// How often this node looks for such sessions.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -26,7 +26,7 @@ const SETTLE_WITHIN: Duration = Duration::from_secs(5);
 const _: () = assert!(SETTLE_WITHIN.as_millis() < PUBLISH_TIMEOUT.as_millis());
 
 /// Takes over such sessions for as long as they have homes. Its workers accept publishes after the first round.
-pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
+pub(in crate::node) async fn look_after(services: Arc<NodeServices>) {
     let settled = async {
         if !may_move(services.metadata.view().level()) {
             return;
@@ -51,7 +51,7 @@ pub(in super::super) async fn look_after(services: Arc<NodeServices>) {
 }
 
 /// The session shards of which this node has a replica.
-pub(in super::super) fn shards_here(services: &NodeServices) -> Vec<GroupId> {
+pub(in crate::node) fn shards_here(services: &NodeServices) -> Vec<GroupId> {
     let (view, own) = (services.metadata.view(), services.incarnation().map(|incarnation| incarnation.node));
     let here = |replicas: &[NodeId]| own.is_some_and(|own| replicas.contains(&own));
     let all = view.all_replicas().iter().filter(|(group, replicas)| **group != GroupId::METADATA && here(replicas));

@@ -1,0 +1,21 @@
+//! What a connection is told of the session that it resumes.
+
+use super::*;
+
+#[test]
+fn the_answer_to_a_claim_has_the_session_unless_that_is_large() {
+    let mut shard = Shard::new();
+    let mut claim_again = |client: &str, filter: &str| {
+        let client = shard.subscriber(client, &[(filter, 1)]);
+        shard.release(&client, KEEP);
+        shard.append(&append(0, &[publish("t", "one"), publish("t", "two")]));
+        let (key, nonce, heard) = (client.key, Nonce(shard.index), Epoch(u64::MAX));
+        let claim = Proposal::Claim { key, nonce, clean_start: false, session_expiry: 60, heard, will: None };
+        shard.propose(A, claim)
+    };
+    let Outcome::GrantedResumed { resumption, .. } = claim_again("small", "t") else { panic!("it has the session") };
+    assert_eq!(resumption.subscriptions, [("t".into(), 1)]);
+    assert_eq!((resumption.queue.waiting, resumption.queue.next), (positions(Some(0..2)), 2));
+    let answer = claim_again("large", &"t".repeat(9000));
+    assert!(matches!(answer, Outcome::GrantedSession { session, .. } if session.present), "{answer:?}");
+}
