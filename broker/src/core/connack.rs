@@ -3,7 +3,7 @@
 use super::clients::Client;
 use super::read::Fault;
 use super::{ConnKey, Core, Effect, Transport};
-use crate::mqtt::codec::{Connect, Packet, PacketId};
+use crate::mqtt::codec::{Connect, Packet};
 use crate::mqtt::session::{POSITION, connect};
 
 impl Core {
@@ -50,7 +50,6 @@ impl Core {
     fn forget_earlier(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.active(key) else { return };
         let filters = client.take_filters();
-        // No packet waits for the shard's answer, so any identifier will do.
-        self.persist(key, PacketId::MIN, filters, &[], out);
+        self.persist_unawaited(key, filters, out);
     }
 }

@@ -76,7 +76,9 @@ impl Core {
     fn subscribe(&mut self, key: ConnKey, subscribe: &Subscribe, uncounted: ReasonCode, out: &mut Vec<Effect>) {
         let packet_id = subscribe.packet_id;
         let Some(client) = self.clients.active(key) else { return };
-        let seen = client.retained_seen();
+        let (seen, tenant) = (client.retained_seen(), &self.tenants[client.tenant()]);
+        let before = subscribe.filters.iter().map(|wanted| tenant.options(key, &wanted.filter).map(Options::to_bits));
+        let before: Vec<_> = before.collect();
         let (reasons, reads) = Default::default();
         let mut answer = Answer { packet_id, unsubscribe: false, reasons, reads, seen, waiting: 0 };
         for (slot, wanted) in subscribe.filters.iter().enumerate() {
@@ -91,8 +93,9 @@ impl Core {
                 answer.waiting += 1;
             }
         }
-        let granted = subscribe.filters.iter().zip(&answer.reasons).filter(|(_, reason)| !reason.is_error());
-        let filters: Vec<Arc<str>> = granted.map(|(wanted, _)| wanted.filter.as_str().into()).collect();
+        let granted =
+            subscribe.filters.iter().zip(before).zip(&answer.reasons).filter(|(_, reason)| !reason.is_error());
+        let filters = granted.map(|((wanted, before), _)| (wanted.filter.as_str().into(), before)).collect();
         answer.waiting += usize::from(self.persist(key, packet_id, filters, &answer.reads, out));
         self.answer_if_due(key, answer);
     }
@@ -187,7 +190,7 @@ impl Core {
                     // A later subscription of the same filter has its own barrier, and stays.
                     if holds && !seen {
                         self.unsubscribe_one(conn, &barrier.filter, out);
-                        self.unpersist(conn, vec![barrier.filter.clone()], out);
+                        self.persist_unawaited(conn, vec![barrier.filter.clone()], out);
                     }
                     self.barrier_passed(conn, packet_id, slot, seen);
                 }
@@ -246,7 +249,7 @@ impl Core {
         let reasons: Vec<ReasonCode> =
             unsubscribe.filters.iter().map(|filter| self.unsubscribe_one(key, filter, out)).collect();
         let gone = unsubscribe.filters.iter().zip(&reasons).filter(|(_, reason)| **reason == ReasonCode::SUCCESS);
-        let filters = gone.map(|(filter, _)| filter.as_str().into()).collect();
+        let filters = gone.map(|(filter, _)| (filter.as_str().into(), None)).collect();
         let waiting = usize::from(self.persist(key, packet_id, filters, &[], out));
         self.answer_if_due(key, Answer { packet_id, unsubscribe: true, reasons, reads: Vec::new(), seen: 0, waiting });
         Ok(())
@@ -299,7 +302,6 @@ impl Core {
             client.session_mut().forbid(|topic| acl.may_receive(topic));
             self.redeliver(tenant, strategy, left);
         }
-        // No packet waits for the shard's answer, so any identifier will do.
-        self.persist(key, PacketId::MIN, forbidden, &[], out);
+        self.persist_unawaited(key, forbidden, out);
     }
 }

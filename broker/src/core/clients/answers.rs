@@ -41,8 +41,8 @@ pub struct Persisting {
     pub token: u64,
     /// The packet whose answer waits for the shard.
     pub packet_id: PacketId,
-    /// The filters.
-    pub filters: Vec<Arc<str>>,
+    /// The filters, each with the options that it had before a SUBSCRIBE.
+    pub filters: Vec<(Arc<str>, Option<u64>)>,
 }
 
 impl Answer {

@@ -13,12 +13,13 @@ use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 
 impl Core {
     /// Sends the current subscriptions to `filters` to the session's shard, if the session may outlive its connection.
-    /// Returns whether the answer to `packet_id` must wait for the shard. `reads`: the filters that bring retained messages.
-    pub(in crate::core) fn persist(
+    /// Each comes with the options that it gets back if the shard refuses. Returns whether the answer to `packet_id` must
+    /// wait for the shard. `reads`: the filters that bring retained messages.
+    pub(super) fn persist(
         &mut self,
         key: ConnKey,
         packet_id: PacketId,
-        filters: Vec<Arc<str>>,
+        filters: Vec<(Arc<str>, Option<u64>)>,
         reads: &[(usize, Arc<str>)],
         out: &mut Vec<Effect>,
     ) -> bool {
@@ -27,7 +28,20 @@ impl Core {
             return false;
         }
         let token = self.barriers.next_token();
-        client.begin_persisting(Persisting { token, packet_id, filters: filters.clone() });
+        let names = filters.iter().map(|(filter, _)| filter.clone()).collect();
+        client.begin_persisting(Persisting { token, packet_id, filters });
+        out.extend(self.changes_for_shard(key, token, names, reads));
+        true
+    }
+
+    fn changes_for_shard(
+        &self,
+        key: ConnKey,
+        token: u64,
+        filters: Vec<Arc<str>>,
+        reads: &[(usize, Arc<str>)],
+    ) -> Option<Effect> {
+        let client = self.clients.served(key)?;
         let (tenant, reads) = (&self.tenants[client.tenant()], BTreeSet::from_iter(reads.iter().map(|(_, it)| it)));
         let bits = |filter: &Arc<str>| {
             let options = tenant.options(key, filter)?;
@@ -36,14 +50,7 @@ impl Core {
             let is_unread = is_queued && (reads.contains(filter) || client.is_reading(filter));
             Some(options.to_bits() | if is_unread { Options::UNREAD } else { 0 })
         };
-        let changes = filters.into_iter().map(|filter| (filter.clone(), bits(&filter))).collect();
-        out.extend(self.changes_for_shard(key, token, changes));
-        true
-    }
-
-    fn changes_for_shard(&self, key: ConnKey, token: u64, changes: Vec<(Arc<str>, Option<u64>)>) -> Option<Effect> {
-        let client = self.clients.served(key)?;
-        let tenant = &self.tenants[client.tenant()];
+        let changes: Vec<_> = filters.into_iter().map(|filter| (filter.clone(), bits(&filter))).collect();
         let membership = |(filter, options): &(Arc<str>, Option<u64>)| {
             let session = client.session_name().filter(|_| is_shared(filter))?;
             let group = tenant.find_group(filter).and_then(|group| tenant.group_at(group));
@@ -79,25 +86,37 @@ impl Core {
             }
         });
         self.clients.resume(key);
-        // SUBACK refuses these subscriptions, so they must end.
-        for filter in filters.iter().filter(|_| refused) {
-            self.unsubscribe_one(key, filter, out);
-        }
         if refused {
-            // The shard may have stored some of them anyway, or may have them from an earlier SUBSCRIBE.
-            self.unpersist(key, filters, out);
+            self.undo_subscribe(key, filters, out);
         }
         if let Some(due) = due {
             self.answer_if_due(key, due);
         }
     }
 
-    /// Deletes refused subscriptions from the session's shard. Nobody waits for the answer. If the deletion fails, the
-    /// session gets these subscriptions back when it loses its home.
-    pub(super) fn unpersist(&mut self, key: ConnKey, filters: Vec<Arc<str>>, out: &mut Vec<Effect>) {
-        if self.clients.served(key).is_some_and(|client| client.durable().is_some()) {
+    /// SUBACK refuses these filters. New subscriptions end. Those from an earlier SUBSCRIBE go on as they were, because
+    /// publishers count on them.
+    fn undo_subscribe(&mut self, key: ConnKey, filters: Vec<(Arc<str>, Option<u64>)>, out: &mut Vec<Effect>) {
+        for (filter, before) in &filters {
+            let tenant = self.clients.served(key).map(|client| &self.tenants[client.tenant()]);
+            match before.filter(|_| tenant.is_some_and(|tenant| tenant.options(key, filter).is_some())) {
+                Some(options) => {
+                    self.add_subscription(key, filter, Options::from_bits(options), out);
+                    self.borrow_for(key, filter, out);
+                }
+                None => _ = self.unsubscribe_one(key, filter, out),
+            }
+        }
+        // The shard may have stored some of them anyway.
+        self.persist_unawaited(key, filters.into_iter().map(|(filter, _)| filter).collect(), out);
+    }
+
+    /// As [`Core::persist`], but nobody waits for the answer. If the shard does not store the changes, the session's
+    /// next connection has the subscriptions as they were.
+    pub(in crate::core) fn persist_unawaited(&mut self, key: ConnKey, filters: Vec<Arc<str>>, out: &mut Vec<Effect>) {
+        if !filters.is_empty() && self.clients.served(key).is_some_and(|client| client.durable().is_some()) {
             let token = self.barriers.next_token();
-            out.extend(self.changes_for_shard(key, token, filters.into_iter().map(|filter| (filter, None)).collect()));
+            out.extend(self.changes_for_shard(key, token, filters, &[]));
         }
     }
 }

@@ -215,3 +215,20 @@ fn a_retained_message_in_the_queue_does_not_follow_a_newer_one_of_qos_0() {
         s.end();
     });
 }
+
+#[test]
+fn a_repeated_subscribe_that_fails_leaves_the_earlier_subscription() {
+    scene(|s| {
+        let kay = s.subscribes(s.kept("kay", A), "t", AtLeastOnce);
+        s.hang(Writer::Shards, &[A, B]);
+        s.subscribe(kay, "t", ExactlyOnce);
+        s.must("it fails", 20_000, || s.suback(kay, "t").is_some_and(ReasonCode::is_error));
+        s.hang(Writer::Shards, &[]);
+        s.run(8000);
+        s.disconnect(kay);
+        let messages = [s.publish(s.up("ann", B), "t", ExactlyOnce)];
+        s.must_accept(&messages);
+        s.resumes_to("kay", B, &messages);
+        s.end();
+    });
+}
