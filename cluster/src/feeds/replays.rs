@@ -46,7 +46,7 @@ impl Replay {
     /// What to read next of a queue that has these messages.
     fn next_turn(&mut self, waiting: &Positions, next: u64) -> Option<(u64, Amount)> {
         let first_within = |range| waiting.within(range).find(|found| !found.is_empty());
-        // A position beyond the end is one of an earlier queue. Waiting for it would skip messages unnoticed.
+        // A client may have stored a position before the queue was recreated. Waiting for it would skip messages.
         self.place.start = self.place.start.min(next);
         self.place.end = self.place.end.min(next).max(self.place.start);
         while !self.place.is_empty() {

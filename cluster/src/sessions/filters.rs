@@ -24,8 +24,8 @@ pub enum Demand {
 }
 
 impl Demand {
-    /// The demand that follows from so many queues behind one filter. It changes only at powers of four, so that nodes
-    /// hear of few subscriptions.
+    /// The demand for a filter that so many queues have. Their number is rounded up to a power of four, so that the
+    /// shard seldom has to announce a change.
     fn fanout(queues: u32) -> Option<Self> {
         (queues > SMALL_FANOUT).then(|| Self::Fanout(4_u32.saturating_pow((queues - 1).ilog(4) + 1)))
     }

@@ -16,7 +16,7 @@ pub struct Matches {
     pub shards: Vec<RouteIndex>,
     /// Those among them that also queue QoS 0, for named queues.
     pub named: Vec<RouteIndex>,
-    /// Routes that stand for the fan-out in those shards where it is large.
+    /// For the shards in which many queues get these messages: about how many, see `Routes::add_fanout`.
     pub fanouts: Vec<RouteIndex>,
     /// Whether these messages must be refused, because one of those queues is full.
     pub has_full_queue: bool,
