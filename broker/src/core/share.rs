@@ -85,6 +85,7 @@ impl Chosen {
     }
 
     /// `ordinary`, the routes to ordinary subscribers, followed by the other chosen routes.
+    #[inline]
     pub fn with_routes<'a>(&self, ordinary: &'a [RouteIndex]) -> Cow<'a, [RouteIndex]> {
         let mut all = Cow::Borrowed(ordinary);
         for route in self.assigned.iter().filter_map(Assigned::route) {

@@ -77,8 +77,9 @@ impl Core {
         let packet_id = subscribe.packet_id;
         let Some(client) = self.clients.active(key) else { return };
         let (seen, tenant) = (client.retained_seen(), &self.tenants[client.tenant()]);
-        let before = subscribe.filters.iter().map(|wanted| tenant.options(key, &wanted.filter).map(Options::to_bits));
-        let before: Vec<_> = before.collect();
+        // Only a shard can make a SUBSCRIBE fail after it has replaced a subscription, so other clients need none of this.
+        let stored = subscribe.filters.iter().filter(|_| client.durable().is_some());
+        let before = Vec::from_iter(stored.map(|wanted| tenant.options(key, &wanted.filter).map(Options::to_bits)));
         let (reasons, reads) = Default::default();
         let mut answer = Answer { packet_id, unsubscribe: false, reasons, reads, seen, waiting: 0 };
         for (slot, wanted) in subscribe.filters.iter().enumerate() {

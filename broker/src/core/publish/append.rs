@@ -25,15 +25,26 @@ const BROKER_FULL: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker
 const DISK_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "a disk that must store this message is nearly full");
 
+/// The shards that get a message.
+#[derive(Debug)]
+pub(super) enum Shards {
+    /// Those in [`Matches::shards`].
+    Matching,
+    /// Those in [`Matches::named`].
+    OfNamedQueues,
+    /// The matching shards, and all whose filters this worker does not know yet.
+    Listed(Vec<RouteIndex>),
+}
+
 impl Core {
-    /// The routes to the shards that get a message, unless these are just those of `matches`.
     #[inline]
-    pub(super) fn other_shards(&self, matches: &Matches, qos: QoS) -> Option<Vec<RouteIndex>> {
+    pub(super) fn shards_for(&self, matches: &Matches, qos: QoS) -> Shards {
         let unknown = self.feeds.unknown_shards();
         match qos {
-            QoS::AtMostOnce => Some(matches.named.clone()),
+            QoS::AtMostOnce => Shards::OfNamedQueues,
+            _ if unknown.is_empty() => Shards::Matching,
             // A shard has no filters here until they are known, so no route comes twice.
-            _ => (!unknown.is_empty()).then(|| [&matches.shards, unknown].concat()),
+            _ => Shards::Listed([&matches.shards, unknown].concat()),
         }
     }
 

@@ -53,7 +53,10 @@ impl Core {
                 self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message);
                 continue;
             }
-            let appended = self.append_for_members(tenant, route, at < ordinary.len(), members, message);
+            let appended = match members.is_empty() {
+                true => self.routes.append(route, self.tenants[tenant].broker(), |body| body.put(message)),
+                false => self.append_for_members(tenant, route, at < ordinary.len(), members, message),
+            };
             self.stats.publishes_forwarded += 1;
             if let Some(waiter) = waiter.filter(|_| waits) {
                 self.routes.await_appended(route, appended, waiter, members.are_at(route));

@@ -14,6 +14,7 @@ use rookery_cluster::ids::ClientId;
 use rookery_cluster::retained::Time;
 use rookery_cluster::topics::ShareStrategy;
 
+use super::append::Shards;
 use crate::core::keys::{FOR_SHARDS, RouteIndex, TenantIndex};
 use crate::core::retain::{Publisher, ReplicaRoutes};
 use crate::core::routes::Blocked;
@@ -64,7 +65,7 @@ pub(in crate::core) struct Origin {
 
 impl Origin {
     /// A message of `client`. `is_traced`: whether any message is traced now.
-    #[inline]
+    #[inline(always)]
     pub fn client(
         (source, tenant): (Source, TenantIndex),
         client: &ClientId,
@@ -106,8 +107,7 @@ pub(in crate::core) struct Plan {
     pub(super) matches: Rc<Matches>,
     pub(super) members: Chosen,
     pub(super) replica_routes: Option<ReplicaRoutes>,
-    /// The routes to shards, unless they are those of `matches`.
-    other_shards: Option<Vec<RouteIndex>>,
+    shards: Shards,
 }
 
 impl Plan {
@@ -118,7 +118,16 @@ impl Plan {
 
     /// The routes to shards.
     pub fn shards(&self) -> &[RouteIndex] {
-        self.other_shards.as_deref().unwrap_or(&self.matches.shards)
+        match &self.shards {
+            Shards::Matching => &self.matches.shards,
+            Shards::OfNamedQueues => &self.matches.named,
+            Shards::Listed(routes) => routes,
+        }
+    }
+
+    /// Whether the message may go to another worker, another node or the store.
+    fn may_be_forwarded(&self) -> bool {
+        !self.matches.routes.is_empty() || !self.members.is_empty() || self.replica_routes.is_some()
     }
 }
 
@@ -153,7 +162,7 @@ impl Published {
 
 impl Core {
     /// Finds where a message goes. `matches` are those of its topic.
-    #[inline]
+    #[inline(always)]
     pub(in crate::core) fn plan(
         &mut self,
         now: Moment,
@@ -165,30 +174,37 @@ impl Core {
             return Err(Obstacle::Wait(Blocked::Shards));
         }
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
-        let other_shards = self.other_shards(&matches, message.qos);
-        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), other_shards };
+        let shards = self.shards_for(&matches, message.qos);
+        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), shards };
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
         if !plan.shards().is_empty() && message.qos != QoS::AtMostOnce {
             self.check_shards(now, origin, &plan)?;
         }
+        if plan.may_be_forwarded() || !plan.shards().is_empty() {
+            self.check_routes(now, origin, &plan, message)?;
+        }
+        Ok(plan)
+    }
+
+    /// Checks that all routes of `plan` take a message now.
+    fn check_routes(&self, now: Moment, origin: &Origin, plan: &Plan, message: &Message<'_>) -> Result<(), Obstacle> {
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
-        let replicas = plan.replica_routes.iter().flat_map(ReplicaRoutes::routes);
-        let mut all = routes.iter().chain(plan.shards()).chain(replicas).copied();
+        let replicas = plan.replica_routes.as_ref().map_or(&[][..], ReplicaRoutes::routes);
+        let all = || routes.iter().chain(plan.shards()).chain(replicas).copied();
         // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
         if message.will.is_none()
-            && let Some(route) = all.clone().find(|&to| self.routes.is_crowded(to, broker, now))
+            && let Some(route) = all().find(|&to| self.routes.is_crowded(to, broker, now))
         {
             return Err(Obstacle::Wait(Blocked::Route(route)));
         }
         // Must be found before anything is delivered. Otherwise the repeated message would be delivered twice.
         let may_miss_some = message.qos == QoS::AtMostOnce && origin.source != Source::Node;
-        if !may_miss_some && all.any(|to| self.routes.is_stuck(to, now)) {
+        if !may_miss_some && all().any(|to| self.routes.is_stuck(to, now)) {
             return Err(Obstacle::Stuck);
         }
-        drop(routes);
-        Ok(plan)
+        Ok(())
     }
 
     /// A publisher waits. Returns the route that lets it continue.
@@ -232,7 +248,10 @@ impl Core {
         }
         self.deliver(now, tenant, &receivers, origin.session, message);
         self.deliver_to_members(now, tenant, members, message);
-        let mut waiting = self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
+        let mut waiting = 0;
+        if plan.may_be_forwarded() {
+            waiting += self.forward(now, origin.source, tenant, plan, message, retained.as_ref());
+        }
         if !plan.shards().is_empty() {
             let traced = self.traces.are_on().then(|| message.dedup_key.value());
             waiting +=
