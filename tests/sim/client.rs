@@ -237,6 +237,7 @@ impl World {
     pub fn subscribe(&self, conn: Conn, filter: &str, qos: QoS) {
         self.record(Event::Subscribe { conn, filter: filter.to_owned() });
         let packet_id = self.conn(conn).next_id();
+        self.conn_mut(conn).subacks.remove(filter);
         self.conn_mut(conn).subscribing.insert(packet_id, filter.to_owned());
         let filters = vec![SubscribeFilter::new(filter, qos)];
         self.send(

@@ -149,7 +149,7 @@ impl Stage {
     }
 
     /// A subscriber that stays at a node for up to `stays` milliseconds, and is then away for a while. After the load,
-    /// it stays.
+    /// it stays. One with a session may repeat its SUBSCRIBE before it leaves, which must do no harm if it fails.
     fn subscriber(&self, client: String, terms: Terms, filter: &'static str, qos: QoS, stays: u64) {
         let stage = self.clone();
         self.tasks.spawn(async move {
@@ -160,6 +160,9 @@ impl Stage {
                     has_subscribed = stage.subscribed(conn, filter, qos).await.is_some();
                 }
                 while stage.stay(conn, stays / 10, stays).await && !stage.loads() {}
+                if terms.expiry > 0 && stage.conn(conn).is_up() && stage.rng().percent(40) {
+                    stage.subscribed(conn, filter, qos).await;
+                }
                 if terms.expiry > 0 && stage.rng().percent(20) {
                     stage.vanish(conn);
                     continue;

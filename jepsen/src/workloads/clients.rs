@@ -49,7 +49,7 @@ pub async fn connect(env: &Env, client: &mut Client, place: Option<usize>) {
 pub enum Presence {
     Always,
     Never,
-    /// It comes and goes, each time at any node.
+    /// It comes and goes, each time at any node. With a session, it may repeat its SUBSCRIBE before it leaves.
     Roams {
         stays: Range<u64>,
         away: Range<u64>,
@@ -111,6 +111,13 @@ pub async fn subscribe(env: &Env, mut client: Client, place: usize, presence: Pr
             Presence::Roams { stays, away } => {
                 client.serve_during(env.reach(Phase::Load)).await;
                 client.serve_for(env.dice.millis(stays)).await;
+                if let Some((filter, qos)) = client.options.filter.clone()
+                    && client.options.persistent
+                    && env.dice.one_in(3)
+                {
+                    // If this fails, the earlier subscription must go on.
+                    let _ = client.subscribe(&filter, qos).await;
+                }
                 if env.has_reached(Phase::Drain) {
                     break;
                 }

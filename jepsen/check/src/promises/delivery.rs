@@ -83,12 +83,13 @@ pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
     // For each client, the times in which it lost a session: from its last SUBACK until the next one.
     let mut gaps: BTreeMap<&str, Vec<(usize, usize)>> = BTreeMap::new();
     for (client, connections) in &clients {
-        let mut since = None;
+        let (mut since, mut is_lost) = (None, false);
         for (_, connection) in connections.iter().filter(|(_, connection)| connection.persistent) {
             if let (Some(since), Some(admitted)) = (since, connection.admitted())
                 && !connection.clean
                 && !connection.session_present
             {
+                is_lost = true;
                 finding.broken(
                     "session-lost",
                     [since, connection.opened, admitted],
@@ -96,7 +97,8 @@ pub fn queued(facts: &Facts<'_>, finding: &mut Finding) {
                 );
             }
             for subscription in own_subscriptions(connection) {
-                gaps.entry(client).or_default().extend(since.replace(subscription.granted).zip(since));
+                let gap = since.replace(subscription.granted).zip(since).filter(|_| std::mem::take(&mut is_lost));
+                gaps.entry(client).or_default().extend(gap);
                 first.entry((client, subscription.filter)).or_insert(subscription);
             }
         }
