@@ -89,8 +89,8 @@ impl Replica {
         let sizes = LogSizes::new(config.snapshot_bytes, config.kept_bytes);
         let (machine, store) =
             (Machine::new(group, config.machine, file, signals.clone(), sizes), Store::new(config.log.clone()));
-        let (clock, log, appended) = (node_heartbeats.clock().clone(), config.log, store.appended());
-        let network = Network { me, group, peers: peers.clone(), clock, log, appended, signals: signals.clone() };
+        let (clock, log, progress) = (node_heartbeats.clock().clone(), config.log, store.progress());
+        let network = Network { me, group, peers: peers.clone(), clock, log, progress, signals: signals.clone() };
         let raft = Raft::new(me.0, openraft, network, store, machine).await;
         let raft = raft.map_err(|error| {
             let why = signals.stopped.lock().clone().unwrap_or_else(|| error.to_string());

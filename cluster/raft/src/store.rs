@@ -25,19 +25,27 @@ const READ_ENTRIES: usize = 16;
 #[derive(Clone)]
 pub(crate) struct Store {
     log: Arc<dyn GroupLog>,
-    /// The index of the last entry that was appended.
     appended: watch::Sender<u64>,
+    committed: watch::Sender<u64>,
+}
+
+/// How far a log has come.
+#[derive(Clone)]
+pub(crate) struct Progress {
+    /// The index of the last entry that was appended.
+    pub(crate) appended: watch::Receiver<u64>,
+    /// The index of the last entry that was committed since the replica started.
+    pub(crate) committed: watch::Receiver<u64>,
 }
 
 impl Store {
     pub(crate) fn new(log: Arc<dyn GroupLog>) -> Self {
         let appended = watch::Sender::new(log.state().last.map_or(0, |last| last.0));
-        Self { log, appended }
+        Self { log, appended, committed: watch::Sender::new(0) }
     }
 
-    /// The index of the last entry that was appended.
-    pub(crate) fn appended(&self) -> watch::Receiver<u64> {
-        self.appended.subscribe()
+    pub(crate) fn progress(&self) -> Progress {
+        Progress { appended: self.appended.subscribe(), committed: self.committed.subscribe() }
     }
 
     fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
@@ -157,6 +165,7 @@ impl RaftLogStorage<Types> for Store {
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.log.save_committed(committed.map(|id| LogIndex(id.index())));
+        self.committed.send_replace(committed.map_or(0, |id| id.index()));
         Ok(())
     }
 

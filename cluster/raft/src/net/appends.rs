@@ -9,10 +9,11 @@ use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered, Stream, Stream
 use openraft::errors::RPCError;
 use openraft::raft::StreamAppendResult;
 use rookery_cluster::clock::Moment;
-use tokio::sync::watch;
+use tokio::time::timeout;
 
-use super::commits;
 use super::window::Window;
+use super::{commits, spare};
+use crate::store::Progress;
 use crate::types::{AppendRequest, AppendResponse, LogId, Types, command_bytes};
 
 /// Requests that may be in flight to one follower.
@@ -38,12 +39,12 @@ pub(crate) trait Follower: Send {
     fn send(&self, request: &AppendRequest) -> BoxFuture<'static, Sent<AppendResponse>>;
 }
 
-/// Sends `requests`, and yields the answers in their order. `appended` has the index of the leader's last entry. A
-/// request without entries waits for up to `linger`, see [`commits`].
+/// Sends `requests`, and yields the answers in their order. A request waits for up to `linger` if it has no entries
+/// ([`commits`]), or if the follower is [`spare`].
 pub(crate) fn send<'a>(
     follower: impl Follower + 'a,
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 'static,
-    appended: watch::Receiver<u64>,
+    log: Progress,
     linger: Duration,
 ) -> BoxStream<'a, Sent<StreamAppendResult<Types>>> {
     let empty_requests = Arc::new(AtomicU64::new(0));
@@ -52,7 +53,9 @@ pub(crate) fn send<'a>(
     let appends = Appends {
         follower,
         requests: commits::merged(counted, |request| request.entries.is_empty(), linger).fuse(),
-        appended,
+        log,
+        linger,
+        is_spare: false,
         empty_requests,
         window: Window::default(),
         unsent: None,
@@ -66,7 +69,10 @@ pub(crate) fn send<'a>(
 struct Appends<F> {
     follower: F,
     requests: Fuse<BoxStream<'static, AppendRequest>>,
-    appended: watch::Receiver<u64>,
+    log: Progress,
+    linger: Duration,
+    /// Whether the next request may wait, see [`spare`].
+    is_spare: bool,
     /// Counts the requests without entries that openraft has made.
     ///
     /// openraft dates an answer by the newest request that ends at the same entry, and confirms reads with that date. A
@@ -94,6 +100,9 @@ struct Request {
 
 impl<F: Follower> Appends<F> {
     async fn next_answer(&mut self) -> Option<Sent<StreamAppendResult<Types>>> {
+        if std::mem::take(&mut self.is_spare) && !self.linger.is_zero() {
+            let _ = timeout(self.linger, spare::until_needed(&mut self.log)).await;
+        }
         loop {
             let pace = self.follower.pace();
             while self.has_room(pace)
@@ -107,7 +116,7 @@ impl<F: Follower> Appends<F> {
             let next_request = async {
                 // Asked any sooner, openraft would make a request without entries after each commit.
                 if !is_idle {
-                    self.appended.wait_for(|last| *last > last_sent).await.ok()?;
+                    self.log.appended.wait_for(|last| *last > last_sent).await.ok()?;
                 }
                 self.requests.next().await
             };
@@ -117,6 +126,10 @@ impl<F: Follower> Appends<F> {
                     self.window.answered(request.bytes, self.follower.now().since(request.at), self.bytes);
                     self.bytes -= request.bytes;
                     let result = answer.map(|answer| answer.into_stream_result(request.prev, request.last));
+                    self.is_spare = matches!((pace, &result), (Pace::OneAtATime(_), Ok(Ok(_))))
+                        && self.in_flight.is_empty()
+                        && self.unsent.is_none()
+                        && spare::is_spare(&self.log, self.last_sent, request.bytes);
                     if request.empty_requests == self.empty_requests.load(Ordering::Relaxed) || !matches!(result, Ok(Ok(_))) {
                         return Some(result);
                     }

@@ -15,7 +15,6 @@ use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::log::GroupLog;
 use rookery_cluster::net::Purpose;
 use rookery_proto::raft::CallKind;
-use tokio::sync::watch;
 
 use crate::codec::BadBytes;
 use crate::machine::Signals;
@@ -23,6 +22,7 @@ use crate::net::appends::{self, Follower, Pace, Sent};
 use crate::net::link::{CallError, Link};
 use crate::net::{commits, snapshot, window, wire};
 use crate::peers::Peers;
+use crate::store::Progress;
 use crate::types::{
     AppendRequest, AppendResponse, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest, VoteResponse,
 };
@@ -49,8 +49,7 @@ pub(crate) struct Network {
     pub(crate) peers: Peers,
     pub(crate) clock: SharedClock,
     pub(crate) log: Arc<dyn GroupLog>,
-    /// The index of the last entry in the log.
-    pub(crate) appended: watch::Receiver<u64>,
+    pub(crate) progress: Progress,
     pub(crate) signals: Arc<Signals>,
 }
 
@@ -151,7 +150,7 @@ impl RaftNetworkV2<Types> for Client {
     {
         // Nodes act on the metadata as soon as they know it. Heartbeats have no entries to wait for.
         let linger = if self.is_bulk() { commits::LINGER } else { Duration::ZERO };
-        Box::pin(ready(Ok(appends::send(&*self, requests, self.network.appended.clone(), linger))))
+        Box::pin(ready(Ok(appends::send(&*self, requests, self.network.progress.clone(), linger))))
     }
 
     async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Sent<VoteResponse> {

@@ -7,5 +7,6 @@ mod commits;
 pub(crate) mod link;
 pub(crate) mod service;
 pub(crate) mod snapshot;
+mod spare;
 mod window;
 pub(crate) mod wire;

@@ -5,10 +5,13 @@ use futures_util::FutureExt;
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::sleep;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
+use crate::net::commits::LINGER;
+use crate::net::spare::COMMIT_TIMEOUT;
 use crate::net::window::LEAST;
 use crate::types::{Batch, Entry, LeaderId, Vote};
 
@@ -38,16 +41,33 @@ impl Follower for (Pace, Unanswered) {
 struct Leader {
     requests: mpsc::Sender<AppendRequest>,
     appended: watch::Sender<u64>,
+    committed: watch::Sender<u64>,
     unanswered: Unanswered,
     answers: BoxStream<'static, Sent<StreamAppendResult<Types>>>,
 }
 
 impl Leader {
     fn new(pace: Pace) -> Self {
-        let ((requests, made), appended, unanswered) =
-            (mpsc::channel(100), watch::Sender::new(0), Unanswered::default());
-        let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), appended.subscribe(), Duration::ZERO);
-        Self { requests, appended, unanswered, answers }
+        Self::lingering(pace, Duration::ZERO)
+    }
+
+    fn lingering(pace: Pace, linger: Duration) -> Self {
+        let ((requests, made), unanswered) = (mpsc::channel(100), Unanswered::default());
+        let (appended, committed) = (watch::Sender::new(0), watch::Sender::new(0));
+        let log = Progress { appended: appended.subscribe(), committed: committed.subscribe() };
+        let answers = send((pace, unanswered.clone()), ReceiverStream::new(made), log, linger);
+        Self { requests, appended, committed, unanswered, answers }
+    }
+
+    /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`. Entry 2 follows.
+    fn with_second_entry(mut self, bytes: usize, committed: u64) -> Self {
+        self.request(1..=1, bytes);
+        assert_eq!(self.in_flight(), [(0, 1)]);
+        self.committed.send_replace(committed);
+        self.answer(0, AppendResponse::Success);
+        assert_eq!(self.confirmed(), Some(1));
+        self.request(2..=2, 10);
+        self
     }
 
     /// Has a request ready with these entries, of so many bytes each.
@@ -141,4 +161,42 @@ async fn a_conflict_names_the_entry_before_its_request() {
     leader.answer(0, AppendResponse::Conflict);
     let refused = leader.answers.next().await.unwrap().unwrap();
     assert!(matches!(refused, Err(openraft::raft::StreamAppendError::Conflict(at)) if at == id(7)), "{refused:?}");
+}
+
+const NEAR: Pace = Pace::OneAtATime(usize::MAX);
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_follower_gets_its_entries_later_while_the_others_commit_them() {
+    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    assert_eq!(leader.in_flight(), []);
+    leader.committed.send_replace(2);
+    sleep(LINGER / 2).await;
+    assert_eq!(leader.in_flight(), []);
+    sleep(LINGER / 2).await;
+    assert_eq!(leader.in_flight(), [(1, 1)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_follower_takes_over_when_a_commit_is_late() {
+    let mut leader = Leader::lingering(NEAR, LINGER).with_second_entry(10, 1);
+    assert_eq!(leader.in_flight(), []);
+    sleep(COMMIT_TIMEOUT).await;
+    assert_eq!(leader.in_flight(), [(1, 1)]);
+    leader.answer(0, AppendResponse::Success);
+    assert_eq!(leader.confirmed(), Some(2));
+    leader.committed.send_replace(2);
+    leader.request(3..=3, 10);
+    assert_eq!(leader.in_flight(), [(2, 1)], "it is no longer spare");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_followers_get_their_entries_at_once() {
+    for (why, pace, linger, bytes, committed) in [
+        ("the commit needed it", NEAR, LINGER, 10, 0),
+        ("it catches up", NEAR, LINGER, 1 << 20, 1),
+        ("it is far away", Pace::Pipelined, LINGER, 10, 1),
+        ("it has the metadata", NEAR, Duration::ZERO, 10, 1),
+    ] {
+        assert_eq!(Leader::lingering(pace, linger).with_second_entry(bytes, committed).in_flight(), [(1, 1)], "{why}");
+    }
 }
