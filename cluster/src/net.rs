@@ -13,6 +13,7 @@ mod tokio_net;
 mod tuning;
 mod ways;
 
+use std::any::Any;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
@@ -38,8 +39,8 @@ pub use tokio_net::TokioNet;
 pub use tuning::{tune_endpoint, tune_server};
 
 /// A byte stream between two addresses.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Stream for T {}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + Any {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + Any> Stream for T {}
 
 /// A byte stream of any kind.
 pub type BoxStream = Pin<Box<dyn Stream>>;

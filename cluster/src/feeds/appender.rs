@@ -60,10 +60,13 @@ impl Appender {
 
     /// Changes a stream, and has the next flush look at it if it has something to propose.
     fn change<T>(&self, key: StreamKey, change: impl FnOnce(&mut AppendStream) -> T) -> T {
-        let State { streams, flushes, due, .. } = &mut *self.state.lock();
+        let mut state = self.state.lock();
+        let State { streams, flushes, due, .. } = &mut *state;
         let stream = streams.entry(key).or_insert_with(|| AppendStream::new(self.config.own, key.0));
         let result = change(stream);
         if stream.is_due() && due.insert(key) && flushes.add(key) {
+            // The task that wakes up takes this lock first.
+            drop(state);
             self.flush_due.notify_one();
         }
         result

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
@@ -17,7 +18,7 @@ use tonic::{Request, Status};
 use super::accepted::Accepted;
 use super::cut::Cut;
 use super::relay::{Asked, Relay};
-use super::{BoxStream, Listener, PeerIdentity, PeerThreads, tune_server};
+use super::{BoxStream, Listener, PeerIdentity, PeerThreads, tokio_net, tune_server};
 use crate::consensus::BoxFuture;
 use crate::ids::NodeId;
 use crate::pki::{ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, node_of};
@@ -114,8 +115,9 @@ async fn serve(server: PeerServer, shutdown: BoxFuture<'static, ()>) -> io::Resu
         }
         None => drop((relay_callers, data_relay_callers)),
     }
-    let (tls, gate, cut_all) = (server.tls, server.gate, cut.clone());
-    let dispatcher = Arc::new(Dispatcher { tls, gate, cut: cut_all, peers, data, shards, joins, relays, data_relays });
+    let (tls, gate, threads, cut_all) = (server.tls, server.gate, server.threads, cut.clone());
+    let dispatcher =
+        Arc::new(Dispatcher { tls, gate, threads, cut: cut_all, peers, data, shards, joins, relays, data_relays });
     tokio::select! {
         () = shutdown => {}
         () = accept(server.listener.as_ref(), dispatcher) => {}
@@ -146,6 +148,7 @@ type MemberConnections = mpsc::Sender<io::Result<Accepted<TlsStream<BoxStream>, 
 struct Dispatcher {
     tls: Arc<NodeTls>,
     gate: PeerGate,
+    threads: PeerThreads,
     cut: Arc<Cut>,
     peers: MemberConnections,
     data: MemberConnections,
@@ -190,18 +193,20 @@ impl Dispatcher {
         }
     }
 
-    async fn sort(&self, stream: TlsStream<BoxStream>, from: SocketAddr) -> Result<(), String> {
+    async fn sort(&self, mut stream: TlsStream<BoxStream>, from: SocketAddr) -> Result<(), String> {
         match stream.get_ref().1.alpn_protocol() {
             Some(ALPN_PEER) => self.serve_member(&self.peers, stream).await,
-            Some(ALPN_DATA) => self.serve_member(&self.data, stream).await,
-            Some(ALPN_SHARDS) => self.serve_member(&self.shards, stream).await,
+            Some(ALPN_DATA) => self.serve_member(&self.data, moved(stream, &self.threads.data)?).await,
+            Some(ALPN_SHARDS) => self.serve_member(&self.shards, moved(stream, &self.threads.shards)?).await,
             Some(ALPN_RELAY) => {
                 let identity = self.identify(&stream)?;
-                let mut stream = self.member(stream, identity);
                 let asked = tokio::time::timeout(HANDSHAKE_DEADLINE, Asked::read(&mut stream)).await;
                 let asked = asked.map_err(|e| e.to_string())?.map_err(|e| e.to_string())?;
-                let to = if asked.data { &self.data_relays } else { &self.relays };
-                to.send((stream, asked)).await.map_err(|_| NOT_SERVED.to_owned())
+                let (to, stream) = match asked.data {
+                    true => (&self.data_relays, moved(stream, &self.threads.data)?),
+                    false => (&self.relays, stream),
+                };
+                to.send((self.member(stream, identity), asked)).await.map_err(|_| NOT_SERVED.to_owned())
             }
             Some(ALPN_JOIN) => hand_over(&self.joins, Accepted::new(stream, self.cut.signal(), JoinSource(from))).await,
             _ => Err("the caller asked for none of our protocols".to_owned()),
@@ -237,6 +242,12 @@ impl Dispatcher {
         };
         Accepted::new(stream, Box::pin(end), peer)
     }
+}
+
+/// The connection, with its socket at the threads that will serve it (R18).
+fn moved(mut stream: TlsStream<BoxStream>, threads: &Handle) -> Result<TlsStream<BoxStream>, String> {
+    tokio_net::move_to(threads, stream.get_mut().0).map_err(|e| e.to_string())?;
+    Ok(stream)
 }
 
 const NOT_SERVED: &str = "this node does not serve that protocol";

@@ -22,6 +22,7 @@ use crate::clock::UnixMillis;
 use crate::ids::ClusterId;
 use crate::pki::tests::{At, CLUSTER, ca, clock, now, tls, tls_at};
 use crate::pki::{ClusterCa, NodeTls, join_client_config};
+use crate::threads::Threads;
 
 /// Answers with the caller's node id in a header.
 #[derive(Clone)]
@@ -83,11 +84,15 @@ async fn serve(ca: &ClusterCa) -> Running {
 }
 
 async fn serve_behind(ca: &ClusterCa, gate: PeerGate) -> Running {
+    serve_on(ca, gate, PeerThreads::of_caller()).await
+}
+
+async fn serve_on(ca: &ClusterCa, gate: PeerGate, threads: PeerThreads) -> Running {
     let listener = TokioNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at = listener.local_addr().unwrap();
     let (stop, stopped) = oneshot::channel();
     let server = PeerServer {
-        threads: PeerThreads::of_caller(),
+        threads,
         listener,
         tls: tls(ca, CLUSTER, 1),
         gate,
@@ -126,6 +131,23 @@ async fn a_peer_is_known_by_its_certificate() {
     let node = serve(&ca).await;
     for peer in [2, 99] {
         assert_eq!(ask(&channels(tls(&ca, CLUSTER, peer), node.at)).await, Ok(Some(peer)));
+    }
+}
+
+#[tokio::test]
+async fn bulk_connections_are_served_while_the_thread_that_accepted_them_is_busy() {
+    let (ca, bulk) = (ca(CLUSTER), Threads::start("bulk", 1).unwrap());
+    let threads = PeerThreads { data: bulk.handle(), shards: bulk.handle() };
+    let node = serve_on(&ca, below(100), threads.clone()).await;
+    let channels = TlsPeerChannels::new(Arc::new(TokioNet), tls(&ca, CLUSTER, 2), clock(), threads);
+    channels.set_address(NodeId(1), node.at.to_string());
+    for purpose in [Purpose::Data, Purpose::Shards] {
+        let channel = channels.channel(NodeId(1), purpose).unwrap();
+        assert_eq!(ask_on(channel.clone()).await, Ok(Some(2)));
+        let (answer, answered) = std::sync::mpsc::sync_channel(1);
+        bulk.handle().spawn(async move { answer.send(ask_on(channel).await) });
+        // This blocks the only thread of the runtime that has accepted the connection.
+        assert_eq!(answered.recv_timeout(Duration::from_secs(30)), Ok(Ok(Some(2))), "{purpose:?}");
     }
 }
 

@@ -1,10 +1,13 @@
 //! The real network.
 
+use std::any::Any;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
+use tokio::runtime::Handle;
 
 use super::{BoxStream, Datagrams, Listener, Net};
 use crate::consensus::BoxFuture;
@@ -45,6 +48,16 @@ fn tune(stream: &TcpStream) -> io::Result<()> {
     // A packet that is lost again and again is sent again after the same time, not after twice as long each: leases cannot wait
     // for that. Some containers have no such option, which is no reason to refuse the connection.
     let _ = rustix::net::sockopt::set_tcp_thin_linear_timeouts(stream, true);
+    Ok(())
+}
+
+/// Registers a socket with the runtime of `threads`. tokio leaves it with the runtime that accepted it, so each packet
+/// would have to wake a thread of that runtime first. A stream that is not a socket stays as it is.
+pub(super) fn move_to(threads: &Handle, stream: &mut BoxStream) -> io::Result<()> {
+    if let Some(socket) = (&**stream as &dyn Any).downcast_ref::<TcpStream>() {
+        let (socket, _threads) = (socket.as_fd().try_clone_to_owned()?, threads.enter());
+        *stream = Box::pin(TcpStream::from_std(socket.into())?);
+    }
     Ok(())
 }
 
