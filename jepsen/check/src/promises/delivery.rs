@@ -135,8 +135,11 @@ fn once_for_each_client(facts: &Facts<'_>, finding: &mut Finding, id: Message, m
     let mut first = BTreeMap::new();
     for receipt in message.live().filter(|receipt| receipt.qos == 2) {
         let client = facts.client(receipt.conn);
-        // Each connection without a session is a new subscriber, and may get what the publisher sends again.
-        let is_new = message.last_sent != message.sent && !facts.connections[&receipt.conn].persistent;
+        // Each connection without a session is a new subscriber. It may get what the publisher sends again, and what
+        // was still on its way when the client connected.
+        let connection = &facts.connections[&receipt.conn];
+        let was_on_its_way = (message.sent..message.acknowledged.unwrap_or(usize::MAX)).contains(&connection.opened);
+        let is_new = !connection.persistent && (message.was_sent_again() || was_on_its_way);
         match first.insert((client, is_new.then_some(receipt.conn)), receipt.position) {
             None => finding.checked += 1,
             Some(earlier) => {

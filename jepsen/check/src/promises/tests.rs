@@ -102,6 +102,19 @@ fn only_qos_2_must_come_once() {
 }
 
 #[test]
+fn a_new_connection_without_a_session_may_get_a_qos_2_message_that_is_still_on_its_way() {
+    let mut s = Script::new();
+    let (old, publisher) = (s.connect("s", 1), s.connect("p", 1));
+    let (acknowledged, on_its_way) = (s.publish(publisher, "t", 2, false), s.send(publisher, "t", 2, false));
+    s.receive(old, acknowledged, "t", 2).receive(old, on_its_way, "t", 2).close(old);
+    let (new, kept) = (s.connect("s", 2), s.resume("s", true));
+    assert_eq!(s.receive(new, on_its_way, "t", 2).found(P6), NOTHING);
+    for (conn, message) in [(new, on_its_way), (new, acknowledged), (kept, on_its_way)] {
+        assert_eq!(after!(s, P6, s.receive(conn, message, "t", 2)), ["twice"]);
+    }
+}
+
+#[test]
 fn messages_of_one_publisher_keep_their_order() {
     let mut s = Script::new();
     let (to, old) = (s.connect("s", 1), s.connect("p", 2));
