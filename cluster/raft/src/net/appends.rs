@@ -1,7 +1,7 @@
 //! The appends of one leader to one follower. Over a distance several are in flight, up to a window of bytes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -50,12 +50,16 @@ pub(crate) fn send<'a>(
     let empty_requests = Arc::new(AtomicU64::new(0));
     let counter = empty_requests.clone();
     let counted = requests.inspect(move |it| _ = counter.fetch_add(it.entries.is_empty().into(), Ordering::Relaxed));
+    let has_paused = Arc::new(AtomicBool::new(false));
+    let paused = has_paused.clone();
+    let linger_now = move || if paused.swap(false, Ordering::Relaxed) { Duration::ZERO } else { linger };
     let appends = Appends {
         follower,
-        requests: commits::merged(counted, |request| request.entries.is_empty(), linger).fuse(),
+        requests: commits::merged(counted, |request| request.entries.is_empty(), linger_now).fuse(),
         log,
         linger,
         is_spare: false,
+        has_paused,
         empty_requests,
         window: Window::default(),
         unsent: None,
@@ -73,6 +77,8 @@ struct Appends<F> {
     linger: Duration,
     /// Whether the next request may wait, see [`spare`].
     is_spare: bool,
+    /// Whether it has waited for that reason. The news of a commit then does not wait a second time.
+    has_paused: Arc<AtomicBool>,
     /// Counts the requests without entries that openraft has made.
     ///
     /// openraft dates an answer by the newest request that ends at the same entry, and confirms reads with that date. A
@@ -102,6 +108,7 @@ impl<F: Follower> Appends<F> {
     async fn next_answer(&mut self) -> Option<Sent<StreamAppendResult<Types>>> {
         if std::mem::take(&mut self.is_spare) && !self.linger.is_zero() {
             let _ = timeout(self.linger, spare::until_needed(&mut self.log)).await;
+            self.has_paused.store(true, Ordering::Relaxed);
         }
         loop {
             let pace = self.follower.pace();

@@ -12,14 +12,14 @@ use tokio::time::sleep;
 /// How long a request without entries waits for one with entries.
 pub(crate) const LINGER: Duration = Duration::from_millis(40);
 
-/// The same requests, without the empty ones that another request follows within `linger`. openraft takes the answer to
+/// The same requests, without the empty ones that another request follows within `linger()`. openraft takes the answer to
 /// a later request for all earlier ones.
 pub(crate) fn merged<T: Send + 'static>(
     requests: impl Stream<Item = T> + Send + Unpin + 'static,
     is_empty: fn(&T) -> bool,
-    linger: Duration,
+    linger: impl Fn() -> Duration + Send + 'static,
 ) -> BoxStream<'static, T> {
-    let next = move |mut requests: stream::Fuse<_>| async move {
+    let next = move |mut requests: stream::Fuse<_>, linger: Duration| async move {
         let mut request: T = requests.next().await?;
         let mut waited = pin!(sleep(linger));
         while is_empty(&request) && !linger.is_zero() {
@@ -34,7 +34,7 @@ pub(crate) fn merged<T: Send + 'static>(
         }
         Some((request, requests))
     };
-    stream::unfold(requests.fuse(), next).boxed()
+    stream::unfold(requests.fuse(), move |requests| next(requests, linger())).boxed()
 }
 
 #[cfg(test)]
@@ -51,7 +51,7 @@ mod tests {
             request
         };
         let (began, requests) = (Instant::now(), stream::iter(requests).then(paused).boxed());
-        let merged = merged(requests, |request| request.starts_with("commit"), linger);
+        let merged = merged(requests, |request| request.starts_with("commit"), move || linger);
         merged.map(|request| (began.elapsed().as_millis(), request)).collect().await
     }
 

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::store::Progress;
 
-/// If the others do not commit an entry within this time, the spare follower gets it too.
+/// How long the others may take for one commit before the spare follower gets its entries.
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_millis(3);
 /// After a request of this size, a larger one would save little. The follower may also be catching up.
 const SMALL_BYTES: usize = 16 << 10;

@@ -59,15 +59,21 @@ impl Leader {
         Self { requests, appended, committed, unanswered, answers }
     }
 
-    /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`. Entry 2 follows.
-    fn with_second_entry(mut self, bytes: usize, committed: u64) -> Self {
+    /// The follower confirms entry 1, of so many bytes, when the log is committed up to `committed`.
+    fn with_first_entry(mut self, bytes: usize, committed: u64) -> Self {
         self.request(1..=1, bytes);
         assert_eq!(self.in_flight(), [(0, 1)]);
         self.committed.send_replace(committed);
         self.answer(0, AppendResponse::Success);
         assert_eq!(self.confirmed(), Some(1));
-        self.request(2..=2, 10);
         self
+    }
+
+    /// The same, and entry 2 follows.
+    fn with_second_entry(self, bytes: usize, committed: u64) -> Self {
+        let leader = self.with_first_entry(bytes, committed);
+        leader.request(2..=2, 10);
+        leader
     }
 
     /// Has a request ready with these entries, of so many bytes each.
@@ -187,6 +193,17 @@ async fn a_spare_follower_takes_over_when_a_commit_is_late() {
     leader.committed.send_replace(2);
     leader.request(3..=3, 10);
     assert_eq!(leader.in_flight(), [(2, 1)], "it is no longer spare");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spare_follower_learns_of_a_commit_as_soon_as_the_others() {
+    for committed in [0, 1] {
+        let mut leader = Leader::lingering(NEAR, LINGER).with_first_entry(10, committed);
+        leader.commit();
+        assert_eq!(leader.in_flight(), []);
+        sleep(LINGER).await;
+        assert_eq!(leader.in_flight(), [(1, 0)]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
