@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use crate::dev::Cluster;
+use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
@@ -49,8 +50,15 @@ async fn each_request_may_go_to_another_node() {
     let issued = ask(1, Method::GET, "/shop/brokers/orders/credentials?clientid=till", Value::Null).await;
     let token = issued["till"].as_str().expect("a token").to_owned();
     let (mut till, _) = cluster.connect(2, "till", &token).await.expect("is admitted");
+    let (queues, sales) = ("/shop/brokers/orders/queues", "/shop/brokers/orders/queues/sales");
+    ask(1, Method::POST, queues, json!({"name": "sales", "filter": "sales/#"})).await;
+    till.publish("sales/1", "sold", QoS::AtLeastOnce, false).await.expect("is answered");
+    assert_eq!(ask(3, Method::GET, sales, Value::Null).await["messages"], 1);
+    assert_eq!(ask(2, Method::POST, &format!("{sales}/purge"), Value::Null).await["messages"], 0);
+    ask(1, Method::DELETE, sales, Value::Null).await;
+    assert_eq!(ask(3, Method::GET, queues, Value::Null).await, json!([]));
     ask(3, Method::POST, &format!("/shop/brokers/orders/revocations?jti={token}"), Value::Null).await;
-    assert_eq!(ended(&mut till).await, rookery_broker::mqtt::codec::ReasonCode::NOT_AUTHORIZED);
+    assert_eq!(ended(&mut till).await, ReasonCode::NOT_AUTHORIZED);
     ask(1, Method::DELETE, "/shop/brokers/orders", Value::Null).await;
     ask(2, Method::DELETE, "/shop", Value::Null).await;
 }

@@ -25,6 +25,14 @@ async fn cli(cluster: &Running, words: &str) -> Value {
     try_cli(cluster, words).await.expect("succeeds")
 }
 
+/// A metric of the queue `jobs`, summed over its partitions.
+async fn metric(cluster: &Running, name: &str) -> f64 {
+    let page = get(&cluster.info().node(1).http, "/metrics").await.expect("has metrics");
+    let name = format!("rookery_queue_{name}{{");
+    let lines = page.lines().filter(|line| line.starts_with(&name) && line.contains("\"jobs\""));
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|a, b| a + b).expect("such a metric")
+}
+
 async fn subscribe(client: &mut Client, filter: &str) -> ReasonCode {
     match client.subscribe(&[(filter, QoS::AtLeastOnce)]).await {
         Ok(reasons) => reasons[0],
@@ -84,9 +92,8 @@ async fn a_queue_is_created_worked_off_replayed_purged_and_deleted() {
     for wrong in ["$queue/other", "$replay/jobs", "$replay/jobs/1,2", "$replay/jobs/yesterday"] {
         assert_eq!(subscribe(&mut reader, wrong).await, ReasonCode::TOPIC_FILTER_INVALID, "{wrong}");
     }
-    let page = get(&cluster.info().node(1).http, "/metrics").await.expect("has metrics");
-    let depths = page.lines().filter(|line| line.starts_with("rookery_queue_messages{") && line.contains("\"jobs\""));
-    assert_eq!(depths.filter_map(|line| line.rsplit(' ').next()?.parse::<u32>().ok()).sum::<u32>(), 30);
+    assert_eq!([metric(&cluster, "messages").await, metric(&cluster, "lag_messages").await], [30.0; 2]);
+    until("the oldest has an age", async || metric(&cluster, "oldest_age_seconds").await > 0.0).await.expect("it has");
 
     let client = async |id: &str, filter: &str| {
         let issued = cli(&cluster, &format!("broker issue --client-id {id} --subscribe {filter}")).await;
@@ -107,6 +114,8 @@ async fn a_queue_is_created_worked_off_replayed_purged_and_deleted() {
     until("all are finished", async || cli(&cluster, "queue describe jobs").await["messages"] == 0)
         .await
         .expect("they are");
+    assert_eq!(metric(&cluster, "lag_messages").await, 0.0);
+    until("none is the oldest", async || metric(&cluster, "oldest_age_seconds").await == 0.0).await.expect("none is");
 
     assert_eq!(cli(&cluster, "queue describe jobs").await["kept_messages"], 30);
     let purged = cli(&cluster, "queue purge jobs").await;

@@ -105,6 +105,17 @@ fn a_read_goes_through_files_and_memory_and_stops_at_its_limit() {
 }
 
 #[test]
+fn files_and_copies_hold_a_message_of_more_than_16_mib() {
+    for queues in [1..=1, 1..=2] {
+        let (store, other, mut model) = (open(&MemDisk::new(1)), open(&MemDisk::new(2)), Model::default());
+        model.publish(&store, queues, 17 << 20);
+        model.snapshot(&store);
+        copy(&store, &other, model.retention().needed);
+        assert!(model.is_in(&store) && model.is_in(&other));
+    }
+}
+
+#[test]
 fn a_subscriber_that_keeps_up_costs_no_file() {
     let (disk, mut model) = (MemDisk::new(1), Model::default());
     let store = open(&disk);
