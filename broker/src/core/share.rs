@@ -79,6 +79,11 @@ impl Chosen {
         if self.selection.choice.key == 0 { 0 } else { self.selection.choice.key as u32 | 1 }
     }
 
+    /// Whether all chosen members are clients of this worker.
+    pub fn are_here(&self) -> bool {
+        self.assigned.iter().all(|assigned| assigned.route().is_none())
+    }
+
     /// Whether the route was chosen for a group.
     pub fn are_at(&self, route: RouteIndex) -> bool {
         self.assigned.iter().any(|assigned| assigned.route() == Some(route))
@@ -283,7 +288,8 @@ impl Core {
             ids: options.id.into_iter().collect(),
             own: None,
         };
-        message.share = Some(group.filter.clone());
+        // QoS 0 never goes on to another member, so it saves the atomic reference count.
+        message.share = (message.qos != QoS::AtMostOnce).then(|| group.filter.clone());
         self.deliver(now, tenant, &[receiver], None, message);
         message.share = None;
     }

@@ -53,7 +53,7 @@ impl Core {
                 self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message);
                 continue;
             }
-            let appended = match members.is_empty() {
+            let appended = match members.are_here() {
                 true => self.routes.append(route, self.tenants[tenant].broker(), |body| body.put(message)),
                 false => self.append_for_members(tenant, route, at < ordinary.len(), members, message),
             };

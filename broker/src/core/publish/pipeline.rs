@@ -127,7 +127,7 @@ impl Plan {
 
     /// Whether the message may go to another worker, another node or the store.
     fn may_be_forwarded(&self) -> bool {
-        !self.matches.routes.is_empty() || !self.members.is_empty() || self.replica_routes.is_some()
+        !self.matches.routes.is_empty() || !self.members.are_here() || self.replica_routes.is_some()
     }
 }
 
@@ -162,7 +162,7 @@ impl Published {
 
 impl Core {
     /// Finds where a message goes. `matches` are those of its topic.
-    #[inline(always)]
+    #[inline]
     pub(in crate::core) fn plan(
         &mut self,
         now: Moment,
