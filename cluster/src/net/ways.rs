@@ -184,6 +184,8 @@ impl Link {
             let was_direct = std::mem::take(&mut self.way) == Way::Direct;
             let turn = if was_direct { Turn::Lost } else { Turn::RelayLost };
             self.rest(now);
+            // The peer may have returned during the check. Then no answer is late, and nothing else would find that out.
+            self.due = Some(self.rest);
             return (!std::mem::replace(&mut self.lost, true)).then_some(turn);
         };
         if self.way == Way::Direct {
@@ -320,6 +322,17 @@ mod tests {
         assert_eq!(setup.ways.next(), Some(setup.now + PAUSES.longest()));
         assert!(setup.ways.is_lost(PEER));
         setup.ways.reached(PEER);
+        assert!(!setup.ways.is_lost(PEER));
+    }
+
+    #[test]
+    fn a_peer_that_returns_during_a_check_does_not_stay_lost() {
+        let mut setup = Setup::new();
+        setup.suspect();
+        setup.ways.due(setup.now);
+        setup.ways.reached(PEER);
+        setup.ways.found(PEER, setup.now, Check::Everything, DEAD);
+        while setup.check(|_| WORKS).is_some() {}
         assert!(!setup.ways.is_lost(PEER));
     }
 
