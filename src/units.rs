@@ -1,5 +1,6 @@
 //! PURE. Durations and sizes as people write them.
 
+use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -64,6 +65,15 @@ impl FromStr for Lifetime {
             1..=MAX_SECONDS => Ok(Lifetime::Seconds(sum)),
             _ => Err(BadDuration::TooLong),
         }
+    }
+}
+
+impl fmt::Display for Lifetime {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self::Seconds(seconds) = *self else { return f.write_str("-1") };
+        let whole = [(DAY, 'd'), (3600, 'h'), (60, 'm')].into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
+        let (unit, letter) = whole.unwrap_or((1, 's'));
+        write!(f, "{}{letter}", seconds / unit)
     }
 }
 

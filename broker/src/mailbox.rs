@@ -138,6 +138,10 @@ pub enum Mail {
     Reconfigured { broker: BrokerId, settings: Arc<Settings> },
     /// Ends every connection.
     CloseAll { reason: ReasonCode },
+    /// See [`super::core::Input::Redirect`]. Calls back with [`super::core::Core::claimants`].
+    Redirect { most: usize, answer: Box<dyn FnOnce(usize) + Send> },
+    /// See [`super::core::Input::EndRedirect`].
+    EndRedirect,
     /// Calls back once all earlier messages are handled.
     Sync(Box<dyn FnOnce() + Send>),
     /// Ends every connection, hands over the kept sessions, and ends the thread.

@@ -54,6 +54,8 @@ impl Level {
     pub const BEFORE_QUEUES: Level = Level(10);
     /// Shards have queues. Publishes of QoS 1 and 2 wait, and clients with sessions do.
     pub const REPLICATED_QUEUES: Level = Level(11);
+    /// Nodes can be drained, dead ones are replaced, and shards can have five replicas.
+    pub const MAINTENANCE: Level = Level(11);
     /// Homes give their sessions to the shards.
     pub const QUEUE_IMPORT: Level = Level(12);
     /// Workers use the queues in the shards.

@@ -170,8 +170,10 @@ const _: () = assert!(ms(DISK_HANGS) + ms(LEASE) + ms(LEASE_DRIFT_MARGIN) + 1000
 pub const SLOTS: u16 = 4096;
 /// Session shards of a new cluster.
 pub const DEFAULT_SHARDS: u32 = 16;
-/// Replicas of a shard.
+/// Replicas of a shard that bears one failure.
 pub const SHARD_REPLICAS: usize = 3;
+/// Replicas of a shard that bears two.
+pub const MOST_SHARD_REPLICAS: usize = 5;
 /// Most voters of the metadata group.
 pub const MAX_VOTERS: usize = 7;
 /// Outcomes of request IDs that a state machine remembers, evicted by log order (R17).
@@ -190,6 +192,12 @@ pub const QUEUED_BYTES: u64 = 16 << 30;
 /// Free bytes of a disk below which messages for queues are refused; at most a quarter of the disk. The rest is for the
 /// messages in flight, for acknowledgements and claims, and for rewriting files.
 pub const DISK_RESERVE_BYTES: u64 = 1 << 30;
+
+/// That reserve for a disk of `size` bytes.
+pub fn disk_reserve(size: u64) -> u64 {
+    DISK_RESERVE_BYTES.min(size / 4)
+}
+
 /// When a disk runs low, the brokers that have queued the most are refused first. A broker with fewer queued bytes
 /// than this is never one of them.
 pub const SMALL_QUEUES_BYTES: u64 = 1 << 20;

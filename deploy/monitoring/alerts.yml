@@ -12,7 +12,7 @@ groups:
           description: The cluster serves as long as most nodes run. Start this one, or replace it.
 
       - alert: RookeryNotServing
-        expr: rookery_ready == 0
+        expr: rookery_ready == 0 unless rookery_drained == 1
         for: 2m
         labels: {severity: warning}
         annotations:

@@ -8,6 +8,8 @@ use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::{Member, MemberState};
 use rookery_cluster::metadata::State;
 
+/// Why a drained node is not ready.
+pub const DRAINED: &str = "this node is drained";
 /// Most Raft groups that are named; further ones are counted.
 const NAMED: usize = 8;
 

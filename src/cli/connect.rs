@@ -165,6 +165,11 @@ impl ApiOptions {
         Ok(Target { endpoints, token, ca: ca.or_else(|| own.and_then(|context| context.ca.clone())) })
     }
 
+    /// Whether calls go to the node of a data folder on this machine.
+    pub(crate) fn calls_own_node(&self) -> bool {
+        self.data_dir.is_some() && self.endpoint.is_none()
+    }
+
     fn ignores_variables(&self) -> bool {
         self.dev_dir.is_some() || self.context.is_some()
     }

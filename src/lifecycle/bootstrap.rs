@@ -18,7 +18,9 @@ use rookery_cluster::disk::write_atomic;
 use rookery_cluster::ids::{AccountId, GroupId, NodeId, RequestId};
 use rookery_cluster::join::{self, JoinError, JoinToken, Joining, NodeFiles, PEER_ADDRESS, reach};
 use rookery_cluster::limits::PROPOSE_TIMEOUT;
-use rookery_cluster::metadata::{CommandBody, DEFAULT_MAX_NAMESPACES, Level, Metadata, Outcome, Scope};
+use rookery_cluster::metadata::{
+    CommandBody, DEFAULT_MAX_NAMESPACES, Level, Maintenance, Metadata, Outcome, Replication, Scope,
+};
 use rookery_cluster::net::Net;
 use rookery_cluster::pki::{ClusterCa, request_key_hash};
 use rookery_cluster::rng::Rng;
@@ -241,7 +243,7 @@ fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<Comman
             max_namespaces: DEFAULT_MAX_NAMESPACES,
         },
     };
-    vec![
+    let mut all = vec![
         CommandBody::InitCluster {
             id: files.cluster,
             ca_pem: files.ca_pem.clone(),
@@ -267,7 +269,11 @@ fn proposals(founding: &Founding, files: &NodeFiles, level: Level) -> Vec<Comman
         CommandBody::SetReplicas { groups: replicas },
         // So the cluster has all features from the moment that it is ready.
         CommandBody::RaiseLevel { to: level },
-    ]
+    ];
+    if level >= Level::MAINTENANCE {
+        all.push(CommandBody::Maintenance(Maintenance::Replication(Replication::OF_NEW_CLUSTER)));
+    }
+    all
 }
 
 pub(super) async fn propose(metadata: &Metadata, request: RequestId, body: CommandBody) -> Result<Outcome, NodeError> {

@@ -53,7 +53,7 @@ impl Removal {
     async fn metadata_says_so(&self) {
         let own = self.files.node;
         let mut views = self.metadata.watch();
-        if views.wait_for(|view| view.was_removed(own) || view.is_drained(own)).await.is_err() {
+        if views.wait_for(|view| view.was_removed(own) || view.has_left_groups(own)).await.is_err() {
             std::future::pending().await
         }
     }

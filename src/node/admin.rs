@@ -117,6 +117,9 @@ impl ClusterView for Admin {
         if !self.links.ports_open.load(Ordering::Relaxed) {
             return Err("the ports for clients are not open yet".to_owned());
         }
+        if self.metadata.view().drain_of(self.node).is_some() || self.links.remaining().is_some() {
+            return Err(api::health::DRAINED.to_owned());
+        }
         let unserved = self.links.shards.unserved();
         if unserved.len() == self.metadata.view().shards() as usize || self.links.shards.is_searching(&unserved) {
             return Err(format!("this node reaches no leader of {}", api::shards_named(&unserved)));

@@ -19,7 +19,7 @@ use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::queues::{QueueHost, Queues};
-use super::{End, Node, follow, switch};
+use super::{End, Node, drain, follow, switch};
 use crate::client_tls::ClientCertificates;
 use crate::config::Config;
 use crate::lifecycle::NodeError;
@@ -132,6 +132,7 @@ impl Node {
             self.services.clone(),
             self.stores.retained.clone(),
         ));
+        tasks.spawn(drain::follow(self.admin.clone()));
         let (members, swim) = self.membership(incarnation, &mut tasks).await?;
         tasks.spawn(switch::run(self.services.clone(), level, queues));
         tasks.spawn(switch::raise_levels(self.services.clone(), Arc::new(self.groups.clone())));

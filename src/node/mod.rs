@@ -14,6 +14,7 @@
 
 mod admin;
 mod clients;
+mod drain;
 mod follow;
 mod handover;
 mod homes;

@@ -43,6 +43,8 @@ impl Health for NodeHealth {
             "Session shards whose client IDs this node cannot serve, because it reaches no leader of theirs.",
             self.admin.links.shards.unserved().len(),
         );
+        let is_drained = self.admin.metadata.view().drain_of(self.admin.node).is_some();
+        page.gauge("rookery_drained", "Whether this node is drained, or is being drained.", u8::from(is_drained));
         self.cluster(page);
         metrics::links(&self.peers, page);
         self.admin.services.features.metrics(page);

@@ -11,7 +11,7 @@ use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::control::NodeMetadata;
 use rookery_cluster::ids::{Incarnation, NodeId};
 use rookery_cluster::join::AddressExchange;
-use rookery_cluster::join::reach::{self, BrokenLink, CallBack, Fault, Report};
+use rookery_cluster::join::reach::{self, BrokenLink, CallBack, Fault, Remaining, Report};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::{Member, MemberState};
 use rookery_cluster::metadata::{self, Metadata, State};
@@ -46,6 +46,7 @@ pub struct Found {
     /// Why a peer could not connect to this node at the last check.
     complaint: Option<String>,
     silent: Silent,
+    remaining: Option<Remaining>,
 }
 
 impl Links {
@@ -62,7 +63,23 @@ impl Links {
         };
         let links = view.nodes().filter_map(|node| link(node.id)).collect();
         let ports_closed = !self.ports_open.load(Ordering::Relaxed);
-        Report { links, unserved: self.shards.unserved(), disk_hangs: self.shards.disk_hangs(), ports_closed }
+        let remaining = self.remaining();
+        Report {
+            links,
+            unserved: self.shards.unserved(),
+            disk_hangs: self.shards.disk_hangs(),
+            ports_closed,
+            remaining,
+        }
+    }
+
+    /// What this node still has, while its workers send clients elsewhere.
+    pub fn remaining(&self) -> Option<Remaining> {
+        self.found.lock().remaining
+    }
+
+    pub fn set_remaining(&self, remaining: Option<Remaining>) {
+        self.found.lock().remaining = remaining;
     }
 
     /// The reports of this node and of the other live ones; `None` for a node that does not answer.

@@ -15,13 +15,15 @@ use rookery_cluster::consensus::{Consensus, GroupStatus};
 use rookery_cluster::disk::MemDisk;
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::join::NodeFiles;
+use rookery_cluster::metadata::MIN_GRACE_S;
 use rookery_cluster::placement;
 use rookery_cluster::rng::SystemRng;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::{
-    CreateBrokerRequest, CreateNamespaceRequest, Credential, IssueRequest, RemoveNodeRequest, RevokeRequest,
+    CreateBrokerRequest, CreateNamespaceRequest, Credential, DrainNodeRequest, IssueRequest, RemoveNodeRequest,
+    RevokeRequest, UndrainNodeRequest, UpdateClusterRequest,
 };
 use tokio::sync::oneshot::error::TryRecvError;
 use tonic::service::Routes;
@@ -206,6 +208,23 @@ impl World {
                 Ok(_) => return Ok(()),
             }
         }
+    }
+
+    /// Begins to drain a node, through the API of the node `at`.
+    pub async fn drain(&self, at: Node, node: Node, rate: u32, until_restart: bool) -> Result<(), Status> {
+        let request = DrainNodeRequest { node: format!("node-{node}"), rate, until_restart, ..Default::default() };
+        self.call(at, request, async |api, request| ClusterClient::new(api).drain_node(request).await).await.map(drop)
+    }
+
+    pub async fn undrain(&self, at: Node, node: Node) -> Result<(), Status> {
+        let request = UndrainNodeRequest { node: format!("node-{node}"), ..Default::default() };
+        self.call(at, request, async |api, request| ClusterClient::new(api).undrain_node(request).await).await.map(drop)
+    }
+
+    /// Sets the shortest grace time, and the number of replicas unless that is 0.
+    pub async fn set_replication(&self, at: Node, replicas: u32) -> Result<(), Status> {
+        let request = UpdateClusterRequest { replicas, replace_after: Some(MIN_GRACE_S as i64), ..Default::default() };
+        self.call(at, request, async |api, request| ClusterClient::new(api).update(request).await).await.map(drop)
     }
 
     pub fn set_member(&self, node: Node, is_member: bool) {

@@ -184,7 +184,7 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/leases/holder", &[], &[CLOCK, IDS, LIMITS]),
     pure("cluster/src/leases/table", &[], &[CLOCK, IDS, LIMITS]),
     pure(CLAIMS_PROTOCOL, &[], &[CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SESSIONS]),
-    pure("cluster/src/placement/plan", &[], &[IDS, LIMITS, METADATA]),
+    pure("cluster/src/placement/plan", &[], &[CLOCK, IDS, LIMITS, METADATA]),
     // cluster: the drivers
     driver(THREADS, &["parking_lot", "tokio"], &[]),
     driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, MUTANTS, PANICS, RNG]),
@@ -321,7 +321,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "cluster/src/placement",
         &["futures_util", "tokio"],
-        &[BACKOFF, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, "cluster/src/placement/plan"],
+        &[BACKOFF, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NAMES, "cluster/src/placement/plan"],
     ),
     driver(
         "cluster/src/join",
@@ -694,6 +694,9 @@ pub const MODULES: &[Module] = &[
             "broker/src/core",
             "cluster/src/join",
             "cluster/src/membership",
+            "cluster/src/placement",
+            "cluster/src/placement/plan",
+            "src/units",
             "src/api",
             "src/auth",
             "src/features/hubs",
@@ -993,6 +996,7 @@ pub const MODULES: &[Module] = &[
             NET,
             PKI,
             QUOTA,
+            RATE,
             RETAINED,
             RETAINED_STORE,
             RNG,

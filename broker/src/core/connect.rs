@@ -76,6 +76,9 @@ impl Core {
             Ok(checked) => checked,
             Err(ending) => return self.fault(key, Fault::Refuse(ending, version), out),
         };
+        if self.redirects(&admitted) {
+            return self.redirect(key, out);
+        }
         let (broker, client) = (admitted.broker, admitted.client.clone());
         let clean_start = connect.clean_start;
         let session_expiry = connect::session_expiry(connect, &admitted.settings);

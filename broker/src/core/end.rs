@@ -2,14 +2,16 @@
 
 mod claims;
 mod kick;
+mod redirect;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_cluster::handle::{Keep, Leave};
 
 pub(super) use self::claims::HeldClaims;
 use self::claims::Releasing;
 pub(super) use self::kick::Evictions;
+pub(super) use self::redirect::{DRAINED, Redirection};
 use super::clients::{Client, Importing, Progress, Remains, Stage};
 use super::history::{Cause, Past};
 use super::read::Fault;
@@ -136,7 +138,7 @@ impl Core {
         if !self.clients.is_open(key) {
             return;
         }
-        self.clients.send_refusal(key, ending, version);
+        self.clients.send_refusal(key, ending, version, &self.elsewhere);
         *self.stats.clients_refused.entry(ending.reason.value()).or_default() += 1;
         self.close(key, Farewell::lost(Cause::Server(ending)), out);
     }
@@ -271,12 +273,17 @@ impl Core {
         let ending = Ending::with(reason, "the node stops serving");
         let all: Vec<_> = self.clients.to_end(greeting).into_iter().map(|key| (key, ending)).collect();
         if reason == ReasonCode::USE_ANOTHER_SERVER && !all.is_empty() {
-            let transports = [Transport::Tcp, Transport::Tls, Transport::Ws, Transport::Wss];
-            self.elsewhere = transports.into_iter().filter_map(|by| Some((by, view.elsewhere(by)?))).collect();
+            self.elsewhere = references(view);
         }
         self.end_all(all, out);
         self.elsewhere.clear();
     }
+}
+
+/// The Server Reference for each transport.
+fn references(view: &dyn View) -> BTreeMap<Transport, String> {
+    let transports = [Transport::Tcp, Transport::Tls, Transport::Ws, Transport::Wss];
+    transports.into_iter().filter_map(|by| Some((by, view.elsewhere(by)?))).collect()
 }
 
 /// The effect that releases the client's claim.

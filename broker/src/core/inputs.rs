@@ -114,6 +114,10 @@ pub enum Input<'a> {
     Address { ticket: u64, broker: BrokerId, to: &'a [(ClientId, QoS)], packet: &'a [u8] },
     /// This node stops serving. Closes every connection with `reason`.
     CloseAll { reason: ReasonCode },
+    /// This node is drained. Refuses new clients from now on, and sends up to `most` connected ones to other nodes.
+    Redirect { most: usize },
+    /// This node takes clients again.
+    EndRedirect,
     /// Time passed.
     Tick,
 }

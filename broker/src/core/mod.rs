@@ -70,7 +70,7 @@ use self::clients::Clients;
 pub use self::clients::{Holding, Watch};
 pub use self::deliver::origin;
 use self::dropped::Notices;
-use self::end::{Evictions, HeldClaims};
+use self::end::{Evictions, HeldClaims, Redirection};
 use self::events::Events;
 use self::feed::Feeds;
 use self::history::{Calendar, History};
@@ -131,6 +131,8 @@ pub struct Core {
     drained: Vec<u64>,
     /// Addresses of other nodes, while clients are told to use another server.
     elsewhere: BTreeMap<Transport, String>,
+    /// Set while the node is drained.
+    redirection: Option<Redirection>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,
     /// Whether clients may publish. Requires `interest_known`, and that `awaits_homes` is false.
@@ -175,6 +177,7 @@ impl Core {
             system: System::default(),
             drained: Vec::new(),
             elsewhere: BTreeMap::new(),
+            redirection: None,
             last_dedup_number: 0,
             interest_complete: false,
             interest_known: false,
@@ -293,6 +296,8 @@ impl Core {
             Input::Recheck { broker } => self.on_recheck(broker, view, out),
             Input::Reconfigured { broker, settings } => self.on_reconfigured(broker, &settings, out),
             Input::CloseAll { reason } => self.stop_serving(true, reason, view, out),
+            Input::Redirect { most } => self.on_redirect(most, view, out),
+            Input::EndRedirect => self.redirection = None,
             Input::Tick => self.on_tick(now, view, out),
         }
         if self.held.is_ready() {

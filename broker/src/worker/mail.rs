@@ -84,6 +84,11 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             Mail::Recheck { broker } => shared.step(Input::Recheck { broker }),
             Mail::Reconfigured { broker, settings } => shared.step(Input::Reconfigured { broker, settings }),
             Mail::CloseAll { reason } => shared.step(Input::CloseAll { reason }),
+            Mail::Redirect { most, answer } => {
+                shared.step(Input::Redirect { most });
+                answer(shared.core.borrow().claimants());
+            }
+            Mail::EndRedirect => shared.step(Input::EndRedirect),
             Mail::Sync(done) => done(),
             Mail::Stop(how) => stop = Some(how),
         }

@@ -69,7 +69,7 @@ pub struct World {
     /// The number of commands in each batch that was proposed.
     pub batches: Mutex<Vec<(GroupId, usize)>>,
     /// Nodes that are being removed. Their leases are not renewed.
-    pub drained: Mutex<BTreeSet<NodeId>>,
+    pub has_left: Mutex<BTreeSet<NodeId>>,
     /// Brokers that were deleted.
     pub deleted: Mutex<BTreeSet<BrokerId>>,
     /// Sessions that a broker may have in a shard. 0: no limit.
@@ -93,7 +93,7 @@ impl World {
             cut: Mutex::default(),
             notices_lost: Mutex::default(),
             batches: Mutex::default(),
-            drained: Mutex::default(),
+            has_left: Mutex::default(),
             deleted: Mutex::default(),
             max_sessions: AtomicU32::new(0),
             hidden_incarnations: AtomicU64::new(0),
@@ -266,8 +266,8 @@ impl MetaPort for SharedMetadata {
         let meta = self.0.meta.borrow();
         meta.nodes.get(&node).map(|(incarnation, _)| Incarnation { node, number: *incarnation })
     }
-    fn is_drained(&self, node: NodeId) -> bool {
-        self.0.drained.lock().contains(&node)
+    fn has_left_groups(&self, node: NodeId) -> bool {
+        self.0.has_left.lock().contains(&node)
     }
     fn applied(&self) -> LogIndex {
         LogIndex(self.0.meta.borrow().index)

@@ -413,11 +413,11 @@ async fn a_process_that_another_one_replaced_does_not_register_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_drained_nodes_lease_runs_out() {
+async fn the_lease_of_a_node_that_has_left_its_groups_runs_out() {
     let world = World::new();
     let (one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
     let incarnation = two.lease.incarnation().unwrap();
-    world.drained.lock().insert(NodeId(2));
+    world.has_left.lock().insert(NodeId(2));
     let mut status = two.lease.status();
     status.wait_for(|s| !s.held).await.unwrap();
     assert!(!one.meta.has_ended(incarnation), "it stops serving before its claims are free");

@@ -150,8 +150,8 @@ impl MetaPort for NodeMetadata {
         self.metadata.view().node(node).map(|record| record.incarnation())
     }
 
-    fn is_drained(&self, node: NodeId) -> bool {
-        self.metadata.view().is_drained(node)
+    fn has_left_groups(&self, node: NodeId) -> bool {
+        self.metadata.view().has_left_groups(node)
     }
 
     fn applied(&self) -> LogIndex {

@@ -33,7 +33,7 @@ pub trait MetaPort: Send + Sync + 'static {
     /// The latest incarnation of a node, as far as this node knows.
     fn newest(&self, node: NodeId) -> Option<Incarnation>;
     /// Whether this node is being removed and no group needs it any more. Then its lease is not renewed.
-    fn is_drained(&self, node: NodeId) -> bool;
+    fn has_left_groups(&self, node: NodeId) -> bool;
     /// The last log index of group 0 that this node has applied.
     fn applied(&self) -> LogIndex;
     /// Waits until this node has applied an index after `seen`.

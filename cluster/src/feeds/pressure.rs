@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::handle::Refusals;
 use crate::ids::{BrokerId, GroupId};
-use crate::limits::{DISK_RESERVE_BYTES, SMALL_QUEUES_BYTES};
+use crate::limits::{SMALL_QUEUES_BYTES, disk_reserve};
 use crate::sessions::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 
 /// What a broker's queues may hold.
@@ -33,7 +33,7 @@ pub enum DiskFill {
 impl DiskFill {
     /// For a disk of `size` bytes, of which so many are `free`.
     pub fn of(free: u64, size: u64) -> Self {
-        let reserve = DISK_RESERVE_BYTES.min(size / 4);
+        let reserve = disk_reserve(size);
         match free {
             _ if free < reserve => Self::Full,
             _ if free < reserve + reserve / 2 => Self::Low,

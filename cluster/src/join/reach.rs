@@ -47,6 +47,17 @@ pub struct Report {
     pub disk_hangs: bool,
     /// Whether its ports for clients are closed, because it is starting or stopping.
     pub ports_closed: bool,
+    /// Set while it is drained.
+    pub remaining: Option<Remaining>,
+}
+
+/// What a drained node still has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Remaining {
+    /// Connected clients.
+    pub clients: u64,
+    /// Raft groups that it leads.
+    pub leads: u32,
 }
 
 /// A node that is not reached as it should be.
@@ -206,6 +217,7 @@ pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report>
         unserved,
         disk_hangs: reply.disk_hangs,
         ports_closed: reply.ports_closed,
+        remaining: reply.remaining.map(|proto::Remaining { clients, leads }| Remaining { clients, leads }),
     })
 }
 
@@ -265,7 +277,7 @@ impl Reach for ReachService {
     }
 
     async fn report(&self, _: Request<proto::ReportRequest>) -> Result<Response<proto::ReportReply>, Status> {
-        let Report { links, unserved, disk_hangs, ports_closed } = (self.report)();
+        let Report { links, unserved, disk_hangs, ports_closed, remaining } = (self.report)();
         let link = |BrokenLink { to, address, fault }| {
             let (failure, relay) = match fault {
                 Fault::Tcp(why) => (why, 0),
@@ -280,6 +292,7 @@ impl Reach for ReachService {
             unserved,
             disk_hangs,
             ports_closed,
+            remaining: remaining.map(|Remaining { clients, leads }| proto::Remaining { clients, leads }),
         }))
     }
 }

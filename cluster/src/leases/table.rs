@@ -60,7 +60,7 @@ pub struct Request {
     /// Whether group 0 has ended it.
     pub ended: bool,
     /// Whether its node is being removed, and no Raft group needs the node any more.
-    pub drained: bool,
+    pub has_left: bool,
 }
 
 /// What a node must do about the leases of all nodes.
@@ -151,13 +151,13 @@ impl LeaseTable {
     /// Answers a request. After it was sent, a quorum must have confirmed that this node leads group 0 (R2). `leads`
     /// is the term in which it does.
     pub fn answer(&mut self, now: Moment, leads: Option<u64>, request: Request) -> Verdict {
-        let Request { incarnation, disk_hangs, live, ended, drained, asked, round } = request;
+        let Request { incarnation, disk_hangs, live, ended, has_left, asked, round } = request;
         let keeps_leases = leads.is_some() && self.leading.as_ref().map(|leading| leading.term) == leads;
         // An incarnation that is neither live nor ended was registered, but is not applied here yet. It asks again.
         if !keeps_leases || !(live || ended) {
             return Verdict::NotLeader;
         }
-        if drained {
+        if has_left {
             self.stuck(incarnation);
         }
         self.disk(incarnation, disk_hangs);
@@ -256,7 +256,7 @@ mod tests {
 
     fn request(incarnation: Incarnation, asked: Moment) -> Request {
         let round = Some(Duration::from_millis(1));
-        Request { incarnation, asked, round, disk_hangs: false, live: true, ended: false, drained: false }
+        Request { incarnation, asked, round, disk_hangs: false, live: true, ended: false, has_left: false }
     }
 
     /// Checks every 250 ms, and returns the result of the last check.
@@ -381,7 +381,7 @@ mod tests {
         assert_eq!(answer(Request { live: false, ..request }), Verdict::NotLeader, "it is not applied here yet");
         assert_eq!(answer(Request { live: false, ended: true, ..request }), Verdict::Ended);
         assert_eq!(answer(request), Verdict::Granted);
-        assert_eq!(answer(Request { drained: true, ..request }), Verdict::Refused);
+        assert_eq!(answer(Request { has_left: true, ..request }), Verdict::Refused);
         assert_eq!(answer(request), Verdict::Refused, "its lease must expire");
     }
 

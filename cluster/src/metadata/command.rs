@@ -13,6 +13,7 @@ use super::hubs::HubChange;
 use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
+use super::maintenance::Maintenance;
 use super::names::Name;
 use super::nodes::NodeCard;
 use super::pushes::PushChange;
@@ -232,6 +233,8 @@ pub enum CommandBody {
     Hub(HubChange),
     /// Creates, purges or deletes a named queue.
     Queue(QueueChange),
+    /// Drains a node, declares one dead, or changes the settings for replicas.
+    Maintenance(Maintenance),
 }
 
 impl CommandBody {
@@ -253,6 +256,7 @@ impl CommandBody {
             Self::Ingest(_) => Level::INGESTS_AND_HUBS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             Self::Queue(_) => Level::NAMED_QUEUES,
+            Self::Maintenance(_) => Level::MAINTENANCE,
             _ => Level::FIRST,
         }
     }

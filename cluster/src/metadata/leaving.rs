@@ -24,7 +24,7 @@ impl State {
     }
 
     /// Whether this node is being removed and no group needs it any more. Then it must stop serving.
-    pub fn is_drained(&self, node: NodeId) -> bool {
+    pub fn has_left_groups(&self, node: NodeId) -> bool {
         self.leaving.get(&node).is_some_and(BTreeSet::is_empty)
     }
 

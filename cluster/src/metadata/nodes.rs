@@ -13,6 +13,7 @@ use super::command::CommandBody as Body;
 use super::encoding::Release;
 use super::journal::Change;
 use super::leaving;
+use super::maintenance::Drain;
 use super::outcome::{Created, Outcome, Refused};
 use super::state::State;
 use crate::clock::UnixMillis;
@@ -99,6 +100,10 @@ pub struct NodeRecord {
     pub lease: Lease,
     /// What that incarnation reported about itself.
     pub card: NodeCard,
+    /// Set while it is drained.
+    pub drain: Option<Drain>,
+    /// Whether it has had no lease for the grace time. Its replicas then move to other nodes.
+    pub is_dead: bool,
 }
 
 impl NodeRecord {
@@ -195,6 +200,8 @@ fn add(
         started_at: UnixMillis(0),
         lease: Lease::Never,
         card: NodeCard { level: state.level, ..NodeCard::default() },
+        drain: None,
+        is_dead: false,
     };
     store(state, cx, record);
     Ok(Outcome::Created(Created::Node(id)))
@@ -219,7 +226,7 @@ pub(super) fn register(
 ) -> Answer {
     let mut record = existing(state, node)?.as_ref().clone();
     check_card(card)?;
-    if state.is_drained(node) {
+    if state.has_left_groups(node) {
         return Err(Refused::precondition(format!("node {} is being removed from the cluster", record.name)));
     }
     if incarnation <= record.incarnation {
@@ -235,7 +242,8 @@ pub(super) fn register(
     let older = record.incarnation();
     let was_live = record.lease == Lease::Live;
     (record.incarnation, record.lease, record.card) = (incarnation, Lease::Live, card.clone());
-    record.started_at = cx.at;
+    (record.started_at, record.is_dead) = (cx.at, false);
+    record.drain.take_if(|drain| drain.until_restart);
     if was_live {
         state.note(cx.index, Change::LeaseExpired(older));
     }
@@ -295,7 +303,7 @@ fn remove(state: &mut State, cx: Cx, node: NodeId) -> Answer {
     Ok(Outcome::Done)
 }
 
-fn store(state: &mut State, cx: Cx, record: NodeRecord) {
+pub(super) fn store(state: &mut State, cx: Cx, record: NodeRecord) {
     let id = record.id;
     state.nodes.records.insert(id, Arc::new(record));
     state.refresh_live();

@@ -16,6 +16,7 @@ use super::ingests::Ingest;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
 use super::lists::{self, Lists};
+use super::maintenance::Replication;
 use super::names::Name;
 use super::namespaces::Namespace;
 use super::nodes::{NodeRecord, Nodes};
@@ -66,6 +67,7 @@ pub struct State {
     pub(super) hubs: Hubs,
     /// Only brokers that have named queues.
     pub(super) queues: OrdMap<BrokerId, Arc<Vec<NamedQueue>>>,
+    pub(super) replication: Replication,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]

@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tracing::{info, warn};
 
-use super::plan::{self, Candidate, Members};
-use super::{leaving, level};
+use super::plan::{self, Absences, Candidate, Members};
+use super::{dead, leaving, level};
 use crate::backoff::Backoff;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::{GroupStatus, ProposeError, SharedConsensus};
@@ -94,10 +94,13 @@ impl Controller {
         let mut changes: JoinSet<Change> = JoinSet::new();
         // A transfer may take seconds, and a new node loses its lease unless it becomes a member meanwhile.
         let mut transfer: JoinSet<Change> = JoinSet::new();
+        let mut absences = Absences::default();
         loop {
             let view = watch.borrow_and_update().clone();
             let candidates = candidates(&view);
             self.assign(&view, &candidates).await;
+            let overdue = dead::overdue(&mut absences, self.clock.now(), &view, &candidates);
+            dead::declare(&self.consensus, &self.metadata, overdue).await;
             level::raise(&self.consensus, &self.metadata, &view).await;
             self.change_members(&view, &candidates, &mut changes);
             leaving::report(&self.consensus, &self.metadata, &view).await;
@@ -135,7 +138,7 @@ impl Controller {
         if !self.consensus.status(GroupId::METADATA).leads || candidates.is_empty() {
             return;
         }
-        let groups = Vec::from_iter(plan::replicas(candidates, view.all_replicas(), view.shards(), Some(self.node)));
+        let groups = Vec::from_iter(replicas(view, candidates, Some(self.node)));
         if groups.is_empty() {
             return;
         }
@@ -217,21 +220,25 @@ impl Controller {
         }
     }
 
-    /// On the leader of a shard that another node should lead: transfers the leadership, of one shard at a time.
+    /// On the leader of a group that another node should lead: transfers the leadership, of one group at a time.
     fn transfer_leadership(&mut self, view: &State, candidates: &[Candidate], transfer: &mut JoinSet<Change>) {
         if self.transferring.is_some() {
             return;
         }
-        let now = self.clock.now();
-        for group in groups(view) {
+        let (now, is_drained) = (self.clock.now(), view.drain_of(self.node).is_some());
+        for group in view.shard_groups().chain([GroupId::METADATA]) {
             let status = self.consensus.status(group);
-            let leaves = !view.replicas(group).contains(&self.node);
+            let leaves = is_drained || !view.replicas(group).contains(&self.node);
             let Transfers { not_before, failures } = self.transfers.get(&group).copied().unwrap_or_default();
             let waits = now < not_before && (failures > 0 || !leaves);
             if !status.leads || waits || self.changing.contains_key(&group) {
                 continue;
             }
             let to = match leaves {
+                _ if is_drained && group == GroupId::METADATA => {
+                    let successors = plan::metadata_successors(self.node, &status.voters, candidates);
+                    successors.into_iter().cycle().nth(failures as usize)
+                }
                 true => successor(group, view, &status, candidates),
                 false => plan::leader(group, view.replicas(group), candidates),
             };
@@ -282,6 +289,15 @@ pub(super) fn members(status: &GroupStatus) -> Members {
     Members { voters: set(&status.voters), learners: set(&status.learners), joint: status.joint }
 }
 
+/// See [`plan::replicas`].
+pub(super) fn replicas(
+    view: &State,
+    candidates: &[Candidate],
+    leader: Option<NodeId>,
+) -> BTreeMap<GroupId, Vec<NodeId>> {
+    plan::replicas(candidates, view.all_replicas(), (view.shards(), view.replication().shard_replicas()), leader)
+}
+
 /// See [`plan::members`].
 pub(super) fn next_members(
     group: GroupId,
@@ -299,6 +315,8 @@ pub(super) fn candidates(view: &State) -> Vec<Candidate> {
         .map(|record| Candidate {
             node: record.id,
             live: record.lease == Lease::Live,
+            dead: record.is_dead,
+            drained: record.drain.is_some(),
             leaving: view.is_leaving(record.id),
             voter: record.voter_eligible,
             region: record.card.region.clone(),

@@ -38,7 +38,8 @@ pub(super) async fn forget(consensus: &SharedConsensus, metadata: &Metadata, vie
         return;
     }
     let over = |node: &NodeId| view.node(*node).is_some_and(|record| record.lease != Lease::Live);
-    let gone: Vec<NodeId> = view.leaving().map(|(node, _)| node).filter(|n| view.is_drained(*n) && over(n)).collect();
+    let gone: Vec<NodeId> =
+        view.leaving().map(|(node, _)| node).filter(|n| view.has_left_groups(*n) && over(n)).collect();
     for node in gone {
         info!(%node, "removing a node");
         propose(metadata, CommandBody::RemoveNode { node }).await;

@@ -2,6 +2,7 @@
 //! carries the plan out: the leader of group 0 writes it into the metadata, and each group's leader changes its group
 //! accordingly.
 
+mod dead;
 pub mod driver;
 mod leaving;
 mod level;
@@ -9,5 +10,5 @@ pub mod plan;
 mod settled;
 mod step_down;
 
-pub use settled::unsettled;
+pub use settled::{suspected_cut, unsettled};
 pub use step_down::step_down;

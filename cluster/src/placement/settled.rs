@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::driver::{candidates, groups, members, next_members};
+use super::driver::{candidates, groups, members, next_members, replicas};
 use super::plan::{self, Candidate};
 use crate::consensus::GroupStatus;
 use crate::ids::{GroupId, NodeId};
@@ -19,12 +19,17 @@ pub fn unsettled(node: NodeId, view: &State, status: impl Fn(GroupId) -> GroupSt
         return Some(format!("node {node} is being removed; {} groups still need it", groups.len()));
     }
     let candidates = candidates(view);
-    let open = plan::replicas(&candidates, view.all_replicas(), view.shards(), status(GroupId::METADATA).leader).len();
+    let open = replicas(view, &candidates, status(GroupId::METADATA).leader).len();
     if open > 0 {
         return Some(format!("{open} groups are yet to be placed"));
     }
     let held = groups(view).filter(|group| *group == GroupId::METADATA || view.replicas(*group).contains(&node));
     held.into_iter().find_map(|group| missing(group, view, &status(group), &candidates))
+}
+
+/// See [`plan::suspected_cut`].
+pub fn suspected_cut(view: &State) -> Option<plan::Cut> {
+    plan::suspected_cut(&candidates(view))
 }
 
 fn missing(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Candidate]) -> Option<String> {

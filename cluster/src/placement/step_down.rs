@@ -39,7 +39,8 @@ async fn hand_over(consensus: &dyn Consensus, group: GroupId, others: &[Candidat
     voters.retain(|voter| others.iter().any(|other| other.node == *voter));
     // The shard's next leader would choose the same node, so the shard moves only once.
     let preferred = plan::leader(group, &status.voters, others);
-    voters.sort_by_key(|voter| Some(*voter) != preferred);
+    let is_drained = |voter: &NodeId| others.iter().any(|other| other.node == *voter && other.drained);
+    voters.sort_by_key(|voter| (Some(*voter) != preferred, is_drained(voter)));
     for to in voters {
         if consensus.transfer_leader(group, to).await.is_ok() {
             return true;

@@ -14,6 +14,7 @@ use crate::clock::Moment;
 use crate::consensus::{BoxFuture, SnapshotFiles};
 use crate::ids::{GroupId, NodeId};
 use crate::limits::MESSAGE_UPKEEP_BYTES_PER_SECOND;
+use crate::limits::disk_reserve;
 
 /// How often a store's files are looked after.
 #[derive(Clone, Copy, Debug)]
@@ -192,11 +193,27 @@ impl ShardFiles {
         }
     }
 
+    /// A new replica must not take the disk's reserve, or the death of one node could fill the disk of another. A replica
+    /// that has messages may: it can free their space only after it has caught up.
+    async fn check_room(&self, bytes: u64) -> io::Result<()> {
+        let (disk, dir) = (self.node.config.disk.clone(), self.node.config.dir.clone());
+        // The folder is created with its first file.
+        let space = move || dir.ancestors().find_map(|dir| disk.space(dir).ok());
+        let space = self.with_store(move |store| Ok(store.needed().is_empty().then(space).flatten())).await?;
+        if space.is_none_or(|(free, size)| free >= disk_reserve(size) + bytes) {
+            return Ok(());
+        }
+        tracing::error!(group = %self.group, "the disk has no room for the messages of a new replica; free some space, or add a node");
+        Err(io::ErrorKind::StorageFull.into())
+    }
+
     async fn copy_all(&self, peer: NodeId, wanted: Keys) -> io::Result<Left> {
         let (wanted, mut lost) = (self.with_store(move |store| Ok(store.lacks(&wanted))).await?, Vec::new());
         for ranges in wanted.ranges().chunks(copies::RANGES) {
+            self.check_room(0).await?;
             let mut files = copies::ask(&self.node.config.peers, peer, self.group, ranges).await?;
             while let Some(file) = files.next().await? {
+                self.check_room(file.len() as u64).await?;
                 self.with_store(move |store| store.add_copy(&file)).await?;
             }
             lost.extend_from_slice(files.lost.ranges());

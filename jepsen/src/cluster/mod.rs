@@ -1,6 +1,7 @@
 //! A cluster of real processes: each node on a machine of its own, administered as the manual says.
 
 mod damage;
+mod maintenance;
 mod members;
 mod process;
 

@@ -57,6 +57,11 @@ pub enum Procedure {
     Grow,
     Shrink,
     Replace,
+    /// Nodes die one after another, with the grace time between them.
+    Die,
+    Drain,
+    /// Each node is drained and restarted, as the package does it.
+    RollingDrain,
     RollingRestart,
     Upgrade,
     /// This hits right after a new session's first SUBACK, and again after the first PUBACK of a message for it.
@@ -84,7 +89,7 @@ const fn procedure(name: &'static str, fault: Procedure) -> Fault {
     Fault { name, action: Action::Procedure(fault) }
 }
 
-pub const FAULTS: [Fault; 38] = [
+pub const FAULTS: [Fault; 41] = [
     lasting("kill-one", Lasting::Kill(Share::One)),
     lasting("kill-minority", Lasting::Kill(Share::Minority)),
     lasting("kill-all", Lasting::Kill(Share::All)),
@@ -119,6 +124,9 @@ pub const FAULTS: [Fault; 38] = [
     procedure("members-grow", Procedure::Grow),
     procedure("members-shrink", Procedure::Shrink),
     procedure("members-replace", Procedure::Replace),
+    procedure("members-die", Procedure::Die),
+    procedure("drain-one", Procedure::Drain),
+    procedure("drain-rolling", Procedure::RollingDrain),
     procedure("upgrade", Procedure::Upgrade),
     lasting("server-down", Lasting::Server(Mode::Down)),
     lasting("server-slow", Lasting::Server(Mode::Slow)),
@@ -154,6 +162,7 @@ impl Fault {
             Action::Lasting(Kill(Share::Minority) | Pause(Share::Minority) | Power(Share::Minority)) => 3,
             Action::Lasting(Lasting::Partition(Partition::Ring)) => 3,
             Action::Procedure(Procedure::FlipBit | Procedure::OldCopy | Procedure::Replace) => 3,
+            Action::Procedure(Procedure::Drain | Procedure::RollingDrain) => 3,
             Action::Lasting(Lasting::Partition(_) | Lasting::Network(_)) => 2,
             _ => 1,
         }
@@ -164,6 +173,7 @@ impl Fault {
         use Lasting::{Clock, Network, Partition, Server};
         match (self.action, second.action) {
             (_, Action::Procedure(_)) => false,
+            (Action::Procedure(Procedure::Drain), _) => true,
             (Action::Procedure(_), Action::Lasting(second)) => matches!(second, Server(_)),
             (Action::Lasting(first), Action::Lasting(second)) => !matches!(
                 (first, second),

@@ -13,10 +13,17 @@ use crate::cluster::MAX_NODES;
 
 /// A cluster shrinks no further, so that the run's other faults still apply.
 const LEAST_NODES: usize = 3;
+/// The grace time while nodes die. It is long enough to show whether the others serve.
+const SHORT_GRACE: Duration = Duration::from_secs(15);
+/// The grace time otherwise. No other fault lasts so long.
+const LONG_GRACE: Duration = Duration::from_secs(600);
 
 impl Nemesis<'_> {
     pub(super) async fn carry_out(&self, kind: &str, procedure: Procedure, hold: Duration) -> Result<()> {
         self.cluster.settle().await?;
+        if self.cluster.is_old() && matches!(procedure, Procedure::Die | Procedure::Drain | Procedure::RollingDrain) {
+            self.restart_each("upgrade", Procedure::Upgrade).await?;
+        }
         match procedure {
             Procedure::Grow => {
                 if self.cluster.hosts.nodes().len() == MAX_NODES as usize {
@@ -33,9 +40,11 @@ impl Nemesis<'_> {
             Procedure::Replace => self.replace(kind, hold).await,
             Procedure::FlipBit => self.flip_bit(kind).await,
             Procedure::OldCopy => self.old_copy(kind, hold).await,
-            Procedure::RollingRestart | Procedure::Upgrade => {
-                self.restart_each(kind, procedure == Procedure::Upgrade).await
+            Procedure::RollingRestart | Procedure::RollingDrain | Procedure::Upgrade => {
+                self.restart_each(kind, procedure).await
             }
+            Procedure::Drain => self.drain(kind, hold).await,
+            Procedure::Die => self.die_in_turn(kind).await,
             Procedure::AtFirstAcks(fault) => self.at_first_acks(kind, fault, hold).await,
         }
     }
@@ -86,6 +95,45 @@ impl Nemesis<'_> {
         self.finish(number).await
     }
 
+    async fn drain(&self, kind: &str, hold: Duration) -> Result<()> {
+        let node = self.targets()[0];
+        let number = self.begin_at(kind, node, Effect::Unreliable);
+        self.cluster.drain(node, false).await?;
+        sleep(hold).await;
+        self.cluster.undrain(node).await?;
+        self.finish(number).await
+    }
+
+    /// Nodes die until three are left, and then all return. For the checkers, a node whose grace time is over is no
+    /// member, so the others must bear the next death.
+    async fn die_in_turn(&self, kind: &str) -> Result<()> {
+        while self.cluster.hosts.nodes().len() <= LEAST_NODES {
+            self.grow("members-grow").await?;
+        }
+        self.cluster.update(Some(SHORT_GRACE)).await?;
+        let mut dead = Vec::new();
+        while self.cluster.hosts.nodes().len() > LEAST_NODES {
+            let node = self.targets()[0];
+            dead.push((
+                self.begin_at(kind, node, Effect::Failing),
+                self.cluster.hosts.get(node).context("no such node")?,
+            ));
+            self.cluster.end(&[node], Some(Signal::KILL)).await?;
+            self.cluster.hosts.remove(node);
+            self.cluster.await_replacement(node).await?;
+            self.cluster.announce();
+        }
+        self.cluster.update(Some(LONG_GRACE)).await?;
+        for (_, host) in &dead {
+            self.cluster.start(host.node)?;
+            self.cluster.hosts.add(host.clone());
+        }
+        for (number, _) in dead {
+            self.finish(number).await?;
+        }
+        Ok(())
+    }
+
     /// If the node refuses its damaged data, it is replaced.
     async fn flip_bit(&self, kind: &str) -> Result<()> {
         let node = self.targets()[0];
@@ -117,11 +165,19 @@ impl Nemesis<'_> {
         self.finish(number).await
     }
 
-    async fn restart_each(&self, kind: &str, upgrade: bool) -> Result<()> {
+    async fn restart_each(&self, kind: &str, procedure: Procedure) -> Result<()> {
+        let upgrade = procedure == Procedure::Upgrade;
         for node in self.targets() {
             let number = self.begin_at(kind, node, Effect::Unreliable);
+            if procedure == Procedure::RollingDrain {
+                self.cluster.drain(node, true).await?;
+            }
             self.cluster.restart(node, upgrade).await?;
             self.finish(number).await?;
+        }
+        if upgrade {
+            self.cluster.update(None).await?;
+            self.cluster.settle().await?;
         }
         Ok(())
     }

@@ -842,6 +842,54 @@ pub struct StatusReply {
     /// The further losses after which the cluster still serves all clients, such as `one node; not the region eu`.
     #[prost(string, tag = "12")]
     pub bears: ::prost::alloc::string::String,
+    /// The nodes that are drained, or are being drained.
+    #[prost(message, repeated, tag = "13")]
+    pub drains: ::prost::alloc::vec::Vec<Drain>,
+    #[prost(message, optional, tag = "14")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Drain {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// See `DrainNodeRequest`.
+    #[prost(uint32, tag = "3")]
+    pub rate: u32,
+    #[prost(bool, tag = "4")]
+    pub until_restart: bool,
+    /// How many clients the node still has, and how many Raft groups it leads; absent if it has not said.
+    #[prost(uint64, optional, tag = "5")]
+    pub clients: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "6")]
+    pub leads: ::core::option::Option<u32>,
+    /// Whether both are 0.
+    #[prost(bool, tag = "7")]
+    pub done: bool,
+    /// Why the node cannot hand over its groups now; empty if it can.
+    #[prost(string, tag = "8")]
+    pub obstacle: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterSettings {
+    /// Replicas of each session shard, if there are enough nodes.
+    #[prost(uint32, tag = "1")]
+    pub replicas: u32,
+    /// Seconds without a lease after which a node's replicas move to other nodes; -1: never.
+    #[prost(int64, tag = "2")]
+    pub replace_after: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateClusterRequest {
+    /// 3 or 5; 0: unchanged.
+    #[prost(uint32, tag = "1")]
+    pub replicas: u32,
+    /// Seconds, at least 10; -1: never; absent: unchanged.
+    #[prost(int64, optional, tag = "2")]
+    pub replace_after: ::core::option::Option<i64>,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
 }
 /// The distance between two nodes.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -895,6 +943,9 @@ pub struct Group {
     /// Why the replica on the answering node stopped; empty if it runs.
     #[prost(string, tag = "7")]
     pub stopped: ::prost::alloc::string::String,
+    /// The voters that it should have. They differ from `voters` while its replicas move.
+    #[prost(uint64, repeated, tag = "8")]
+    pub planned: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
@@ -933,6 +984,12 @@ pub struct Member {
     /// Whether it is being removed.
     #[prost(bool, tag = "11")]
     pub leaving: bool,
+    /// Whether it is drained, or is being drained.
+    #[prost(bool, tag = "12")]
+    pub drained: bool,
+    /// Whether it has had no lease for `replace_after`, so that its replicas move to other nodes.
+    #[prost(bool, tag = "13")]
+    pub dead: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeRequest {
@@ -944,6 +1001,32 @@ pub struct RemoveNodeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveNodeReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainNodeRequest {
+    /// Name or number.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// How many clients the node disconnects in a second, at most 100,000; 0: 500.
+    #[prost(uint32, tag = "2")]
+    pub rate: u32,
+    /// Whether the drain ends when the node restarts. A node that is drained without this stays so.
+    #[prost(bool, tag = "3")]
+    pub until_restart: bool,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainNodeReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndrainNodeRequest {
+    /// Name or number.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndrainNodeReply {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateJoinTokenRequest {
     /// Lifetime in seconds, 1 to 604,800 (a week); absent: 3,600. It ends with the caller's API token at the latest.
@@ -5189,6 +5272,79 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "RemoveNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Begins to drain a node: it stops being ready, hands over the Raft groups that it leads, and sends its clients to other
+        /// nodes. It keeps its replicas. `Status` has the progress. FAILED_PRECONDITION if no other node could lead a group.
+        pub async fn drain_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainNodeRequest>,
+        ) -> std::result::Result<tonic::Response<super::DrainNodeReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Cluster/DrainNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "DrainNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lets a drained node take clients and lead groups again.
+        pub async fn undrain_node(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndrainNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UndrainNodeReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Cluster/UndrainNode",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "UndrainNode"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes the cluster's settings. Replicas move afterwards, until `Status` says `settled`.
+        pub async fn update(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UpdateClusterRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClusterSettings>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Cluster/Update",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "Update"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Returns a part of a backup of the whole cluster. Call it again with `next` from the reply until that is empty; each
         /// call may go to another node. `rookery cluster backup` writes the parts to a file.
         pub async fn backup(
@@ -5253,6 +5409,25 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::RemoveNodeRequest>,
         ) -> std::result::Result<tonic::Response<super::RemoveNodeReply>, tonic::Status>;
+        /// Begins to drain a node: it stops being ready, hands over the Raft groups that it leads, and sends its clients to other
+        /// nodes. It keeps its replicas. `Status` has the progress. FAILED_PRECONDITION if no other node could lead a group.
+        async fn drain_node(
+            &self,
+            request: tonic::Request<super::DrainNodeRequest>,
+        ) -> std::result::Result<tonic::Response<super::DrainNodeReply>, tonic::Status>;
+        /// Lets a drained node take clients and lead groups again.
+        async fn undrain_node(
+            &self,
+            request: tonic::Request<super::UndrainNodeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::UndrainNodeReply>,
+            tonic::Status,
+        >;
+        /// Changes the cluster's settings. Replicas move afterwards, until `Status` says `settled`.
+        async fn update(
+            &self,
+            request: tonic::Request<super::UpdateClusterRequest>,
+        ) -> std::result::Result<tonic::Response<super::ClusterSettings>, tonic::Status>;
         /// Returns a part of a backup of the whole cluster. Call it again with `next` from the reply until that is empty; each
         /// call may go to another node. `rookery cluster backup` writes the parts to a file.
         async fn backup(
@@ -5497,6 +5672,139 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RemoveNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Cluster/DrainNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct DrainNodeSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::DrainNodeRequest>
+                    for DrainNodeSvc<T> {
+                        type Response = super::DrainNodeReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DrainNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::drain_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DrainNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Cluster/UndrainNode" => {
+                    #[allow(non_camel_case_types)]
+                    struct UndrainNodeSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::UndrainNodeRequest>
+                    for UndrainNodeSvc<T> {
+                        type Response = super::UndrainNodeReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UndrainNodeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::undrain_node(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UndrainNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Cluster/Update" => {
+                    #[allow(non_camel_case_types)]
+                    struct UpdateSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::UpdateClusterRequest>
+                    for UpdateSvc<T> {
+                        type Response = super::ClusterSettings;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::UpdateClusterRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::update(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UpdateSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -32,6 +32,18 @@ pub struct ReportReply {
     /// Whether its ports for clients are closed, because it is starting or stopping.
     #[prost(bool, tag = "4")]
     pub ports_closed: bool,
+    /// Set while it is drained.
+    #[prost(message, optional, tag = "5")]
+    pub remaining: ::core::option::Option<Remaining>,
+}
+/// What a drained node still has.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Remaining {
+    #[prost(uint64, tag = "1")]
+    pub clients: u64,
+    /// Raft groups that it leads.
+    #[prost(uint32, tag = "2")]
+    pub leads: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokenLink {

@@ -2,8 +2,11 @@
 
 mod links;
 mod losses;
+mod maintenance;
 mod problems;
+mod progress;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rookery_cluster::clock::UnixMillis;
@@ -18,6 +21,7 @@ use rookery_proto::admin;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
+pub use self::maintenance::{drain_node, undrain_node, update};
 use crate::api::health::Seen;
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupPart, Call, Caller, rfc3339};
 use crate::features::tokens::actions::{made_before, warning_of_expiry};
@@ -50,12 +54,14 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         warnings: [seen.warnings(), cluster.warnings(), warning_of_expiry(caller.service()).into_iter().collect()]
             .concat(),
         bears: seen.bears(),
+        drains: seen.drains(),
+        settings: Some(maintenance::settings(&state)),
         ready: ready.is_ok(),
         not_ready_because: ready.err().unwrap_or_default(),
         settled: settled.is_ok(),
         not_settled_because: settled.err().unwrap_or_default(),
         leases: state.nodes().map(|node| lease(node)).collect(),
-        groups: groups.into_iter().map(group).collect(),
+        groups: groups.into_iter().map(|(id, status)| group(id, status, state.replicas(id))).collect(),
         round_trips: cluster.round_trips().into_iter().map(round_trip).collect(),
     })
 }
@@ -93,9 +99,7 @@ pub async fn create_join_token(call: Call, r: admin::CreateJoinTokenRequest) -> 
 
 /// Starts the removal of a node, and waits for its end as long as one call may take.
 pub async fn remove_node(call: Call, r: admin::RemoveNodeRequest) -> ApiResult<()> {
-    if r.node.is_empty() {
-        return Err(ApiError::invalid("node is missing"));
-    }
+    node_is_named(&r.node)?;
     let caller = call.change(OPERATOR, "remove node", &r.request_id, |it| it.about().subject(&r.node)).await?;
     let (index, _) = caller.write(|| Ok(CommandBody::LeaveNode { node: caller.node(&r.node)? })).await?;
     // The node is gone, so an earlier try of this request has removed it.
@@ -143,6 +147,10 @@ pub async fn backup(call: Call, r: admin::BackupRequest) -> ApiResult<admin::Bac
     Ok(admin::BackupReply { cluster: cluster.to_string(), shards, items, next, absent })
 }
 
+fn node_is_named(node: &str) -> ApiResult<()> {
+    if node.is_empty() { Err(ApiError::invalid("node is missing")) } else { Ok(()) }
+}
+
 fn ca_hash(state: &State) -> ApiResult<CaHash> {
     let broken = |why: &str| ApiError::internal(format!("cannot use the cluster's certificate authority: {why}"));
     let cluster = state.cluster().ok_or_else(|| broken("the cluster is not initialized"))?;
@@ -169,6 +177,8 @@ fn member(node: &NodeRecord, leaving: bool, seen: &[Member], metadata: &GroupSta
         version: node.card.version.clone(),
         leased: node.lease == Lease::Live,
         leaving,
+        drained: node.drain.is_some(),
+        dead: node.is_dead,
     }
 }
 
@@ -195,7 +205,7 @@ fn lease(node: &NodeRecord) -> admin::NodeLease {
     admin::NodeLease { node: node.id.0, name, incarnation, state: state.to_owned(), since }
 }
 
-fn group((id, status): (GroupId, GroupStatus)) -> admin::Group {
+fn group(id: GroupId, status: GroupStatus, planned: &[NodeId]) -> admin::Group {
     admin::Group {
         id: id.0,
         leader: status.leader.map_or(0, |node| node.0),
@@ -203,6 +213,7 @@ fn group((id, status): (GroupId, GroupStatus)) -> admin::Group {
         applied: status.applied.0,
         voters: status.voters.iter().map(|node| node.0).collect(),
         learners: status.learners.iter().map(|node| node.0).collect(),
+        planned: planned.iter().map(|node| node.0).collect::<BTreeSet<_>>().into_iter().collect(),
         stopped: status.stopped.unwrap_or_default(),
     }
 }

@@ -1,11 +1,12 @@
 //! The cluster in gRPC, REST and JSON.
 
+use rookery_cluster::metadata::DRAIN_RATES;
 use rookery_proto::admin;
 
-use super::actions::{backup, create_join_token, members, remove_node, status};
+use super::actions::{backup, create_join_token, drain_node, members, remove_node, status, undrain_node, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
-use crate::api::rest::fields::{Kind, body, path};
+use crate::api::rest::fields::{Field, Kind, body, path};
 use crate::api::rest::{ROOT, routes};
 use crate::api::view::{Time, view};
 
@@ -28,6 +29,32 @@ view!(admin::StatusReply as "ClusterStatus", |it| {
     leases,
     groups,
     round_trips,
+    /// The nodes that are drained, or are being drained.
+    drains,
+    settings,
+});
+
+view!(admin::Drain, |it| {
+    node,
+    name,
+    /// How many clients the node disconnects in a second.
+    rate,
+    until_restart,
+    /// How many clients it still has; null if it has not said.
+    clients,
+    /// How many Raft groups it still leads.
+    leads,
+    /// Whether both are 0.
+    done,
+    /// Why the node cannot hand over its groups now; empty if it can.
+    obstacle,
+});
+
+view!(admin::ClusterSettings, |it| {
+    /// Replicas of each session shard, if there are enough nodes.
+    replicas,
+    /// Seconds without a lease after which a node's replicas move to other nodes; -1: never.
+    replace_after,
 });
 
 view!(admin::NodeLease, |it| {
@@ -50,6 +77,8 @@ view!(admin::Group, |it| {
     applied,
     voters,
     learners,
+    /// The voters that it should have. They differ from `voters` while its replicas move.
+    planned,
     /// Why the replica on the answering node stopped; empty if it runs.
     stopped,
 });
@@ -69,6 +98,10 @@ view!(admin::Member as "Member", |it| {
     leased,
     /// Whether it is being removed.
     leaving,
+    /// Whether it is drained, or is being drained.
+    drained,
+    /// Whether it has had no lease for `replace_after`, so that its replicas move to other nodes.
+    dead,
     region,
     zone,
     version,
@@ -82,12 +115,17 @@ view!(admin::CreateJoinTokenReply, |it| {
     ca_pin,
 });
 
+const NODE: Field = path("node", Kind::Any, "The name or number of a node.");
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::cluster_server::{Cluster, ClusterServer} {
         status(StatusRequest) -> StatusReply;
         members(MembersRequest) -> MembersReply;
         create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenReply;
         remove_node(RemoveNodeRequest) -> RemoveNodeReply {};
+        drain_node(DrainNodeRequest) -> DrainNodeReply {};
+        undrain_node(UndrainNodeRequest) -> UndrainNodeReply {};
+        update(UpdateClusterRequest) -> ClusterSettings;
         backup(BackupRequest) -> BackupReply;
     });
     routes! { catalog, admin:
@@ -96,8 +134,22 @@ pub fn register(catalog: &mut Catalog) {
         /// Lists the nodes. Needs no majority.
         GET ROOT "/cluster/members", listMembers: members(MembersRequest {}).map(|reply| reply.members);
         /// Removes a node. Its replicas move to other nodes first.
-        DELETE ROOT "/cluster/members/{node}", removeMember:
-        remove_node(RemoveNodeRequest { node: path("node", Kind::Any, "The name or number of a node.") });
+        DELETE ROOT "/cluster/members/{node}", removeMember: remove_node(RemoveNodeRequest { node: NODE });
+        /// Begins to drain a node: it sends its clients to other nodes, and leads no Raft group. The status has the progress.
+        POST ROOT "/cluster/members/{node}/drain", drainMember: drain_node(DrainNodeRequest {
+            node: NODE,
+            rate: body("rate", Kind::Number { min: *DRAIN_RATES.start() as u64, max: *DRAIN_RATES.end() as u64 },
+                "How many clients the node disconnects in a second; 500 if it is not given."),
+            until_restart: body("until_restart", Kind::Flag, "Whether the drain ends when the node restarts."),
+        });
+        /// Lets a drained node take clients and lead groups again.
+        POST ROOT "/cluster/members/{node}/undrain", undrainMember: undrain_node(UndrainNodeRequest { node: NODE });
+        /// Changes the cluster's settings. Replicas move afterwards.
+        PATCH ROOT "/cluster/settings", updateCluster: update(UpdateClusterRequest {
+            replicas: body("replicas", Kind::Number { min: 3, max: 5 }, "Replicas of each session shard: 3 or 5."),
+            replace_after: body("replace_after", Kind::Seconds,
+                "How long a node may have no lease before its replicas move to other nodes; at least 10."),
+        });
         /// Creates a join token, with which further nodes can join.
         POST ROOT "/cluster/join_tokens", createJoinToken: create_join_token(CreateJoinTokenRequest {
             expiration: body("expiration", Kind::Number { min: 1, max: 604_800 },

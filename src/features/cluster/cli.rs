@@ -1,6 +1,7 @@
 //! `rookery cluster`.
 
 mod backup;
+mod drain;
 mod recover;
 
 use std::collections::BTreeSet;
@@ -11,11 +12,12 @@ use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::keys_client::KeysClient;
 use rookery_proto::admin::{
     ChangeSealingKeyRequest, CreateJoinTokenRequest, MembersRequest, RemoveNodeRequest, RoundTrip, StatusReply,
-    StatusRequest,
+    StatusRequest, UpdateClusterRequest,
 };
 use serde_json::{Value, json};
 
 use self::backup::BackupOptions;
+use self::drain::{DrainOptions, NodeChoice};
 use crate::api::rfc3339;
 use crate::auth::Lifetime;
 use crate::cli::args::{seconds, with_port};
@@ -101,6 +103,21 @@ pub enum ClusterCommand {
         /// The node's name or number.
         node: String,
     },
+    /// Send a node's clients to other nodes, and hand over the Raft groups that it leads. It keeps its replicas. Waits
+    /// until that is done.
+    Drain(DrainOptions),
+    /// Let a drained node take clients and lead groups again.
+    Undrain(NodeChoice),
+    /// Change how many replicas the shards have, and when a dead node's replicas move to other nodes.
+    #[command(group = clap::ArgGroup::new("settings").required(true).multiple(true))]
+    Update {
+        /// Replicas of each session shard: 3 or 5. With five nodes or more, 5 bear any two failures.
+        #[arg(long, value_name = "NUMBER", group = "settings", value_parser = clap::value_parser!(u32).range(1..))]
+        replicas: Option<u32>,
+        /// How long a node may be away before its replicas move, such as 10m; -1 for never.
+        #[arg(long, value_name = "DURATION", group = "settings", allow_negative_numbers = true)]
+        replace_after: Option<Lifetime>,
+    },
     /// Back up the whole cluster while it runs. Keep the file secret: it contains the keys that sign credentials
     /// and certificates.
     Backup(BackupOptions),
@@ -164,6 +181,14 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             let message = RemoveNodeRequest { node: node.clone(), request_id: request_id() };
             call!(Api::find(options)?, ClusterClient.remove_node(message))?;
             output::done(options.output, &format!("node {node} was removed"));
+            Ok(())
+        }
+        ClusterCommand::Drain(drain) => drain::drain(options, drain),
+        ClusterCommand::Undrain(node) => drain::undrain(options, node),
+        ClusterCommand::Update { replicas, replace_after } => {
+            let (replicas, replace_after) = (replicas.unwrap_or(0), seconds(replace_after));
+            let message = UpdateClusterRequest { replicas, replace_after, request_id: request_id() };
+            output::describe(options.output, &call!(Api::find(options)?, ClusterClient.update(message))?);
             Ok(())
         }
         ClusterCommand::Backup(backup) => backup::run(options, &backup),

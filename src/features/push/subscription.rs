@@ -37,7 +37,10 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
 /// A node that is no longer the chosen one goes on until the chosen one takes the session over. So there is no gap
 /// while that node starts.
 async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
-    let is_chosen = |state: &State| placement::runner(push.id, state.live_set().keys().copied()) == Some(parts.node);
+    let is_chosen = |state: &State| {
+        let among_drained = || placement::runner(push.id, state.live_set().keys().copied());
+        placement::runner(push.id, state.taking_clients()).or_else(among_drained) == Some(parts.node)
+    };
     let mut views = parts.state.clone();
     tokio::time::sleep(wait).await;
     loop {

@@ -6,6 +6,7 @@ use rookery_broker::core::{Admitted, Settings, Transport, View};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::ids::{BrokerId, NodeId};
+use rookery_cluster::metadata::NodeRecord;
 
 use super::NodeServices;
 use crate::admission::{settings_of, still_admits};
@@ -17,21 +18,16 @@ const REFERENCES: usize = 8;
 impl View for NodeServices {
     fn elsewhere(&self, transport: Transport) -> Option<String> {
         let state = self.metadata.view();
-        let own = self.incarnation().map(|incarnation| incarnation.node);
-        let others = state.live_set().keys().filter(|node| Some(**node) != own).filter_map(|node| state.node(*node));
-        let addresses = others.map(|record| {
-            let at = &record.card.addresses;
-            let address: &str = match transport {
-                Transport::Tcp => &at.mqtt,
-                Transport::Tls => &at.mqtts,
-                Transport::Ws => &at.ws,
-                Transport::Wss => &at.wss,
-                // Its connection ends inside this node.
-                Transport::Http => "",
-            };
-            address
-        });
-        let known: Vec<&str> = addresses.filter(|at| !at.is_empty()).take(REFERENCES).collect();
+        let own = state.node(self.incarnation()?.node);
+        let others = state.taking_clients().filter_map(|node| state.node(node));
+        let mut others: Vec<_> =
+            others.filter(|it| own.is_none_or(|own| own.id != it.id) && !address(it, transport).is_empty()).collect();
+        // A node that has lost its lease names all regions, because its own may be cut off.
+        let region = own.filter(|own| own.drain.is_some()).map(|own| &own.card.region);
+        if others.iter().any(|it| Some(&it.card.region) == region) {
+            others.retain(|it| Some(&it.card.region) == region);
+        }
+        let known: Vec<&str> = others.into_iter().map(|it| address(it, transport)).take(REFERENCES).collect();
         (!known.is_empty()).then(|| known.join(" "))
     }
 
@@ -58,5 +54,18 @@ impl View for NodeServices {
 
     fn node_name(&self, node: NodeId) -> String {
         self.metadata.view().node(node).map_or_else(|| node.to_string(), |record| record.name.clone())
+    }
+}
+
+/// Where a node takes clients of this transport; empty if it takes none.
+fn address(node: &NodeRecord, transport: Transport) -> &str {
+    let at = &node.card.addresses;
+    match transport {
+        Transport::Tcp => &at.mqtt,
+        Transport::Tls => &at.mqtts,
+        Transport::Ws => &at.ws,
+        Transport::Wss => &at.wss,
+        // Its connection ends inside this node.
+        Transport::Http => "",
     }
 }

@@ -2,12 +2,14 @@
 
 use rookery_check::family;
 use rookery_check::history::{Effect, Event, Node};
+use rookery_cluster::level::Level;
+use tonic::Code;
 
 use super::Nemesis;
 use crate::machine::clock::MOST_DRIFT;
 use crate::time::ms;
 
-pub const FAULTS: [&str; 24] = [
+pub const FAULTS: [&str; 26] = [
     "kill-one",
     "kill-minority",
     "kill-all",
@@ -32,6 +34,8 @@ pub const FAULTS: [&str; 24] = [
     "clock",
     "disk-slow",
     "disk-hung",
+    "drain-one",
+    "power-for-long",
 ];
 
 impl Nemesis {
@@ -59,6 +63,8 @@ impl Nemesis {
             return;
         }
         let fault = match family {
+            "power" if kind == "power-for-long" => self.outlast_grace(kind, nodes[0]).await,
+            "drain" => self.drain_for_a_while(kind, nodes[0]).await,
             "kill" | "power" | "stop" => self.end_processes(kind, &nodes).await,
             "pause" if kind == "pause-worker" => self.stall(kind, nodes[0]).await,
             "pause" => self.freeze(kind, &nodes).await,
@@ -101,6 +107,35 @@ impl Nemesis {
             }
         }
         self.last().await;
+        fault
+    }
+
+    /// The machine stays off until its replicas are moving, or have moved.
+    async fn outlast_grace(&self, kind: &str, node: Node) -> u64 {
+        let grace = self.set_replication(node, 0).await.map_err(|status| status.code());
+        let fault = self.begin(kind, &[node], Effect::Down, format!("setting the grace time: {grace:?}"));
+        self.cut_power(node);
+        // A cluster of an earlier release has three replicas, which do not bear two such faults.
+        if self.shape.level == Level::LATEST {
+            self.pause(14_000, 19_000).await
+        } else {
+            self.last().await
+        }
+        fault
+    }
+
+    async fn drain_for_a_while(&self, kind: &str, node: Node) -> u64 {
+        let (fault, rate) = (self.begin(kind, &[node], Effect::Unreliable, String::new()), self.rng().pick(&[2, 500]));
+        let any = || self.rng().pick(&self.members());
+        let has_no_outcome =
+            |answer: Result<(), tonic::Status>| answer.is_err_and(|it| it.code() != Code::FailedPrecondition);
+        while has_no_outcome(self.drain(any(), node, rate, false).await) {
+            self.pause(200, 500).await;
+        }
+        self.last().await;
+        while has_no_outcome(self.undrain(any(), node).await) {
+            self.pause(200, 500).await;
+        }
         fault
     }
 

@@ -1,6 +1,8 @@
 //! Fixed schedules, each named by the rule that it is about. Nothing goes wrong in them but what they do. All checkers
 //! judge them too.
 
+mod dead_nodes;
+mod drains;
 mod late_claims;
 mod queues;
 mod r01_leases;

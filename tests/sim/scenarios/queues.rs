@@ -14,19 +14,19 @@ use super::*;
 
 impl Scene {
     /// A session that is subscribed to `t`, and has no connection.
-    fn away(&self, client: &str, node: Node, qos: QoS) {
+    pub fn away(&self, client: &str, node: Node, qos: QoS) {
         self.disconnect(self.subscribes(self.kept(client, node), "t", qos));
         self.run(50);
     }
 
     #[track_caller]
-    fn must_accept(&self, messages: &[Message]) {
+    pub fn must_accept(&self, messages: &[Message]) {
         self.must("all are acknowledged", 7000, || self.accepted(messages));
     }
 
     /// The client resumes its session, and must get exactly these messages, in this order.
     #[track_caller]
-    fn resumes_to(&self, client: &str, node: Node, messages: &[Message]) -> Conn {
+    pub fn resumes_to(&self, client: &str, node: Node, messages: &[Message]) -> Conn {
         let conn = self.connect(client, node, Terms::KEEP);
         self.must("connected", 9000, || self.is_up(conn));
         assert!(self.present(conn));

@@ -8,6 +8,8 @@ use rookery_broker::Mail;
 use rookery_broker::mqtt::codec::QoS;
 use rookery_cluster::consensus::Consensus;
 use rookery_cluster::ids::{BrokerId, NodeId};
+use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::{StatusReply, StatusRequest};
 
 use super::*;
 use crate::machine::host::Sizes;
@@ -232,6 +234,12 @@ impl Scene {
         let page = page.into_text();
         let values = page.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next());
         values.map(|value| value.parse::<u64>().expect("a count")).reduce(|a, b| a + b).expect("such a metric")
+    }
+
+    /// What `cluster status` says at a node.
+    pub fn cluster_status(&self, node: Node) -> StatusReply {
+        let status = async |api, request| ClusterClient::new(api).status(request).await;
+        self.run_task(async move |world| world.call(node, StatusRequest {}, status).await).expect("an answer").unwrap()
     }
 
     pub fn broker(&self, node: Node) -> BrokerId {

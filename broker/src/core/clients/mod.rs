@@ -122,6 +122,11 @@ impl Clients {
         self.parked.len()
     }
 
+    /// How many connections wait for a claim, hold one, or have yet to release it.
+    pub fn claimants(&self) -> usize {
+        self.claims.len()
+    }
+
     /// The client's address.
     pub fn address(&self, key: ConnKey) -> Option<SocketAddr> {
         self.conn(key).map(|conn| conn.from)

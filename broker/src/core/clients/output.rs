@@ -223,12 +223,20 @@ impl Clients {
         let _first_that_fits = packets.map(|packet| conn.write_within(version, packet, most)).find(|written| *written);
     }
 
-    /// Answers the CONNECT with a refusal.
-    pub fn send_refusal(&mut self, key: ConnKey, ending: Ending, version: Version) {
+    /// Answers the CONNECT with a refusal, which names other servers in the same way.
+    pub fn send_refusal(
+        &mut self,
+        key: ConnKey,
+        ending: Ending,
+        version: Version,
+        elsewhere: &BTreeMap<Transport, String>,
+    ) {
         let Some(conn) = self.conn_mut(key) else { return };
         tracing::debug!(from = %conn.from, reason = %ending.reason, what = ending.what, "connect refused");
-        let (packet, most) = connect::refusal(ending, conn.connect());
-        conn.write_within(version, packet, most);
+        let _first_that_fits = [elsewhere.get(&conn.transport).map(String::as_str), None].into_iter().any(|to| {
+            let (packet, most) = connect::refusal(ending, conn.connect(), to);
+            conn.write_within(version, packet, most)
+        });
     }
 }
 

@@ -51,6 +51,10 @@ struct Held {
 }
 
 impl HeldClaims {
+    pub fn len(&self) -> usize {
+        self.held.len()
+    }
+
     /// Whether the claim with this nonce is held.
     pub fn has(&self, nonce: Nonce) -> bool {
         self.held.values().any(|held| held.nonce == nonce)

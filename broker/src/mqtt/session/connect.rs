@@ -129,12 +129,13 @@ fn properties(connect: &Connect, client_id: &str, settings: &Settings) -> Connac
 
 /// The CONNACK that refuses a client, and the largest packet that the client accepts. Without a CONNECT the server does
 /// not know what the client allows, so the CONNACK has only the reason code.
-pub fn refusal(ending: Ending, connect: Option<&Connect>) -> (Packet, usize) {
+pub fn refusal(ending: Ending, connect: Option<&Connect>, elsewhere: Option<&str>) -> (Packet, usize) {
     let mut connack = Connack::new(false, ending.reason);
     let Some(connect) = connect else { return (Packet::Connack(Box::new(connack)), usize::MAX) };
     let properties = &connect.properties;
     let wanted = connect.version == Version::V5 && properties.request_problem_information.unwrap_or(true);
     connack.properties.reason_string = wanted.then(|| ending.what.to_owned());
+    connack.properties.server_reference = elsewhere.filter(|_| connect.version == Version::V5).map(str::to_owned);
     let most = properties.maximum_packet_size.map_or(usize::MAX, |most| most.get() as usize);
     (Packet::Connack(Box::new(connack)), most)
 }

@@ -36,12 +36,12 @@ impl Lease {
         }
         // Reads the term first. If a later term has begun since, the table refuses the request.
         let leads = self.term_led();
-        let (live, ended, drained) = (
+        let (live, ended, has_left) = (
             it.meta.live().contains(&incarnation),
             it.meta.has_ended(incarnation),
-            it.meta.is_drained(incarnation.node),
+            it.meta.has_left_groups(incarnation.node),
         );
-        let request = Request { incarnation, asked, round, disk_hangs, live, ended, drained };
+        let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left };
         it.table.lock().answer(it.clock.now(), leads, request)
     }
 

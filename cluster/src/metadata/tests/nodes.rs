@@ -97,7 +97,7 @@ fn a_node_is_removed_once_no_group_needs_it() {
     assert!(!log.state.is_leaving(node), "a report about a node that is not leaving is ignored");
     log.done(Body::LeaveNode { node });
     log.done(Body::LeaveNode { node });
-    assert!(log.state.is_leaving(node) && !log.state.is_drained(node));
+    assert!(log.state.is_leaving(node) && !log.state.has_left_groups(node));
     assert_eq!(log.refused(left(0..=16)), Precondition, "the plan still gives it these groups");
     log.done(Body::SetReplicas { groups: (0..=16).map(|g| group(g, &[1, 2])).collect() });
     assert_eq!(log.refused(Body::SetReplicas { groups: vec![group(4, &[1, 2, 3])] }), Precondition);
@@ -105,7 +105,7 @@ fn a_node_is_removed_once_no_group_needs_it() {
     log.done(register(3, 2));
     assert_eq!(log.refused(Body::RemoveNode { node }), Precondition);
     log.done(left(0..=0));
-    assert!(log.state.is_drained(node));
+    assert!(log.state.has_left_groups(node));
     assert_eq!(log.refused(register(3, 3)), Precondition, "a removed node cannot register");
     assert_eq!(log.refused(Body::RemoveNode { node }), Precondition, "its lease is still live");
     log.done(Body::ExpireLease { incarnation: incarnation(3, 2) });

@@ -67,6 +67,31 @@ impl<'a> Spread<'a> {
         }
     }
 
+    /// Takes nodes out of a group until `most` are left: first missing ones, then crowded ones, then busy ones.
+    pub(super) fn trim(&mut self, nodes: &mut Vec<NodeId>, most: usize) {
+        while nodes.len() > most {
+            let rank = |n: &NodeId| (!self.live.contains(n), self.crowding(nodes, *n, *n), self.load.get(n).copied());
+            let Some(worst) = nodes.iter().copied().max_by_key(rank) else { return };
+            nodes.retain(|n| *n != worst);
+            self.load.entry(worst).and_modify(|load| *load = load.saturating_sub(1));
+        }
+    }
+
+    /// Replaces `dead` nodes as far as there are others. A group without a majority cannot change its members, so its
+    /// plan stays true to them.
+    pub(super) fn replace_dead(&mut self, nodes: &mut [NodeId], dead: &BTreeSet<NodeId>) {
+        if 2 * nodes.iter().filter(|n| self.live.contains(n)).count() <= nodes.len() {
+            return;
+        }
+        for from in dead {
+            if nodes.contains(from)
+                && let Some(to) = self.best(nodes, Some(*from))
+            {
+                self.replace(nodes, *from, to);
+            }
+        }
+    }
+
     /// Puts `node` into `nodes`, in place of the member nearest to `node` by region and zone.
     pub(super) fn include(&mut self, nodes: &mut [NodeId], node: NodeId) {
         let nearest = nodes.iter().copied().min_by_key(|from| self.crowding(nodes, *from, node));
@@ -76,7 +101,7 @@ impl<'a> Spread<'a> {
     }
 
     /// Replaces nodes of a group, except `fixed`, as long as that takes them farther apart. A cluster grows node by
-    /// node, so at first all replicas of a group may be in the first region. A group with a dead node stays as it is:
+    /// node, so at first all replicas of a group may be in the first region. A group with a missing node stays:
     /// if a new node failed too, the group could lose its majority.
     pub(super) fn move_apart(&mut self, nodes: &mut [NodeId], fixed: Option<NodeId>) {
         if self.one_zone || !nodes.iter().all(|n| self.candidates.get(n).is_some_and(|s| s.live)) {

@@ -1,9 +1,10 @@
 #!/bin/sh
 # Runs before this node is stopped, and waits while another one is down or still loads its data: without this one, too,
-# the cluster might serve nobody. The node stops at the end of the script, also if the script fails.
-# $1: how many seconds to wait at most. $2: a host name that has an address while any node is ready and is not to stop.
+# the cluster might serve nobody. Then it drains the node. The node stops at the end of the script, also if that fails.
+# $1: how many seconds both may take. $2: a host name that has an address while any node is ready and is not to stop.
 set -eu
-end=$(($(date +%s) + $1)) told=""
+drain=240
+end=$(($(date +%s) + $1 - drain)) told=""
 
 others_serve() {
     status=$(rookery cluster status --data-dir "$ROOKERY_NODE_DATA_DIR") || exit 1
@@ -25,3 +26,7 @@ while rookery health > /dev/null 2>&1 && ! others_serve && getent hosts "$2" > /
     fi
     sleep 1
 done
+
+if getent hosts "$2" > /dev/null; then
+    rookery cluster drain --until-restart --timeout "${drain}s" --data-dir "$ROOKERY_NODE_DATA_DIR" || true
+fi

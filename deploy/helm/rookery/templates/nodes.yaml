@@ -45,7 +45,7 @@ spec:
       # The variables that Kubernetes makes of services' names would be taken for settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # A node stops within a minute. The rest is for stop.sh, which may wait for other nodes first.
+      # A node stops within a minute. The rest is for stop.sh, which may wait for other nodes, and drains this one.
       terminationGracePeriodSeconds: 3600
       securityContext:
         runAsNonRoot: true

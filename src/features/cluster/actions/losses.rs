@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::metadata::Lease;
+use rookery_cluster::limits::MOST_SHARD_REPLICAS;
+use rookery_cluster::metadata::{Lease, Level};
 
 use crate::api::health::{Seen, listed, numbered};
 
@@ -41,6 +42,14 @@ impl Seen<'_> {
                 "an even number of voters, as in {}, bears no more failures than one voter less: add a node",
                 numbered("group", &even)
             ));
+        }
+        let is_unchosen = self.state.replication().replicas.is_none() && self.state.level() >= Level::MAINTENANCE;
+        if is_unchosen && self.state.live_set().len() >= MOST_SHARD_REPLICAS {
+            warnings.push(
+                "shards have three replicas, so the cluster does not bear two failures: choose with \
+                 `rookery cluster update --replicas 5` or `--replicas 3`"
+                    .to_owned(),
+            );
         }
         let needed = self.needed_regions(|_| true);
         if self.regions().len() > 1 && !needed.is_empty() {

@@ -5,7 +5,7 @@ use rookery_cluster::membership::MemberState;
 use rookery_cluster::metadata::{Lease, NodeRecord};
 
 use crate::api::Readiness;
-use crate::api::health::{Seen, numbered};
+use crate::api::health::{DRAINED, Seen, numbered};
 
 impl Seen<'_> {
     /// Everything that somebody must repair, or that needs more time.
@@ -25,7 +25,9 @@ impl Seen<'_> {
             let why = status.stopped.as_ref()?;
             Some(format!("the replica of group {id} on this node has stopped: {why}"))
         }));
-        problems.extend(ready.as_ref().err().map(|why| format!("this node serves no clients: {why}")));
+        problems.extend(self.too_few_for_retained());
+        let unready = ready.as_ref().err().filter(|why| *why != DRAINED || self.state.drain_of(self.own).is_none());
+        problems.extend(unready.map(|why| format!("this node serves no clients: {why}")));
         if let (true, Err(why)) = (problems.is_empty(), settled) {
             problems.push(format!("not everything is in place yet: {why}"));
         }
@@ -49,9 +51,21 @@ impl Seen<'_> {
             Lease::Live if down || self.reports.get(&node.id) == Some(&None) => {
                 Some(format!("{named} is down or cut off"))
             }
-            Lease::Live => None,
-            _ if down => Some(format!("{named} is down")),
-            _ => Some(format!("{named} has no lease: it is down, or does not reach the others")),
+            Lease::Live => self.drain_in_words(node).map(|words| format!("{named} {words}")),
+            Lease::Expired => {
+                let what = if down { "is down" } else { "has no lease: it is down, or does not reach the others" };
+                let fate = self.fate_of_replicas(node).map(|fate| format!(". {fate}")).unwrap_or_default();
+                Some(format!("{named} {what}{fate}"))
+            }
         }
+    }
+
+    /// Retained messages need a majority of all nodes, also of those whose replicas have moved (P9).
+    fn too_few_for_retained(&self) -> Option<String> {
+        let (all, live) =
+            (self.state.nodes().filter(|it| it.lease != Lease::Never).count(), self.state.live_set().len());
+        (live > 0 && 2 * live <= all).then(|| {
+            format!("retained publishes are refused, because only {live} of {all} nodes are live: start or remove the others")
+        })
     }
 }
