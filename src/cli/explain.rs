@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn who_was_taken_over_does_not_connect_again() {
-        let ended = |reason| ClientError::Disconnected { reason, text: None };
+        let ended = |reason| ClientError::Disconnected { reason, text: None, elsewhere: None };
         let taken = ended(ReasonCode::SESSION_TAKEN_OVER);
         assert!(!passes(&taken) && passes(&ended(ReasonCode::SERVER_SHUTTING_DOWN)) && passes(&ClientError::Closed));
         assert!(!passes(&ended(ReasonCode::NOT_AUTHORIZED)));

@@ -37,6 +37,9 @@ pub(crate) struct ServeCommand {
     /// Stop when the parent process ends.
     #[arg(long, hide = true)]
     with_parent: bool,
+    /// Delay the traffic to other regions, as the `rookery dev` in this folder does.
+    #[arg(long, value_name = "DIR", hide = true)]
+    dev_regions: Option<PathBuf>,
 }
 
 /// Runs a node until SIGINT or SIGTERM.
@@ -64,9 +67,13 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
         rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
             .map_err(Failure::refused)?;
     }
+    let net = match &command.dev_regions {
+        Some(folder) => crate::dev::distant_net(folder, &config.node.region).map_err(Failure::refused)?,
+        None => Arc::new(TokioNet),
+    };
     let served = runtime.block_on(async {
         let stop = stop_signal()?;
-        node::serve(config, stop).await.map_err(failure)
+        node::serve(config, net, stop).await.map_err(failure)
     });
     // The remaining tasks have been told to stop. Blocking work on files is not awaited.
     runtime.shutdown_background();

@@ -52,12 +52,14 @@ pub enum ClientError {
         text: Option<String>,
     },
     /// The server sent DISCONNECT.
-    #[error("the server disconnected: {reason}{}", detail(.text))]
+    #[error("the server disconnected: {reason}{}{}", detail(.text), .elsewhere.as_ref().map(|at| format!("; it refers to {at}")).unwrap_or_default())]
     Disconnected {
         /// The reason code.
         reason: ReasonCode,
         /// The Reason String.
         text: Option<String>,
+        /// The Server Reference.
+        elsewhere: Option<String>,
     },
     /// The server closed the connection without a reason.
     #[error("the server closed the connection")]

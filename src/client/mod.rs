@@ -262,7 +262,8 @@ impl Client {
             Packet::Unsuback(answer) => Ok(Some(Event::Answered(answer.packet_id, answer.reasons))),
             Packet::Pingresp => Ok(None),
             Packet::Disconnect(end) => {
-                Err(ClientError::Disconnected { reason: end.reason, text: end.properties.reason_string })
+                let (text, elsewhere) = (end.properties.reason_string, end.properties.server_reference);
+                Err(ClientError::Disconnected { reason: end.reason, text, elsewhere })
             }
             other => Err(ClientError::Unexpected { packet: other.packet_type() }),
         }

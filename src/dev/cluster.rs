@@ -1,5 +1,8 @@
 //! Prepares the nodes of `rookery dev`, starts their processes, and waits until it is stopped.
 
+mod orders;
+
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::net::SocketAddr;
@@ -14,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
+use super::control::Orders;
 use super::demo::{self, Demo};
 use super::lock::Lock;
 use super::ports::PortClaims;
@@ -46,8 +50,13 @@ pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<
     }
     let layout = Layout::open(&options.data_dir)?;
     let _lock = Lock::take(&layout)?;
-    let mut nodes =
-        Nodes { layout, claims: PortClaims::default(), reserved: Reserved::default(), children: Vec::new() };
+    let mut nodes = Nodes {
+        layout,
+        claims: PortClaims::default(),
+        reserved: Reserved::default(),
+        children: Vec::new(),
+        killed: BTreeSet::new(),
+    };
     tokio::pin!(stop);
     let ended = tokio::select! {
         () = &mut stop => Ok(()),
@@ -62,11 +71,14 @@ struct Nodes {
     claims: PortClaims,
     reserved: Reserved,
     children: Vec<(u64, Child)>,
+    /// The nodes that wait for `rookery dev start`.
+    killed: BTreeSet<u64>,
 }
 
 impl Nodes {
     /// Starts all nodes, prints how to use them, and waits until they end.
     async fn up(&mut self, options: &DevOptions) -> Result<(), DevError> {
+        let orders = Orders::open(self.layout.root())?;
         let nodes = setup::prepare(&self.layout, options, &mut self.claims).await?;
         for id in 1..=nodes {
             self.reserved.keep(id, self.layout.config(id)?.addresses().into_iter().map(|(_, at)| at));
@@ -77,7 +89,7 @@ impl Nodes {
                 // without waiting, because a node is not ready without a majority.
                 self.ready(1).await?;
             }
-            self.enter(id).await?;
+            self.enter(id, 1).await?;
             self.start(id)?;
         }
         for id in 1..=nodes {
@@ -87,11 +99,11 @@ impl Nodes {
         let info = self.describe(settled).await?;
         self.layout.write_info(&info)?;
         print::ready(&info, &self.layout, options.json);
-        self.watch().await
+        self.watch(&orders, options).await
     }
 
-    /// Makes the node a member if it is not one yet: the first node creates the cluster, the others join it.
-    async fn enter(&self, id: u64) -> Result<(), DevError> {
+    /// Makes the node a member if it is not one yet: the first node creates the cluster, the others join `through` a member.
+    async fn enter(&self, id: u64, through: u64) -> Result<(), DevError> {
         if setup::is_member(&self.layout, id)? {
             return Ok(());
         }
@@ -102,14 +114,16 @@ impl Nodes {
             let founded = bootstrap::init(&config, &clock, &SystemRng).map_err(failed)?;
             return self.layout.write_secret(&self.layout.token_file(), &founded.api_token);
         }
-        let first = self.layout.config(1)?;
+        let member = self.layout.config(through)?;
         // The join token from the creation of the cluster may have expired.
-        let token = demo::join_token(&first.api.grpc.to_string(), &self.token()?).await.map_err(DevError::Demo)?;
-        bootstrap::join(&config, &TokioNet, clock, &first.cluster.listen.to_string(), &token).await.map_err(failed)?;
+        let token = demo::join_token(&member.api.grpc.to_string(), &self.token()?).await;
+        let token = token.map_err(|why| DevError::Refused(format!("node {id} cannot join: {why}")))?;
+        bootstrap::join(&config, &TokioNet, clock, &member.cluster.listen.to_string(), &token).await.map_err(failed)?;
         Ok(())
     }
 
-    fn start(&mut self, id: u64) -> Result<(), DevError> {
+    /// Returns the process ID.
+    fn start(&mut self, id: u64) -> Result<u32, DevError> {
         let program = std::env::current_exe().map_err(DevError::io(&self.layout.config_file(id)))?;
         let path = self.layout.log_file(id);
         // A full disk must not prevent the node from serving just because its log cannot be written.
@@ -123,12 +137,14 @@ impl Nodes {
         let config = self.layout.config_file(id);
         let settings = std::fs::read_to_string(&config).map_err(DevError::io(&config))?;
         self.reserved.release(id);
+        let regions = self.layout.regions_file().exists().then_some(["--dev-regions".as_ref(), self.layout.root()]);
         let child = Command::new(&program)
             .envs(default_allow(&settings, std::env::var_os(ALLOW)).map(|allow| (ALLOW, allow)))
             .arg("serve")
             .arg("--config")
             .arg(config)
             .arg("--with-parent")
+            .args(regions.into_iter().flatten())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log)
@@ -136,21 +152,23 @@ impl Nodes {
             .process_group(0)
             .spawn()
             .map_err(DevError::io(&program))?;
+        let pid = child.id().unwrap_or(0);
         self.children.push((id, child));
-        Ok(())
+        Ok(pid)
     }
 
     /// Waits until a node serves clients. Returns early if the node was removed from the cluster: the others continue
     /// without it.
     async fn ready(&mut self, id: u64) -> Result<(), DevError> {
-        if !self.opens(id).await? {
+        if !self.opens(id, true).await? {
             print::removed(id, &self.layout);
             self.children.retain(|(of, _)| *of != id);
         }
         Ok(())
     }
 
-    async fn opens(&mut self, id: u64) -> Result<bool, DevError> {
+    /// Waits for the port of the API and, with `for_clients`, for that of MQTT. False if the node was removed.
+    async fn opens(&mut self, id: u64, for_clients: bool) -> Result<bool, DevError> {
         let config = self.layout.config(id)?;
         let log = self.layout.log_file(id);
         let fails = |what: String| DevError::Process { node: id, what, log: log.clone() };
@@ -164,7 +182,8 @@ impl Nodes {
                     }
                     return Err(fails(print::end(id, &status, &self.layout)));
                 }
-                if is_open(config.listeners.mqtt.first().copied()).await && is_open(Some(config.api.grpc)).await {
+                let mqtt = config.listeners.mqtt.first().copied().filter(|_| for_clients);
+                if is_open(mqtt).await && is_open(Some(config.api.grpc)).await {
                     return Ok(true);
                 }
                 sleep(LOOK_EVERY).await;
@@ -233,12 +252,18 @@ impl Nodes {
         })
     }
 
-    /// Waits until all nodes have ended. If one node ends alone, the others continue, and the user is told how to start
-    /// it again.
-    async fn watch(&mut self) -> Result<(), DevError> {
-        while !self.children.is_empty() {
-            let (id, status) = self.one_ends().await;
-            print::ended(id, &status, &self.layout, self.children.len());
+    /// Carries out orders until all nodes have ended by themselves. If one node ends alone, the others continue, and the
+    /// user is told how to start it again.
+    async fn watch(&mut self, orders: &Orders, options: &DevOptions) -> Result<(), DevError> {
+        while !self.children.is_empty() || !self.killed.is_empty() {
+            tokio::select! {
+                biased;
+                (id, status) = self.one_ends() => print::ended(id, &status, &self.layout, self.children.len()),
+                caller = orders.next() => {
+                    let caller = caller.map_err(DevError::io(self.layout.root()))?;
+                    caller.serve(async |order| self.carry_out(order, options.ports).await).await;
+                }
+            }
         }
         Ok(())
     }
@@ -290,6 +315,7 @@ fn describe_node(id: u64, pid: u32, config: &Config) -> DevNode {
     DevNode {
         id,
         pid,
+        region: config.node.region.clone(),
         mqtt: text(config.listeners.mqtt.first().copied()),
         mqtts: text(config.listeners.mqtts.first().copied()),
         ws: text(config.listeners.ws.first().copied()),

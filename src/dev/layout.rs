@@ -51,6 +51,16 @@ impl Layout {
         self.root.join("dev.json")
     }
 
+    /// The names of the regions, if there are any.
+    pub fn regions_file(&self) -> PathBuf {
+        self.root.join("regions")
+    }
+
+    /// Exists while this region is cut off.
+    pub fn cut_file(&self, region: &str) -> PathBuf {
+        self.root.join(format!("cut-{region}"))
+    }
+
     /// The API token from the creation of the cluster.
     pub fn token_file(&self) -> PathBuf {
         self.root.join("api-token")
@@ -88,12 +98,14 @@ impl Layout {
     }
 
     /// Writes a node's settings.
-    pub fn write_config(&self, id: u64, ports: &Ports) -> Result<(), DevError> {
+    pub fn write_config(&self, id: u64, ports: &Ports, region: &str) -> Result<(), DevError> {
+        let region =
+            if region.is_empty() { String::new() } else { format!("region = {}\n", toml::Value::from(region)) };
         let data = toml::Value::String(self.node(id).display().to_string());
         let ingest = toml::Value::String(self.root.join("ingest").display().to_string());
         let text = format!(
             "# Written by `rookery dev`; edit as you like, it is written once.\n\
-             [node]\nname = \"node-{id}\"\ndata_dir = {data}\n\n\
+             [node]\nname = \"node-{id}\"\ndata_dir = {data}\n{region}\n\
              [cluster]\nlisten = \"127.0.0.1:{}\"\n\n\
              [listeners]\nmqtt = \"127.0.0.1:{}\"\nmqtts = \"127.0.0.1:{}\"\nws = \"127.0.0.1:{}\"\n\
              wss = \"127.0.0.1:{}\"\n\n[api]\ngrpc = \"127.0.0.1:{}\"\nrest = \"127.0.0.1:{}\"\nhttp = \"127.0.0.1:{}\"\n\n\

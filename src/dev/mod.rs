@@ -1,11 +1,14 @@
 //! `rookery dev`: a real cluster on this machine with one process per node, and a demo broker.
 
 mod cluster;
+mod control;
 mod demo;
+mod distance;
 mod layout;
 mod lock;
 mod ports;
 mod print;
+mod regions;
 mod reserved;
 mod settle;
 mod setup;
@@ -16,16 +19,18 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use cluster::run;
+pub use control::{Done, Order, order};
+pub use distance::distant_net;
 pub use layout::Layout;
 pub use ports::{PortClaims, Ports};
 
-/// Most nodes that `dev` starts. The ports of a sixth node would exceed 65,535.
-pub const MAX_NODES: u64 = 5;
+/// Most nodes that `dev` starts.
+pub const MAX_NODES: u64 = 9;
 /// The namespace that `dev` creates.
 pub const NAMESPACE: &str = "demo";
 /// The broker that `dev` creates.
 pub const BROKER: &str = "hello";
-/// The number of nodes in a new folder.
+/// The number of nodes in a new folder, or in each of its regions.
 pub const DEFAULT_NODES: u64 = 3;
 /// Credentials that `dev` issues: one to subscribe with, one to publish with.
 pub const CREDENTIALS: u32 = 2;
@@ -40,6 +45,8 @@ const LOOPBACK: &str = "127.0.0.0/8,::1";
 pub struct DevOptions {
     /// The number of nodes, 1 to [`MAX_NODES`]. `None`: as many as the folder has, or [`DEFAULT_NODES`].
     pub nodes: Option<u64>,
+    /// The regions, which get the nodes in turn. Empty: those that the folder has.
+    pub regions: Vec<String>,
     /// The folder for the data of all nodes.
     pub data_dir: PathBuf,
     /// How to choose ports.
@@ -51,8 +58,8 @@ pub struct DevOptions {
 /// How ports are chosen for new nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum PortChoice {
-    /// Node 1 gets the usual ports, and every other node N these plus 10000 N. A port that is in use is replaced by a
-    /// free one.
+    /// Node 1 gets the usual ports, and node N up to 5 these plus 10000 N. Further nodes get free ports, which also
+    /// replace those that are in use.
     Standard,
     /// Any free ports.
     Auto,
@@ -90,6 +97,8 @@ pub struct DevInfo {
 pub struct DevNode {
     pub id: u64,
     pub pid: u32,
+    #[serde(default)]
+    pub region: String,
     pub mqtt: String,
     pub mqtts: String,
     pub ws: String,
@@ -154,6 +163,12 @@ pub enum DevError {
         /// The file with its settings.
         config: PathBuf,
     },
+    /// No `rookery dev` uses the folder.
+    #[error("no `rookery dev` runs in {}: start it, or name its folder with --data-dir", .0.display())]
+    NotRunning(PathBuf),
+    /// The regions or an [`Order`] are not possible, for this reason.
+    #[error("{0}")]
+    Refused(String),
     /// The number of nodes is not possible.
     #[error("--nodes must be 1 to {MAX_NODES}, not {0}")]
     Count(u64),

@@ -68,8 +68,13 @@ impl PortClaims {
 
     /// Claims the port that node `id` has in place of `standard`, the one of the first node.
     fn pick(&mut self, id: u64, choice: PortChoice, standard: u16) -> io::Result<u16> {
-        let wanted = standard + if id == 1 { 0 } else { 10_000 * id as u16 };
-        if choice == PortChoice::Standard && self.claim(wanted) && is_free(wanted) { Ok(wanted) } else { self.any() }
+        let wanted = match (choice, id) {
+            (PortChoice::Standard, 1) => standard,
+            // The ports of a sixth node would exceed 65,535.
+            (PortChoice::Standard, 2..=5) => standard + 10_000 * id as u16,
+            _ => return self.any(),
+        };
+        if self.claim(wanted) && is_free(wanted) { Ok(wanted) } else { self.any() }
     }
 }
 

@@ -47,8 +47,10 @@ pub fn ended(id: u64, status: &ExitStatus, layout: &Layout, left: usize) {
         0 => "no other node runs",
         _ => "the others continue",
     };
+    let regions = layout.regions_file().exists().then(|| format!(" --dev-regions {}", quoted(layout.root())));
+    let regions = regions.unwrap_or_default();
     tell(&format!(
-        "rookery: node {id} {}; {others}. Start it again with\n  {} serve --config {}",
+        "rookery: node {id} {}; {others}. Start it again with\n  {} serve --config {}{regions}",
         end(id, status, layout),
         program(),
         quoted(&layout.config_file(id))
@@ -95,8 +97,9 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
         String::new(),
     ];
     all.extend(info.nodes.iter().map(|n| {
+        let region = if n.region.is_empty() { String::new() } else { format!("  region {}", n.region) };
         format!(
-            "  node {}  mqtt {}  mqtts {}  ws {}  wss {}  grpc {}  rest {}  http {}  pid {}",
+            "  node {}{region}  mqtt {}  mqtts {}  ws {}  wss {}  grpc {}  rest {}  http {}  pid {}",
             n.id, n.mqtt, n.mqtts, n.ws, n.wss, n.grpc, n.rest, n.http, n.pid
         )
     }));
@@ -134,6 +137,13 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
             "  npx wrangler pubsub namespace list".to_owned(),
         ]);
     }
+    let cut = if last.region.is_empty() { String::new() } else { format!("`cut {}`, `heal`, ", last.region) };
+    let kill = format!("{program} dev kill {} --data-dir {folder}", last.id);
+    all.extend([
+        String::new(),
+        format!("Break it: {kill}"),
+        format!("In place of `kill {0}`, try {cut}`start {0}` and `add`.", last.id),
+    ]);
     all.extend([String::new(), "Ctrl-C stops all nodes. Their data stays for the next `rookery dev`.".to_owned()]);
     all
 }

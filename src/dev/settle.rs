@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use rookery_proto::admin::StatusRequest;
 use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::{StatusReply, StatusRequest};
 use tonic::transport::Endpoint;
 
 use super::demo::{authorized, cause};
+use crate::api::health::DRAINED;
 
 /// Time limit. An idle machine needs a few seconds, a busy one more.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -15,7 +16,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time limit for one answer.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Waits until every node is ready, sees as many live leases as there are nodes, and misses nothing. `nodes` has their
+/// Waits until every node is ready or drained, sees as many live leases as there are nodes, and misses nothing. `nodes` has their
 /// numbers and the addresses of their administration APIs.
 ///
 /// # Errors
@@ -34,14 +35,35 @@ pub async fn settled(nodes: &[(u64, String)], token: &str) -> Result<(), String>
     if done { Ok(()) } else { Err(missing) }
 }
 
-async fn look(grpc: &str, token: &str, nodes: usize) -> Result<(), String> {
+/// Whether a node is ready; if not, why. With `waits`, a node that is not drained gets some time.
+pub async fn ready(grpc: &str, token: &str, waits: bool) -> Result<(), String> {
+    let starting = async {
+        // A node that has just joined refuses the token until it has the metadata.
+        while waits && !status(grpc, token).await.is_ok_and(|status| status.ready || is_drained(&status)) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    };
+    let _in_time_or_not = tokio::time::timeout(PATIENCE, starting).await;
+    let status = status(grpc, token).await?;
+    if status.ready { Ok(()) } else { Err(status.not_ready_because) }
+}
+
+fn is_drained(status: &StatusReply) -> bool {
+    status.not_ready_because == DRAINED
+}
+
+async fn status(grpc: &str, token: &str) -> Result<StatusReply, String> {
     let endpoint = Endpoint::from_shared(format!("http://{grpc}")).map_err(|error| error.to_string())?;
     let no_answer = |error| format!("its administration API at {grpc} does not answer: {}", cause(&error));
     let channel = endpoint.timeout(CALL).connect().await.map_err(no_answer)?;
     let request = authorized(token, StatusRequest::default()).map_err(|status| status.message().to_owned())?;
     let status = ClusterClient::new(channel).status(request).await.map_err(|status| status.message().to_owned())?;
-    let status = status.into_inner();
-    if !status.ready {
+    Ok(status.into_inner())
+}
+
+async fn look(grpc: &str, token: &str, nodes: usize) -> Result<(), String> {
+    let status = status(grpc, token).await?;
+    if !status.ready && !is_drained(&status) {
         return Err(status.not_ready_because);
     }
     let live = status.leases.iter().filter(|lease| lease.state == "live").count();

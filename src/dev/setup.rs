@@ -10,6 +10,7 @@ use rookery_cluster::join::NodeFiles;
 use tokio::time::{sleep, timeout};
 use toml::de::{DeTable, DeValue};
 
+use super::regions::Regions;
 use super::{DEFAULT_NODES, DevError, DevOptions, Layout, MAX_NODES, PortChoice, PortClaims, Ports};
 use crate::config::Unavailable;
 
@@ -23,7 +24,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The folder has another number of nodes, or a node's data is missing, or a port is in use. No node was started.
 pub async fn prepare(layout: &Layout, options: &DevOptions, claims: &mut PortClaims) -> Result<u64, DevError> {
     let found = layout.nodes();
-    let nodes = options.nodes.unwrap_or(if found == 0 { DEFAULT_NODES } else { found });
+    let regions = regions(layout, options)?;
+    let in_new_folder = (DEFAULT_NODES * regions.names().len() as u64).clamp(DEFAULT_NODES, MAX_NODES);
+    let nodes = options.nodes.unwrap_or(if found == 0 { in_new_folder } else { found });
     let mut members = Vec::new();
     for id in (1..=MAX_NODES).filter(|id| layout.config_file(*id).exists()) {
         layout.config(id)?.addresses().into_iter().for_each(|(_, at)| _ = claims.claim(at.port()));
@@ -51,16 +54,43 @@ pub async fn prepare(layout: &Layout, options: &DevOptions, claims: &mut PortCla
     }
     for id in (1..=nodes).filter(|id| !layout.config_file(*id).exists()) {
         let ports = Ports::choose(id, options.ports, claims).map_err(DevError::io(&layout.config_file(id)))?;
-        layout.write_config(id, &ports)?;
+        layout.write_config(id, &ports, regions.of_node(id))?;
     }
     former_nodes_end(layout).await;
-    for id in 1..=nodes {
-        let in_the_way = layout.config(id)?.unavailable();
-        if !in_the_way.is_empty() {
-            return Err(DevError::Ports { node: id, what: listed(&in_the_way), config: layout.config_file(id) });
-        }
-    }
+    (1..=nodes).try_for_each(|id| check_ports(layout, id))?;
+    regions.heal()?;
     Ok(nodes)
+}
+
+/// The folder's regions. A new folder gets those of `options`.
+fn regions(layout: &Layout, options: &DevOptions) -> Result<Regions, DevError> {
+    let (found, wanted) = (Regions::read(layout)?, Regions::new(layout, options.regions.clone())?);
+    if wanted.names().is_empty() || wanted.names() == found.names() {
+        return Ok(found);
+    }
+    if layout.nodes() > 0 {
+        let has = if found.names().is_empty() {
+            "no regions".to_owned()
+        } else {
+            format!("the regions {}", found.names().join(","))
+        };
+        return Err(DevError::Refused(format!(
+            "{} holds a cluster with {has}: start it without --regions, or choose another folder with --data-dir",
+            layout.root().display()
+        )));
+    }
+    if options.nodes.is_some_and(|nodes| nodes < wanted.names().len() as u64) {
+        return Err(DevError::Refused("each region needs a node: raise --nodes".to_owned()));
+    }
+    wanted.write().map(|()| wanted)
+}
+
+/// Refuses a node whose ports are in use.
+pub fn check_ports(layout: &Layout, id: u64) -> Result<(), DevError> {
+    match &layout.config(id)?.unavailable()[..] {
+        [] => Ok(()),
+        in_the_way => Err(DevError::Ports { node: id, what: listed(in_the_way), config: layout.config_file(id) }),
+    }
 }
 
 /// Names the first port in use and counts the others. If a copy of this folder is running, all of them are in use.
@@ -159,7 +189,7 @@ mod tests {
     use super::*;
 
     fn options(nodes: Option<u64>, root: &Path) -> DevOptions {
-        DevOptions { nodes, data_dir: root.to_owned(), ports: PortChoice::Auto, json: true }
+        DevOptions { nodes, regions: Vec::new(), data_dir: root.to_owned(), ports: PortChoice::Auto, json: true }
     }
 
     #[test]

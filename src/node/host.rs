@@ -8,7 +8,7 @@ use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::control::SharedControl;
 use rookery_cluster::log::LogOpenError;
 use rookery_cluster::metadata::{Level, Metadata};
-use rookery_cluster::net::{SharedNet, TokioNet};
+use rookery_cluster::net::SharedNet;
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::threads::Threads;
 use rookery_raft::{GroupConfig, Groups};
@@ -81,8 +81,8 @@ pub struct Administration {
     pub metadata: Metadata,
 }
 
-/// The machine that this process runs on.
-pub(super) struct ThisMachine;
+/// The machine that this process runs on, with its network between nodes.
+pub(super) struct ThisMachine(pub SharedNet);
 
 impl Host for ThisMachine {
     fn clock(&self) -> SharedClock {
@@ -90,7 +90,7 @@ impl Host for ThisMachine {
     }
 
     fn net(&self) -> SharedNet {
-        Arc::new(TokioNet)
+        self.0.clone()
     }
 
     fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads> {

@@ -37,7 +37,7 @@ use rookery_cluster::forward::ForwardService;
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::net::TlsPeerChannels;
+use rookery_cluster::net::{SharedNet, TlsPeerChannels};
 use rookery_cluster::pki::CaHash;
 use rookery_cluster::placement::driver::Placement;
 use rookery_cluster::queues::MessageStores;
@@ -72,8 +72,8 @@ enum End {
 ///
 /// # Errors
 /// Why the node cannot serve.
-pub async fn serve(config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
-    serve_on(Arc::new(ThisMachine), fit_cgroup(config), stop).await
+pub async fn serve(config: Config, net: SharedNet, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+    serve_on(Arc::new(ThisMachine(net)), fit_cgroup(config), stop).await
 }
 
 /// As [`serve`], on any host.

@@ -73,6 +73,13 @@ pub async fn start_in(program: &Path, folder: &Path, nodes: u64) -> Running {
     Running { cluster, _turn: turn }
 }
 
+/// That many nodes in these regions, with delays between them.
+pub async fn in_regions(nodes: u64, regions: &str) -> Running {
+    let turn = ONE_AT_A_TIME.lock().await;
+    let cluster = Cluster::start_with(Path::new(PROGRAM), &folder(), nodes, &["--regions", regions]).await;
+    Running { cluster: cluster.expect("the cluster comes up"), _turn: turn }
+}
+
 /// Several clusters at the same time. Only one test at a time may have clusters.
 pub struct Several {
     /// In the order in which their sizes were given.

@@ -1036,9 +1036,10 @@ pub const MODULES: &[Module] = &[
     // Programs that are clients of a node.
     driver(
         "src/dev",
-        &["clap", "rustix", "serde_json", "socket2", "tokio", "toml", "tonic"],
+        &["clap", "parking_lot", "rustix", "serde_json", "socket2", "tokio", "toml", "tonic"],
         &[
             CLOCK,
+            CONSENSUS,
             DISK,
             NET,
             PKI,

@@ -1,5 +1,6 @@
 //! Nodes that join, stop, die and are removed.
 
+mod dev_regions;
 mod every_shard;
 mod joining;
 mod leader_killed;

@@ -64,6 +64,8 @@ fn io_error(what: impl Into<String>) -> impl FnOnce(io::Error) -> HarnessError {
 pub struct Node {
     pub id: u64,
     pub pid: i32,
+    #[serde(default)]
+    pub region: String,
     pub mqtt: String,
     pub mqtts: String,
     pub ws: String,
@@ -160,10 +162,15 @@ impl Cluster {
     /// # Errors
     /// They do not start.
     pub async fn start(program: &Path, folder: &Path, nodes: u64) -> Result<Self, HarnessError> {
+        Self::start_with(program, folder, nodes, &[]).await
+    }
+
+    /// The same with `more` arguments for `rookery dev`.
+    pub async fn start_with(program: &Path, folder: &Path, nodes: u64, more: &[&str]) -> Result<Self, HarnessError> {
         fs::create_dir_all(folder).map_err(io_error(folder.display().to_string()))?;
         let whole = |path: &Path| path.canonicalize().map_err(io_error(path.display().to_string()));
         let (program, folder) = (whole(program)?, whole(folder)?);
-        let (dev, info) = start_dev(&program, &folder, nodes).await?;
+        let (dev, info) = start_dev(&program, &folder, nodes, more).await?;
         let cluster = Self { program, folder, info, dev, own: BTreeMap::new() };
         cluster.settled()?;
         Ok(cluster)
@@ -309,7 +316,7 @@ impl Cluster {
     /// The nodes do not start.
     pub async fn start_again(&mut self) -> Result<(), HarnessError> {
         let nodes = self.info.nodes.len() as u64;
-        (self.dev, self.info) = start_dev(&self.program, &self.folder, nodes).await?;
+        (self.dev, self.info) = start_dev(&self.program, &self.folder, nodes, &[]).await?;
         self.settled()
     }
 
@@ -363,14 +370,15 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> Resu
     tokio::time::timeout(DEADLINE, holds).await.map_err(|_| HarnessError::Late(what.to_owned()))
 }
 
-async fn start_dev(program: &Path, folder: &Path, nodes: u64) -> Result<(Child, Info), HarnessError> {
+async fn start_dev(program: &Path, folder: &Path, nodes: u64, more: &[&str]) -> Result<(Child, Info), HarnessError> {
     let said = folder.join("dev.log");
     let log = File::options().append(true).create(true).open(&said).map_err(io_error(said.display().to_string()))?;
     let mut command = Command::new(program);
     clear_environment(&mut command);
     command
         .args(["dev", "--output", "json", "--ports", "auto", "--nodes", &nodes.to_string(), "--data-dir"])
-        .arg(folder);
+        .arg(folder)
+        .args(more);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
     let mut dev = command.spawn().map_err(io_error(program.display().to_string()))?;
     let line = first_line(&mut dev);

@@ -239,7 +239,9 @@ impl Scene {
     /// What `cluster status` says at a node.
     pub fn cluster_status(&self, node: Node) -> StatusReply {
         let status = async |api, request| ClusterClient::new(api).status(request).await;
-        self.run_task(async move |world| world.call(node, StatusRequest {}, status).await).expect("an answer").unwrap()
+        self.run_task(async move |world| world.call(node, StatusRequest {}, status).await)
+            .expect("an answer")
+            .expect("a status")
     }
 
     pub fn broker(&self, node: Node) -> BrokerId {
