@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rookery_cluster::feeds::Feeds;
-use rookery_cluster::handle::{
+use rookery_cluster::handle::{Need, 
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
@@ -67,9 +67,9 @@ pub trait Services: Send + Sync + 'static {
     /// A will was not published.
     fn will_refused(&self, token: u64);
     /// Tells other workers and nodes of a filter.
-    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, token: u64);
-    /// Tells other workers and nodes that `worker` has no subscribers of the filter any more.
-    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>);
+    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need, token: u64);
+    /// Tells other workers and nodes that `worker` has no subscribers of the filter with this need any more.
+    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need);
     /// Asks how many subscribers the broker's `filters` have at all other nodes, then posts [`super::Mail::Counted`].
     fn count_subscribers(
         self: Arc<Self>,

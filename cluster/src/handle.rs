@@ -5,6 +5,7 @@ mod claim_events;
 mod clients;
 mod events;
 mod feeds;
+mod interest;
 mod loans;
 mod partitions;
 mod pushes;
@@ -24,13 +25,14 @@ pub use self::clients::{
 };
 pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
 pub use self::feeds::{FeedEvent, FeedOrder, OpenPublishes, QueueState, Reader, Refusals, Sharding, Stretch};
+pub use self::interest::{Holder, InterestChange, Need};
 pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit, Membership};
 pub use self::partitions::SeenPartition;
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
 use crate::clock::UnixMillis;
-use crate::ids::{BrokerId, ClientId, Epoch, GroupId, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
+use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
 use crate::retained::{Record, Stamp, Time};
 
 /// A worker's mailbox. Posting never blocks and never fails: the senders' credit bounds the mailbox (R10).
@@ -96,38 +98,6 @@ pub struct FiringWill {
     pub time: Option<Time>,
     /// The publish, encoded by the broker.
     pub message: Bytes,
-}
-
-/// The holder of an interest, as a worker sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Holder {
-    /// Workers of this other node.
-    Peer(NodeId),
-    /// Another worker of this node.
-    Worker(WorkerId),
-    /// This node's store of retained messages, which wants those of all brokers.
-    Store,
-    /// The queues of this shard. They take only messages of QoS 1 and 2.
-    Shard(GroupId),
-    /// The full queues of this shard. Messages of QoS 1 and 2 for them are refused.
-    FullQueues(GroupId),
-    /// Up to so many queues of this shard, which all get the same messages.
-    Fanout(GroupId, u32),
-}
-
-/// One change of interest.
-#[expect(missing_docs, reason = "the fields of a variant are told in its line")]
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum InterestChange {
-    /// `holder` has subscribers to `filter`, or members of a shared subscription (`$share/name/filter`). The filter is
-    /// valid.
-    Add { holder: Holder, broker: BrokerId, filter: Arc<str> },
-    /// `holder` has none any more.
-    Remove { holder: Holder, broker: BrokerId, filter: Arc<str> },
-    /// Forget all interest of `holder`. Its first snapshot follows in the same list, or the holder is gone.
-    Clear { holder: Holder },
-    /// The link from `holder` was interrupted. All its filters follow in the same list, and replace the known ones.
-    Replace { holder: Holder },
 }
 
 /// Publishes of one broker, one after the other in `body`. This crate does not decode them.

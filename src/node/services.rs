@@ -16,7 +16,7 @@ use rookery_cluster::control::{
 };
 use rookery_cluster::feeds::Feeds;
 use rookery_cluster::forward::Forward;
-use rookery_cluster::handle::{
+use rookery_cluster::handle::{Need, 
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
@@ -256,15 +256,15 @@ impl Services for NodeServices {
         self.sessions.will_refused(token);
     }
 
-    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, token: u64) {
+    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need, token: u64) {
         if let Some(forward) = self.forward.get() {
-            forward.subscribe(worker, broker, filter, token);
+            forward.subscribe(worker, broker, filter, need, token);
         }
     }
 
-    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
+    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need) {
         if let Some(forward) = self.forward.get() {
-            forward.unsubscribe(worker, broker, filter);
+            forward.unsubscribe(worker, broker, filter, need);
         }
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_cluster::handle::{
     BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
-    FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, QueueReport, Reader, Report, Run,
+    FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, Need, QueueReport, Reader, Report, Run,
     SessionAsked, SessionOffer, Sharding, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
@@ -182,9 +182,9 @@ pub enum Effect {
     /// The answer to [`Input::Events`].
     EventsPublished(EventsPublished),
     /// Tell the other workers and nodes of a filter; answered by [`Input::Barrier`].
-    Subscribe { broker: BrokerId, filter: Arc<str>, token: u64 },
-    /// Tell them that no client here is subscribed to the filter any more.
-    Unsubscribe { broker: BrokerId, filter: Arc<str> },
+    Subscribe { broker: BrokerId, filter: Arc<str>, need: Need, token: u64 },
+    /// Tell them that no client here is subscribed to the filter with this need any more.
+    Unsubscribe { broker: BrokerId, filter: Arc<str>, need: Need },
     /// Confirm that the interest changes of `token` are in effect here.
     InterestSeen { token: u64 },
     /// Ask how many subscribers the filters have at all other nodes; answered by [`Input::Counted`].

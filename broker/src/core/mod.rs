@@ -261,7 +261,7 @@ impl Core {
                 self.drop_requests(holder, out);
                 self.on_expired(holder);
             }
-            Input::Interest { token, changes } => self.on_interest(token, changes, out),
+            Input::Interest { token, changes } => self.on_interest(token, changes, view, out),
             Input::Barrier { token, seen } => {
                 for conn in self.on_barrier(token, seen, out) {
                     self.import_barrier(conn, seen, out);

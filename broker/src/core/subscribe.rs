@@ -8,6 +8,7 @@ mod persist;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rookery_cluster::handle::Need;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::mutants::Mutant;
 use rookery_cluster::topics::{name_hash, validate_filter};
@@ -39,8 +40,9 @@ struct Barrier {
 /// Waits until all workers and live nodes know a filter.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum BarrierWaiter {
-    /// The answer to a SUBSCRIBE, for the filter at this position in the packet.
-    Suback { conn: ConnKey, packet_id: PacketId, slot: usize },
+    /// The answer to a SUBSCRIBE, for the filter at this position in the packet. `replaced`: the subscription that
+    /// goes on if the barrier fails.
+    Suback { conn: ConnKey, packet_id: PacketId, slot: usize, replaced: Option<Options> },
     /// A session that moves here.
     Import(ConnKey),
 }
@@ -76,8 +78,7 @@ impl Core {
     fn subscribe(&mut self, key: ConnKey, subscribe: &Subscribe, uncounted: ReasonCode, out: &mut Vec<Effect>) {
         let packet_id = subscribe.packet_id;
         let Some(client) = self.clients.active(key) else { return };
-        let (seen, tenant) = (client.retained_seen(), &self.tenants[client.tenant()]);
-        // Only a shard can make a SUBSCRIBE fail after it has replaced a subscription, so other clients need none of this.
+        let (seen, index, tenant) = (client.retained_seen(), client.tenant(), &self.tenants[client.tenant()]);
         let stored = subscribe.filters.iter().filter(|_| client.durable().is_some());
         let before = Vec::from_iter(stored.map(|wanted| tenant.options(key, &wanted.filter).map(Options::to_bits)));
         let (reasons, reads) = Default::default();
@@ -86,10 +87,11 @@ impl Core {
             if self.brings_retained(key, wanted) {
                 answer.reads.push((slot, wanted.filter.as_str().into()));
             }
+            let replaced = self.tenants[index].options(key, &wanted.filter);
             let held = self.subscribe_one(key, wanted, subscribe.subscription_id, uncounted, out);
             let (reason, barrier) = held.unwrap_or_else(|refused| (refused, None));
             answer.reasons.push(reason);
-            let waiter = BarrierWaiter::Suback { conn: key, packet_id, slot };
+            let waiter = BarrierWaiter::Suback { conn: key, packet_id, slot, replaced };
             if barrier.is_some_and(|token| !Mutant::DropBarrier.is_on() && self.await_barrier(token, waiter)) {
                 answer.waiting += 1;
             }
@@ -148,23 +150,42 @@ impl Core {
         let client = self.clients.subscriber(key)?;
         client.subscribed(filter.clone());
         let tenant = &mut self.tenants[client.tenant()];
-        let token = self.barriers.last_token + 1;
-        let interest = if is_shared(filter) {
-            tenant.join(key, name_hash(client.id()), filter, options, token)
-        } else {
-            tenant.subscribe(key, filter, options, token)
+        let (broker, token) = (tenant.broker(), self.barriers.last_token + 1);
+        let need = match options.qos {
+            _ if is_shared(filter) => Need::Acceptance,
+            QoS::AtMostOnce => Need::Copy,
+            _ if client.session().feed().is_some() => Need::Unqueued,
+            _ => Need::Acceptance,
         };
-        match interest {
+        let (interest, ended) = match is_shared(filter) {
+            true => (tenant.join(key, name_hash(client.id()), filter, options, token), None),
+            false => tenant.subscribe(key, filter, (options, need), token),
+        };
+        let barrier = match interest {
             Interest::Known => None,
             Interest::Pending(token) => Some(token),
             Interest::New(token) => {
                 self.barriers.last_token = token;
-                let broker = tenant.broker();
-                let barrier = Barrier { broker, filter: filter.clone(), waiters: Vec::new() };
-                self.barriers.open.insert(token, barrier);
-                out.push(Effect::Subscribe { broker, filter: filter.clone(), token });
+                self.barriers.open.insert(token, Barrier { broker, filter: filter.clone(), waiters: Vec::new() });
+                out.push(Effect::Subscribe { broker, filter: filter.clone(), need, token });
                 Some(token)
             }
+        };
+        // After the new need, so that the others have the filter all the time.
+        out.extend(ended.map(|need| Effect::Unsubscribe { broker, filter: filter.clone(), need }));
+        barrier
+    }
+
+    /// SUBACK refuses `filter`. A new subscription ends. One that it has `replaced` goes on as it was, because publishers
+    /// count on it.
+    fn restore_subscription(&mut self, key: ConnKey, filter: &Arc<str>, replaced: Option<Options>, out: &mut Vec<Effect>) {
+        let tenant = self.clients.served(key).map(|client| &self.tenants[client.tenant()]);
+        match replaced.filter(|_| tenant.is_some_and(|tenant| tenant.options(key, filter).is_some())) {
+            Some(options) => {
+                self.add_subscription(key, filter, options, out);
+                self.borrow_for(key, filter, out);
+            }
+            None => _ = self.unsubscribe_one(key, filter, out),
         }
     }
 
@@ -187,10 +208,10 @@ impl Core {
         }
         for waiter in barrier.waiters {
             match waiter {
-                BarrierWaiter::Suback { conn, packet_id, slot } => {
+                BarrierWaiter::Suback { conn, packet_id, slot, replaced } => {
                     // A later subscription of the same filter has its own barrier, and stays.
                     if holds && !seen {
-                        self.unsubscribe_one(conn, &barrier.filter, out);
+                        self.restore_subscription(conn, &barrier.filter, replaced, out);
                         self.persist_unawaited(conn, vec![barrier.filter.clone()], out);
                     }
                     self.barrier_passed(conn, packet_id, slot, seen);
@@ -271,8 +292,8 @@ impl Core {
 
     fn withdraw(&mut self, key: ConnKey, tenant: TenantIndex, filter: Arc<str>, out: &mut Vec<Effect>) {
         let tenant = &mut self.tenants[tenant];
-        if let (_, true) = tenant.unsubscribe(key, &filter) {
-            out.push(Effect::Unsubscribe { broker: tenant.broker(), filter });
+        if let Some(need) = tenant.unsubscribe(key, &filter) {
+            out.push(Effect::Unsubscribe { broker: tenant.broker(), filter, need });
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Run};
+use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Need, Keep, Leave, Run};
 use rookery_cluster::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
 use rookery_cluster::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
 use rookery_cluster::topics::Acl;
@@ -248,7 +248,7 @@ impl World {
     }
 
     fn peer_wants(&mut self, filter: &str) {
-        let changes = [InterestChange::Add { holder: PEER, broker: B, filter: filter.into() }];
+        let changes = [InterestChange::Add { holder: PEER, broker: B, filter: filter.into(), need: Need::Acceptance }];
         assert_eq!(self.step(Input::Interest { token: 5, changes: &changes }), [Effect::InterestSeen { token: 5 }]);
     }
 }
@@ -358,7 +358,7 @@ fn r19_a_flooding_broker_pauses_its_own_publishers_and_delays_nobody_else() {
     let mut w = World::new();
     w.peer_wants("r");
     let other = BrokerId(8);
-    let changes = [InterestChange::Add { holder: PEER, broker: other, filter: "r".into() }];
+    let changes = [InterestChange::Add { holder: PEER, broker: other, filter: "r".into(), need: Need::Acceptance }];
     w.step(Input::Interest { token: 6, changes: &changes });
     let (p, _) = w.connect(Version::V5, "p");
     let (q, _) = w.connect_to(other, Version::V5, "q");

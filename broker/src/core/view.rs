@@ -54,6 +54,10 @@ pub trait View {
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
+    /// Whether `node` is in another region than this node.
+    fn is_in_other_region(&self, _node: NodeId) -> bool {
+        false
+    }
     /// The name by which operators know a node; its number if it has none.
     fn node_name(&self, node: NodeId) -> String {
         node.to_string()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::pressure::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 use crate::handle::{
-    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Reader, Stretch,
+    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Need, Lent, Loan, LoanCredit, Reader, Stretch,
 };
 use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
 use crate::sessions::{Demand, FilterChange};
@@ -183,7 +183,7 @@ impl Following {
             };
             self.holders.insert(holder);
             match has {
-                true => InterestChange::Add { holder, broker, filter },
+                true => InterestChange::Add { holder, broker, filter, need: Need::Acceptance },
                 false => InterestChange::Remove { holder, broker, filter },
             }
         });

@@ -9,7 +9,7 @@ use super::inbox::{Arrival, Inbox};
 use super::outbox::{Outbox, cost};
 use super::{retained, wire};
 use crate::clock::Moment;
-use crate::handle::Run;
+use crate::handle::{Need, Run};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Content, Exchange, Input, Interest, Message, Output};
 use crate::limits::FORWARD_WINDOW_BYTES;
@@ -122,7 +122,7 @@ pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
     for (token, reply) in (0_u64..).zip(replies) {
         let interest = Interest { broker: BrokerId(1), filter: format!("f/{token}").into() };
         for input in [
-            Input::Subscribe { worker: WorkerId(0), interest, token },
+            Input::Subscribe { worker: WorkerId(0), interest, need: Need::Acceptance, token },
             Input::Acknowledged { peer: PEER, link: 1, through: reply.seen },
         ] {
             if matches!(input, Input::Acknowledged { .. }) && reply.seen <= sent {

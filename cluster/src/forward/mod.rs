@@ -38,7 +38,7 @@ pub use service::{ForwardService, Service};
 pub use stats::ForwardStats;
 
 use crate::clock::SharedClock;
-use crate::handle::{Replicas, Run, SendError, SharedWorkerPort};
+use crate::handle::{Need, Replicas, Run, SendError, SharedWorkerPort};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Input, Interest};
 use crate::net::SharedPeers;
@@ -118,13 +118,13 @@ impl Forward {
     /// `worker` has a new subscription to `filter`, which is valid and may have a `$share` prefix.
     /// `ClusterEvent::Barrier` with the same `token` follows. The worker adds the filter to its own index before this
     /// call.
-    pub fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, token: u64) {
-        self.inner.input(Input::Subscribe { worker, interest: Interest { broker, filter }, token });
+    pub fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need, token: u64) {
+        self.inner.input(Input::Subscribe { worker, interest: Interest { broker, filter }, need, token });
     }
 
-    /// `worker` has no more subscribers to `filter`. Call this also after a barrier that timed out.
-    pub fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
-        self.inner.input(Input::Unsubscribe { worker, interest: Interest { broker, filter } });
+    /// `worker` has no more subscribers to `filter` with this need. Call this also after a barrier that timed out.
+    pub fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need) {
+        self.inner.input(Input::Unsubscribe { worker, interest: Interest { broker, filter }, need });
     }
 
     /// `worker` has applied all `ClusterEvent::Interest` lists up to `token`.

@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::outbox::{Batch, Reply};
 use crate::clock::UnixMillis;
-use crate::handle::{Retained, Run};
+use crate::handle::{Need, Retained, Run};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 use crate::interest::{Content, Interest, Interests, Message};
 use crate::limits::{INTEREST_MESSAGE_BYTES, INTEREST_MESSAGE_PARTS};
@@ -131,7 +131,7 @@ pub(super) fn parse_reply(reply: &proto::DataReply) -> Reply {
 pub(super) struct Parts {
     seq: u64,
     snapshot: bool,
-    changes: std::iter::Peekable<Box<dyn Iterator<Item = (Interest, bool)> + Send>>,
+    changes: std::iter::Peekable<Box<dyn Iterator<Item = (Interest, Option<Need>)> + Send>>,
     done: bool,
 }
 
@@ -139,7 +139,7 @@ impl Parts {
     pub(super) fn new(message: Message) -> Self {
         let snapshot = matches!(message.content, Content::Snapshot(_));
         let changes: Box<dyn Iterator<Item = _> + Send> = match message.content {
-            Content::Snapshot(all) => Box::new(all.into_sorted().map(|interest| (interest, true))),
+            Content::Snapshot(all) => Box::new(all.into_sorted().map(|(interest, need)| (interest, Some(need)))),
             Content::Changes(changes) => Box::new(changes.into_iter()),
         };
         Self { seq: message.seq, snapshot, changes: changes.peekable(), done: false }
@@ -155,12 +155,13 @@ impl Iterator for Parts {
         }
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while bytes < PART_BYTES
-            && let Some((interest, wanted)) = self.changes.next()
+            && let Some((interest, need)) = self.changes.next()
         {
             bytes += cost(&interest.filter);
             let (broker_high, broker_low) = halves(interest.broker);
             let filter = interest.filter.as_ref().to_owned();
-            changes.push(proto::Change { broker_high, broker_low, filter, removed: !wanted });
+            let (removed, need) = (need.is_none(), need.map_or(0, |need| need as u32));
+changes.push(proto::Change { broker_high, broker_low, filter, removed, need });
         }
         self.done = self.changes.peek().is_none();
         let part = proto::InterestPart { seq: self.seq, snapshot: self.snapshot, last: self.done, changes };
@@ -191,7 +192,7 @@ impl From<BadPart> for Status {
 pub(super) struct Assembler {
     /// The number of the current message, and whether it is a snapshot.
     begun: Option<(u64, bool)>,
-    changes: BTreeMap<Interest, bool>,
+    changes: BTreeMap<Interest, Option<Need>>,
     /// Number of its parts so far, and their size.
     parts: usize,
     bytes: usize,
@@ -215,14 +216,15 @@ impl Assembler {
         for change in part.changes {
             let interest =
                 Interest { broker: broker(change.broker_high, change.broker_low), filter: change.filter.into() };
-            self.changes.insert(interest, !change.removed);
+            let need = Need::ALL.get(change.need as usize).copied().unwrap_or(Need::Acceptance);
+self.changes.insert(interest, (!change.removed).then_some(need));
         }
         if !part.last {
             return Ok(None);
         }
         let changes = std::mem::take(self).changes;
         let content = if part.snapshot {
-            Content::Snapshot(changes.into_keys().collect::<Interests>())
+            Content::Snapshot(Interests::from_iter(changes.into_iter().filter_map(|(it, need)| Some((it, need?)))))
         } else {
             Content::Changes(changes)
         };
@@ -249,12 +251,12 @@ mod tests {
 
     #[test]
     fn long_messages_travel_in_parts() {
-        let all: Interests =
-            (0..20_000).map(|i| Interest { broker: BrokerId(1 << 100 | i), filter: format!("f/{i}").into() }).collect();
+        let all = (0..20_000).map(|i| Interest { broker: BrokerId(1 << 100 | i), filter: format!("f/{i}").into() });
+let all: Interests = all.zip(Need::ALL.into_iter().cycle()).collect();
         for (content, several) in [
             (Content::Snapshot(all), true),
             (Content::Snapshot(Interests::default()), false),
-            (Content::Changes([(Interest { broker: BrokerId(3), filter: "a".into() }, false)].into()), false),
+            (Content::Changes([(Interest { broker: BrokerId(3), filter: "a".into() }, None)].into()), false),
         ] {
             let message = Message { seq: 7, content };
             let parts: Vec<_> = Parts::new(message.clone()).collect();

@@ -8,7 +8,7 @@ use super::sender::Sender;
 use super::workers::Workers;
 use super::{Input, Interest, Interests, Output, Stats};
 use crate::clock::Moment;
-use crate::handle::Holder;
+use crate::handle::{Holder, Need};
 use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// The filters that have subscribers, as one node knows them.
@@ -87,8 +87,15 @@ impl Exchange {
     fn take(&mut self, now: Moment, input: Input, out: &mut Vec<Output>) {
         match input {
             Input::Live(live) => self.on_live(&live, out),
-            Input::Subscribe { worker, interest, token } => self.on_subscribe(now, worker, interest, token, out),
-            Input::Unsubscribe { worker, interest } => self.on_unsubscribe(worker, interest, out),
+            Input::Subscribe { worker, interest, need, token } => {
+                self.change_own(worker, &interest, |own| own.insert((worker, need), interest.clone()), out);
+                // Also if other workers had the filter before: their barriers may not have ended yet.
+                let peers = self.peers.iter().map(|(node, peer)| (*node, peer.to.due())).collect();
+                self.barriers.begin(now, worker, token, self.workers.due(), peers);
+            }
+            Input::Unsubscribe { worker, interest, need } => {
+                self.change_own(worker, &interest, |own| own.remove((worker, need), &interest), out);
+            }
             Input::Seen { worker, token } => self.workers.seen(worker, token),
             Input::Connected { peer: incarnation, link } => {
                 let own = &self.own;
@@ -143,34 +150,27 @@ impl Exchange {
         }
     }
 
-    fn on_subscribe(&mut self, now: Moment, worker: WorkerId, interest: Interest, token: u64, out: &mut Vec<Output>) {
-        if !self.own.contains(&interest) {
-            self.tell_peers(&interest, true);
-        }
-        if let Some(filters) = self.own.insert(worker, interest.clone()) {
-            if filters == 1 {
-                out.push(Output::Serving { broker: interest.broker, workers: self.own.workers(interest.broker) });
-            }
-            self.workers.change(Holder::Worker(worker), interest, true);
-        }
-        // This also holds if other workers had the filter before: their barriers may not have ended yet.
-        let peers = self.peers.iter().map(|(node, peer)| (*node, peer.to.due())).collect();
-        self.barriers.begin(now, worker, token, self.workers.due(), peers);
-    }
-
-    fn on_unsubscribe(&mut self, worker: WorkerId, interest: Interest, out: &mut Vec<Output>) {
-        let Some(filters) = self.own.remove(worker, &interest) else { return };
-        if filters == 0 {
+    /// Changes a filter of `worker`, and tells peers and workers what is new to them. `change` returns whether the worker
+    /// may have begun or ceased to serve the broker.
+    fn change_own(
+        &mut self,
+        worker: WorkerId,
+        interest: &Interest,
+        change: impl FnOnce(&mut Interests) -> bool,
+        out: &mut Vec<Output>,
+    ) {
+        let (needed, was_there) = (self.own.need(interest), self.own.is_at(worker, interest));
+        if change(&mut self.own) {
             out.push(Output::Serving { broker: interest.broker, workers: self.own.workers(interest.broker) });
         }
-        if !self.own.contains(&interest) {
-            self.tell_peers(&interest, false);
+        let (need, is_there) = (self.own.need(interest), self.own.is_at(worker, interest));
+        if need != needed {
+            self.peers.values_mut().for_each(|peer| peer.to.change(interest, need));
         }
-        self.workers.change(Holder::Worker(worker), interest, false);
-    }
-
-    fn tell_peers(&mut self, interest: &Interest, wanted: bool) {
-        self.peers.values_mut().for_each(|peer| peer.to.change(interest, wanted));
+        if is_there != was_there {
+            // The workers of a node are near, and fail together.
+            self.workers.change(Holder::Worker(worker), interest.clone(), is_there.then_some(Need::Acceptance));
+        }
     }
 
     fn settle(&mut self, now: Moment, seen_through: u64, out: &mut Vec<Output>) {

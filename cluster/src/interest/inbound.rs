@@ -53,14 +53,14 @@ impl Inbound {
                 } else {
                     workers.replace(holder);
                 }
-                all.into_sorted().for_each(|interest| workers.change(holder, interest, true));
+                all.into_sorted().for_each(|(interest, need)| workers.change(holder, interest, Some(need)));
                 self.begun = true;
                 self.last = message.seq;
             }
             _ if self.begun && message.seq <= self.last => {}
             Content::Changes(changes) if self.begun && message.seq == self.last + 1 => {
-                for (interest, wanted) in changes {
-                    workers.change(holder, interest, wanted);
+                for (interest, need) in changes {
+                    workers.change(holder, interest, need);
                 }
                 self.last = message.seq;
             }

@@ -29,7 +29,7 @@ use std::sync::Arc;
 pub use exchange::Exchange;
 pub use own::Interests;
 
-use crate::handle::InterestChange;
+use crate::handle::{InterestChange, Need};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// Messages that may be unacknowledged on one link, and lists that a worker may not have applied. More would not be
@@ -50,8 +50,8 @@ pub struct Interest {
 pub enum Content {
     /// All filters that have subscribers on the sending node.
     Snapshot(Interests),
-    /// Changes since the previous message: `true` if the filter has subscribers now, `false` if it has none.
-    Changes(BTreeMap<Interest, bool>),
+    /// Changes since the previous message: what the subscribers of a filter need now, or `None` if it has none.
+    Changes(BTreeMap<Interest, Option<Need>>),
 }
 
 /// A numbered message to a peer.
@@ -73,9 +73,9 @@ pub enum Input {
     /// The live set as this node knows it, without this node.
     Live(BTreeMap<NodeId, IncarnationNumber>),
     /// `worker` has a new subscription, and waits for a barrier that it calls `token`.
-    Subscribe { worker: WorkerId, interest: Interest, token: u64 },
-    /// `worker` has no subscribers to the filter any more.
-    Unsubscribe { worker: WorkerId, interest: Interest },
+    Subscribe { worker: WorkerId, interest: Interest, need: Need, token: u64 },
+    /// `worker` has no subscribers to the filter with this need any more.
+    Unsubscribe { worker: WorkerId, interest: Interest, need: Need },
     /// `worker` has applied all lists up to `token`.
     Seen { worker: WorkerId, token: u64 },
     /// The link that carries this node's interest to `peer` is up.

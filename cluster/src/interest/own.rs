@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 
 use super::Interest;
+use crate::handle::Need;
 use crate::ids::{BrokerId, WorkerId};
 
 /// The filters of a node, by broker and worker. Cloning copies no filters, so that a snapshot is taken under a lock and
@@ -14,56 +15,64 @@ use crate::ids::{BrokerId, WorkerId};
 pub struct Interests(BTreeMap<BrokerId, ByWorker>);
 
 /// Not empty, and no set in it is empty.
-type ByWorker = BTreeMap<WorkerId, OrdSet<Arc<str>>>;
+type ByWorker = BTreeMap<(WorkerId, Need), OrdSet<Arc<str>>>;
 
 impl Interests {
-    /// Whether any worker has the filter.
-    pub(super) fn contains(&self, interest: &Interest) -> bool {
-        self.0.get(&interest.broker).is_some_and(|workers| workers.values().any(|set| set.contains(&interest.filter)))
+    /// The need that includes those of all subscribers of the filter. `None` if it has none.
+    pub(super) fn need(&self, interest: &Interest) -> Option<Need> {
+        let all = self.0.get(&interest.broker)?.iter();
+        all.filter(|(_, filters)| filters.contains(&interest.filter)).map(|((_, need), _)| *need).min()
+    }
+
+    /// Whether `worker` has the filter.
+    pub(super) fn is_at(&self, worker: WorkerId, interest: &Interest) -> bool {
+        let mut all = self.0.get(&interest.broker).into_iter().flatten();
+        all.any(|((of, _), filters)| *of == worker && filters.contains(&interest.filter))
     }
 
     /// The workers that have filters of `broker`.
     pub(super) fn workers(&self, broker: BrokerId) -> Vec<WorkerId> {
-        self.0.get(&broker).into_iter().flat_map(BTreeMap::keys).copied().collect()
+        let mut workers = Vec::from_iter(self.0.get(&broker).into_iter().flatten().map(|((worker, _), _)| *worker));
+        workers.dedup();
+        workers
     }
 
-    /// Adds a filter. Returns the worker's new number of filters for that broker, or `None` for a duplicate.
-    pub(super) fn insert(&mut self, worker: WorkerId, interest: Interest) -> Option<usize> {
-        let filters = self.0.entry(interest.broker).or_default().entry(worker).or_default();
-        filters.insert(interest.filter).is_none().then(|| filters.len())
+    /// Adds a filter. Returns whether it is the worker's only one with this broker and need.
+    pub(super) fn insert(&mut self, holder: (WorkerId, Need), interest: Interest) -> bool {
+        let filters = self.0.entry(interest.broker).or_default().entry(holder).or_default();
+        filters.insert(interest.filter).is_none() && filters.len() == 1
     }
 
-    /// Removes a filter. Returns the worker's new number of filters for that broker, or `None` if it was not there.
-    pub(super) fn remove(&mut self, worker: WorkerId, interest: &Interest) -> Option<usize> {
-        let workers = self.0.get_mut(&interest.broker)?;
-        let filters = workers.get_mut(&worker)?;
-        filters.remove(&interest.filter)?;
-        let left = filters.len();
-        if left == 0 {
-            workers.remove(&worker);
+    /// Removes a filter. Returns whether it was the worker's only one with this broker and need.
+    pub(super) fn remove(&mut self, holder: (WorkerId, Need), interest: &Interest) -> bool {
+        let Some(workers) = self.0.get_mut(&interest.broker) else { return false };
+        let was_last = workers.get_mut(&holder).is_some_and(|it| it.remove(&interest.filter).is_some() && it.is_empty());
+        if was_last {
+            workers.remove(&holder);
         }
         if workers.is_empty() {
             self.0.remove(&interest.broker);
         }
-        Some(left)
+        was_last
     }
 
-    /// Each filter once, in order.
-    pub fn into_sorted(self) -> impl Iterator<Item = Interest> + Send {
+    /// Each filter once, in order, with what its subscribers need.
+    pub fn into_sorted(self) -> impl Iterator<Item = (Interest, Need)> + Send {
         self.0.into_iter().flat_map(|(broker, workers)| {
-            let mut filters: Vec<Arc<str>> = workers.into_values().flatten().collect();
+            let all = workers.into_iter().flat_map(|((_, need), set)| set.into_iter().map(move |it| (it, need)));
+            let mut filters = Vec::from_iter(all);
             // This kind of sort only has to merge the workers' sorted sets.
             filters.sort();
-            filters.dedup();
-            filters.into_iter().map(move |filter| Interest { broker, filter })
+            filters.dedup_by(|later, first| later.0 == first.0);
+            filters.into_iter().map(move |(filter, need)| (Interest { broker, filter }, need))
         })
     }
 }
 
-impl FromIterator<Interest> for Interests {
-    fn from_iter<I: IntoIterator<Item = Interest>>(interests: I) -> Self {
+impl FromIterator<(Interest, Need)> for Interests {
+    fn from_iter<I: IntoIterator<Item = (Interest, Need)>>(interests: I) -> Self {
         let mut all = Self::default();
-        interests.into_iter().for_each(|interest| _ = all.insert(WorkerId(0), interest));
+        interests.into_iter().for_each(|(interest, need)| _ = all.insert((WorkerId(0), need), interest));
         all
     }
 }

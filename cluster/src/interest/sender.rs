@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Content, IN_FLIGHT, Interest, Interests, Link, Message};
+use crate::handle::Need;
 
 #[derive(Default)]
 pub(super) struct Sender {
@@ -12,7 +13,7 @@ pub(super) struct Sender {
     sent: u64,
     acknowledged: u64,
     /// Changes since `sent`, while there is a link. Without a link, the next snapshot contains them.
-    changed: BTreeMap<Interest, bool>,
+    changed: BTreeMap<Interest, Option<Need>>,
 }
 
 impl Sender {
@@ -25,9 +26,9 @@ impl Sender {
         self.acknowledged
     }
 
-    pub(super) fn change(&mut self, interest: &Interest, wanted: bool) {
+    pub(super) fn change(&mut self, interest: &Interest, need: Option<Need>) {
         if self.link.is_some() {
-            self.changed.insert(interest.clone(), wanted);
+            self.changed.insert(interest.clone(), need);
         }
     }
 

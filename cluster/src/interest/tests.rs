@@ -20,7 +20,7 @@ fn interest(filter: &str) -> Interest {
 }
 
 fn add(holder: Holder, filter: &str) -> InterestChange {
-    InterestChange::Add { holder, broker: B, filter: filter.into() }
+    InterestChange::Add { holder, broker: B, filter: filter.into(), need: Need::Acceptance }
 }
 
 fn list(worker: WorkerId, token: u64, changes: &[InterestChange]) -> Output {
@@ -28,11 +28,11 @@ fn list(worker: WorkerId, token: u64, changes: &[InterestChange]) -> Output {
 }
 
 fn snapshot(seq: u64, filters: &[&str]) -> Message {
-    Message { seq, content: Content::Snapshot(filters.iter().map(|f| interest(f)).collect()) }
+    Message { seq, content: Content::Snapshot(filters.iter().map(|f| (interest(f), Need::Acceptance)).collect()) }
 }
 
 fn changes(seq: u64, filters: &[(&str, bool)]) -> Message {
-    Message { seq, content: Content::Changes(filters.iter().map(|(f, wanted)| (interest(f), *wanted)).collect()) }
+    Message { seq, content: Content::Changes(filters.iter().map(|(f, wanted)| (interest(f), wanted.then_some(Need::Acceptance))).collect()) }
 }
 
 fn at(millis: u64) -> Moment {
@@ -54,7 +54,11 @@ fn live(nodes: &[(u64, u64)]) -> Input {
 }
 
 fn subscribe(worker: WorkerId, filter: &str, token: u64) -> Input {
-    Input::Subscribe { worker, interest: interest(filter), token }
+    Input::Subscribe { worker, interest: interest(filter), need: Need::Acceptance, token }
+}
+
+fn unsubscribe(filter: &str) -> Input {
+    Input::Unsubscribe { worker: W0, interest: interest(filter), need: Need::Acceptance }
 }
 
 fn seen(worker: WorkerId, token: u64) -> Input {
@@ -90,7 +94,7 @@ fn alone_with_one_worker_nothing_is_waited_for() {
         step(&mut exchange, subscribe(W0, "a", 9)),
         [serving(&[W0]), Output::Barrier { worker: W0, token: 9, seen: true }]
     );
-    assert_eq!(step(&mut exchange, Input::Unsubscribe { worker: W0, interest: interest("a") }), [serving(&[])]);
+    assert_eq!(step(&mut exchange, unsubscribe("a")), [serving(&[])]);
     assert_eq!(exchange.next_wakeup(), None);
 }
 
@@ -215,13 +219,13 @@ fn changes_gather_while_enough_is_in_flight() {
         sent += out.iter().filter(|o| matches!(o, Output::Send { .. })).count();
     }
     assert_eq!(sent as u64, IN_FLIGHT);
-    step(&mut exchange, Input::Unsubscribe { worker: W0, interest: interest("f19") });
+    step(&mut exchange, unsubscribe("f19"));
     let out = step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 5 });
     let Some(Output::Send { message: Message { seq: 6, content: Content::Changes(changes) }, .. }) = out.first() else {
         panic!("{out:?}")
     };
     assert_eq!(changes.len(), 16);
-    assert_eq!(changes.get(&interest("f19")), Some(&false));
+    assert_eq!(changes.get(&interest("f19")), Some(&None));
 }
 
 #[test]

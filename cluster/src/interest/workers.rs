@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::{IN_FLIGHT, Interest, Output};
-use crate::handle::{Holder, InterestChange};
+use crate::handle::{Holder, InterestChange, Need};
 use crate::ids::WorkerId;
 
 pub(super) struct Workers {
@@ -15,7 +15,7 @@ pub(super) struct Workers {
     /// Content of the next list: first, a `Clear` or a `Replace` for these holders.
     cleared: BTreeMap<Holder, InterestChange>,
     /// Then these filters changed. Only the last change of each filter counts.
-    changed: BTreeMap<(Holder, Interest), bool>,
+    changed: BTreeMap<(Holder, Interest), Option<Need>>,
 }
 
 impl Workers {
@@ -38,10 +38,10 @@ impl Workers {
         self.unseen.iter().filter_map(|tokens| tokens.front()).min().map_or(self.last, |first| first - 1)
     }
 
-    pub(super) fn change(&mut self, holder: Holder, interest: Interest, wanted: bool) {
+    pub(super) fn change(&mut self, holder: Holder, interest: Interest, need: Option<Need>) {
         // A worker knows its own filters. If it is the only one, nobody else must be told.
         if matches!(holder, Holder::Peer(_)) || self.unseen.len() > 1 {
-            self.changed.insert((holder, interest), wanted);
+            self.changed.insert((holder, interest), need);
         }
     }
 
@@ -72,7 +72,7 @@ impl Workers {
         let cleared = std::mem::take(&mut self.cleared);
         let changed = std::mem::take(&mut self.changed);
         let mut list: Vec<(Holder, InterestChange)> = cleared.into_iter().collect();
-        list.extend(changed.into_iter().map(|((holder, interest), wanted)| (holder, change(holder, interest, wanted))));
+        list.extend(changed.into_iter().map(|((holder, interest), need)| (holder, change(holder, interest, need))));
         let all: Arc<[InterestChange]> = list.iter().map(|(_, change)| change.clone()).collect();
         for (index, tokens) in self.unseen.iter_mut().enumerate() {
             let worker = WorkerId(index as u16);
@@ -94,10 +94,9 @@ impl Workers {
     }
 }
 
-fn change(holder: Holder, Interest { broker, filter }: Interest, wanted: bool) -> InterestChange {
-    if wanted {
-        InterestChange::Add { holder, broker, filter }
-    } else {
-        InterestChange::Remove { holder, broker, filter }
+fn change(holder: Holder, Interest { broker, filter }: Interest, need: Option<Need>) -> InterestChange {
+    match need {
+        Some(need) => InterestChange::Add { holder, broker, filter, need },
+        None => InterestChange::Remove { holder, broker, filter },
     }
 }

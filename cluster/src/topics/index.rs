@@ -120,10 +120,10 @@ impl<K: Ord, V> Index<K, V> {
         self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter)?.entries.get(key)
     }
 
-    /// The keys under exactly `filter`, in order.
-    pub fn keys(&self, filter: &str) -> impl Iterator<Item = &K> {
-        let found = self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter);
-        found.into_iter().flat_map(|found| found.entries.keys())
+    /// The first key under exactly `filter` that comes after `after`, or the first of all.
+    pub fn key_after(&self, filter: &str, after: Option<&K>) -> Option<&K> {
+        let found = self.filters.find(hash_of(self.hasher, filter), |it| *it.text == *filter)?;
+        found.entries.after(after).next().map(|(key, _)| key)
     }
 
     /// Calls `visit` for every entry whose filter matches `topic`. Entries under one filter come in the order of their

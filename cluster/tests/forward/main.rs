@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Holder, Run, SendError};
+use rookery_cluster::handle::{Need, Holder, Run, SendError};
 use rookery_cluster::ids::{NodeId, WorkerId};
 use rookery_cluster::limits;
 use rookery_proto::forward::forward_client::ForwardClient;
@@ -96,7 +96,7 @@ async fn a_barrier_waits_for_every_worker_of_every_live_node() {
     }
     let [a, b, c] = &nodes;
     c.worker(W1).pause(true);
-    a.forward.subscribe(W0, B, "t/#".into(), 5);
+    a.forward.subscribe(W0, B, "t/#".into(), Need::Acceptance, 5);
     let of_a = (Holder::Peer(a.incarnation.node), Arc::from("t/#"));
     b.worker(W1).until("b knows", |heard| heard.view.contains(&of_a)).await;
     c.worker(W0).until("half of c knows", |heard| heard.view.contains(&of_a)).await;
@@ -109,7 +109,7 @@ async fn a_barrier_waits_for_every_worker_of_every_live_node() {
             assert!(node.worker(worker).heard.lock().view.contains(&of_a));
         }
     }
-    a.forward.unsubscribe(W0, B, "t/#".into());
+    a.forward.unsubscribe(W0, B, "t/#".into(), Need::Acceptance);
     c.worker(W0).until("c has forgotten", |heard| heard.view.is_empty()).await;
 }
 
@@ -119,8 +119,8 @@ async fn interest_survives_a_broken_link_and_catches_up() {
     a.subscribe(W0, "old", 1).await;
     a.subscribe(W0, "gone", 2).await;
     ab.set_down(true);
-    a.forward.subscribe(W0, B, "new".into(), 3);
-    a.forward.unsubscribe(W0, B, "gone".into());
+    a.forward.subscribe(W0, B, "new".into(), Need::Acceptance, 3);
+    a.forward.unsubscribe(W0, B, "gone".into(), Need::Acceptance);
     let of_a = |filter: &str| (Holder::Peer(a.incarnation.node), Arc::<str>::from(filter));
     assert!(b.worker(W0).heard.lock().view.contains(&of_a("old")), "what was known is kept");
     ab.set_down(false);

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::forward::{Forward, ForwardConfig, Service};
-use rookery_cluster::handle::{ClusterEvent, ForwardedBatch, Holder, InterestChange, WorkerPort};
+use rookery_cluster::handle::{Need, ClusterEvent, ForwardedBatch, Holder, InterestChange, WorkerPort};
 use rookery_cluster::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_endpoint, tune_server};
 use rookery_cluster::retained::store::Store;
@@ -285,7 +285,7 @@ impl Node {
     }
 
     pub async fn subscribe(&self, worker: WorkerId, filter: &str, token: u64) {
-        self.forward.subscribe(worker, B, filter.into(), token);
+        self.forward.subscribe(worker, B, filter.into(), Need::Acceptance, token);
         self.worker(worker).until("the barrier ends", |heard| heard.barriers.contains(&(token, true))).await;
     }
 }

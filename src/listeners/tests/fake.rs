@@ -15,7 +15,7 @@ use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Answer, Mail, Mailbox, Services};
 use rookery_cluster::clock::{Clock, Moment, SystemClock, UnixMillis};
 use rookery_cluster::handle::{
-    ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, KeptSession, Leave, Replicas, Run, SendError,
+    ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, Need, KeptSession, Leave, Replicas, Run, SendError,
     SessionAsked, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
@@ -275,11 +275,11 @@ impl Services for Fake {
         }
     }
 
-    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, token: u64) {
-        self.spread(worker, InterestChange::Add { holder: Holder::Worker(worker), broker, filter }, Some(token));
+    fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, _: Need, token: u64) {
+        self.spread(worker, InterestChange::Add { holder: Holder::Worker(worker), broker, filter, need: Need::Acceptance }, Some(token));
     }
 
-    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
+    fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, _: Need) {
         self.spread(worker, InterestChange::Remove { holder: Holder::Worker(worker), broker, filter }, None);
     }
 

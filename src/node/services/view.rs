@@ -52,6 +52,12 @@ impl View for NodeServices {
         state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
     }
 
+    fn is_in_other_region(&self, node: NodeId) -> bool {
+        let state = self.metadata.view();
+        let region = |node| state.node(node).map(|it| &it.card.region);
+        self.incarnation().is_some_and(|own| region(own.node) != region(node))
+    }
+
     fn node_name(&self, node: NodeId) -> String {
         self.metadata.view().node(node).map_or_else(|| node.to_string(), |record| record.name.clone())
     }

@@ -22,6 +22,15 @@ use crate::mqtt::codec::Connect;
 use crate::mqtt::session::{Owed, Session, Settings};
 use crate::rare::Rare;
 
+/// How a message goes to other workers, nodes or shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Forwarded {
+    /// Its acknowledgement waits for all of them.
+    Awaited,
+    /// It has no acknowledgement, or that does not wait for bystanders.
+    Unawaited,
+}
+
 /// SUBACKs and UNSUBACKs of one connection that may wait. Each may have as many filters as fit into a packet.
 pub(super) const PENDING_ANSWERS: usize = 8;
 /// A client remembers only matches with at most this many receivers: each client may keep a different one in memory.
@@ -67,6 +76,8 @@ pub struct Client {
     pub(super) reads: Reads,
     /// When it last published a message that other workers or nodes must accept.
     forwarded: Option<Moment>,
+    /// Whether any of its messages was [`Forwarded::Unawaited`].
+    has_unawaited: bool,
     /// If the session moved here: how many wills had reached this worker before.
     wills_before: Option<u64>,
     /// When a session without a connection is deleted.
@@ -113,6 +124,7 @@ impl Client {
             unconfirmed: Rare::default(),
             reads: Reads::default(),
             forwarded: None,
+ has_unawaited: false,
             wills_before: None,
             parked_until: None,
             meter: Meter::default(),
@@ -276,8 +288,14 @@ impl Client {
     }
 
     /// Notes that the client published a message that other workers or nodes must accept.
-    pub fn forwarded(&mut self, now: Moment) {
+    pub fn forwarded(&mut self, now: Moment, how: Forwarded) {
         self.forwarded = Some(now);
+        self.has_unawaited |= how == Forwarded::Unawaited;
+    }
+
+    /// Whether it has published a message of which it cannot know when all subscribers have it.
+    pub fn has_unawaited(&self) -> bool {
+        self.has_unawaited
     }
 
     /// Whether other workers or nodes may still have to accept its publishes.

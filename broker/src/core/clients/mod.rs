@@ -25,7 +25,7 @@ use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
 use slab::Slab;
 
 pub use self::answers::{Answer, Counting, Persisting};
-pub use self::client::{Client, Durable};
+pub use self::client::{Client, Durable, Forwarded};
 pub use self::connecting::{Credentials, Progress, Remains};
 use self::connection::{Conn, Phase};
 pub use self::connection::{Importing, Stage};

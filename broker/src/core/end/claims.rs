@@ -1,4 +1,4 @@
-//! Claims that are released late. After a connection was lost or replaced, its claim is held until all nodes and
+//! Claims that are released late. After a connection has ended, its claim is held until all nodes and
 //! workers have accepted the client's publishes. So the publishes of the next connection cannot overtake them.
 
 use std::collections::BTreeMap;

@@ -9,6 +9,7 @@ use rookery_cluster::topics::name_hash;
 
 use super::Core;
 use super::pipeline::{Obstacle, Origin, Plan, Source};
+use crate::core::clients::Forwarded;
 use crate::core::DropReason;
 use crate::core::dropped::Missed;
 use crate::core::keys::RouteIndex;
@@ -90,7 +91,8 @@ impl Core {
             _ => Cow::Borrowed(plan.shards()),
         };
         let is_awaited = message.qos != QoS::AtMostOnce || matches!(origin.source, Source::Will(_));
-        let waiter = self.waiter_for(now, origin.source, true).filter(|_| is_awaited);
+        let forwarded = if is_awaited { Forwarded::Awaited } else { Forwarded::Unawaited };
+        let waiter = self.waiter_for(now, origin.source, Some(forwarded)).filter(|_| is_awaited);
         let tenant = &self.tenants[origin.tenant];
         let mut client = origin.session.and_then(|key| self.clients.active(key));
         let session = client.as_ref().and_then(|client| client.session_name());

@@ -9,6 +9,7 @@ use rookery_cluster::handle::{Holder, Retained};
 use super::pipeline::Plan;
 use super::{ConnKey, Core, DropReason, Source};
 use crate::core::Effect;
+use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
 use crate::core::keys::TenantIndex;
 use crate::core::routes::Waiter;
@@ -37,28 +38,32 @@ impl Core {
         now: Moment,
         source: Source,
         tenant: TenantIndex,
-        Plan { matches, members, replica_routes, .. }: &Plan,
+        plan @ Plan { members, replica_routes, .. }: &Plan,
         message: &Message<'_>,
         retained: Option<&Arc<Retained>>,
     ) -> u16 {
         let retained = replica_routes.as_ref().zip(retained);
-        let ordinary = retained
-            .map_or(Cow::Borrowed(&*matches.routes), |(replica_routes, _)| replica_routes.with(&matches.routes));
+        let (broker, ordinary) = (self.tenants[tenant].broker(), plan.ordinary_routes());
+        let ordinary = retained.map_or(Cow::Borrowed(ordinary), |(replica_routes, _)| replica_routes.with(ordinary));
         let routes = members.with_routes(&ordinary);
-        let waiter = self.waiter_for(now, source, !routes.is_empty());
         let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
+        let forwarded = if waits && !plan.has_bystanders() { Forwarded::Awaited } else { Forwarded::Unawaited };
+        let waiter = self.waiter_for(now, source, (!routes.is_empty()).then_some(forwarded));
         let mut waiting = 0;
         for (at, &route) in routes.iter().enumerate() {
-            if self.routes.is_stuck(route, now) {
+            if self.routes.is_stuck(route, now) || self.routes.overflows(route, broker) && plan.is_for_bystanders(route) {
                 self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message);
                 continue;
             }
             let appended = match members.are_here() {
-                true => self.routes.append(route, self.tenants[tenant].broker(), |body| body.put(message)),
+                true => self.routes.append(route, broker, |body| body.put(message)),
                 false => self.append_for_members(tenant, route, at < ordinary.len(), members, message),
             };
             self.stats.publishes_forwarded += 1;
-            if let Some(waiter) = waiter.filter(|_| waits) {
+            let Some(waiter) = waiter.filter(|_| waits) else { continue };
+            if plan.is_for_bystanders(route) {
+                waiting += u16::from(self.routes.await_briefly(route, appended, waiter));
+            } else {
                 self.routes.await_appended(route, appended, waiter, members.are_at(route));
                 waiting += 1;
             }
@@ -71,15 +76,22 @@ impl Core {
         }
     }
 
-    /// Who waits until a message of `source` is accepted. `forwarded`: it goes to other workers or nodes.
+    /// Lets publishers go on that wait for bystanders whose node does not answer.
+    pub(in crate::core) fn give_up_on_bystanders(&mut self) {
+        let (waiters, silent) = self.routes.tick();
+        self.accepted(&waiters, false);
+        silent.into_iter().for_each(|route| self.unblock(route));
+    }
+
+    /// Who waits until a message of `source` is accepted. `forwarded`: how it goes to other workers or nodes.
     #[inline]
-    pub(super) fn waiter_for(&mut self, now: Moment, source: Source, forwarded: bool) -> Option<Waiter> {
+    pub(super) fn waiter_for(&mut self, now: Moment, source: Source, forwarded: Option<Forwarded>) -> Option<Waiter> {
         Some(match source {
             Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, forwarded) },
             Source::Held { conn, ack } => {
                 let key = self.clients.successor(conn);
-                if forwarded && let Some(client) = self.clients.publisher(key) {
-                    client.forwarded(now);
+                if let Some((how, client)) = forwarded.zip(self.clients.publisher(key)) {
+                    client.forwarded(now, how);
                 }
                 Waiter::Publisher { conn, ack }
             }
@@ -89,12 +101,11 @@ impl Core {
         })
     }
 
-    /// The number of the acknowledgement for the client's current publish. `forwarded`: other workers or nodes must
-    /// accept the message.
-    fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: bool) -> u64 {
+    /// The number of the acknowledgement for the client's current publish.
+    fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: Option<Forwarded>) -> u64 {
         let Some(client) = self.clients.active(key) else { return 0 };
-        if forwarded {
-            client.forwarded(now);
+        if let Some(how) = forwarded {
+            client.forwarded(now, how);
         }
         client.session().acks.next_number()
     }

@@ -5,6 +5,7 @@
 //! to wait is simply planned again. [`Core::commit`] then retains, delivers and forwards it.
 
 use std::borrow::Cow;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -108,12 +109,30 @@ pub(in crate::core) struct Plan {
     pub(super) members: Chosen,
     pub(super) replica_routes: Option<ReplicaRoutes>,
     shards: Shards,
+    /// Among the routes of `matches`, those that lead only to *bystanders*: subscribers to whom the message is not
+    /// promised. The routes after them do not get it.
+    bystanders: Range<usize>,
 }
 
 impl Plan {
+    /// The routes to ordinary subscribers.
+    pub(super) fn ordinary_routes(&self) -> &[RouteIndex] {
+        &self.matches.routes[..self.bystanders.end]
+    }
+
+    /// Whether some nodes may get the message only for bystanders.
+    pub(super) fn has_bystanders(&self) -> bool {
+        !self.bystanders.is_empty()
+    }
+
+    /// Whether only bystanders get the message by this route.
+    pub(super) fn is_for_bystanders(&self, route: RouteIndex) -> bool {
+        self.matches.routes[self.bystanders.clone()].contains(&route) && !self.members.are_at(route)
+    }
+
     /// The routes to subscribers.
     pub fn routes(&self) -> Cow<'_, [RouteIndex]> {
-        self.members.with_routes(&self.matches.routes)
+        self.members.with_routes(self.ordinary_routes())
     }
 
     /// The routes to shards.
@@ -127,7 +146,7 @@ impl Plan {
 
     /// Whether the message may go to another worker, another node or the store.
     fn may_be_forwarded(&self) -> bool {
-        !self.matches.routes.is_empty() || !self.members.are_here() || self.replica_routes.is_some()
+        self.bystanders.end > 0 || !self.members.are_here() || self.replica_routes.is_some()
     }
 }
 
@@ -175,7 +194,16 @@ impl Core {
         }
         let members = self.choose_members(now, origin.tenant, &matches.groups, origin.selection);
         let shards = self.shards_for(&matches, message.qos);
-        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), shards };
+        let all = matches.routes.len();
+        let bystanders = match message.qos {
+            // P9, P10 and P14 are promises to all subscribers.
+            _ if message.retain || message.will.is_some() || origin.source == Source::Node => all..all,
+            QoS::AtMostOnce => matches.awaited..all,
+            QoS::AtLeastOnce => matches.awaited..matches.for_all,
+            // So is P6: a node must have the message before its publisher can repeat it elsewhere.
+            QoS::ExactlyOnce => matches.for_all..matches.for_all,
+        };
+        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), shards, bystanders };
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
@@ -193,15 +221,16 @@ impl Core {
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
         let replicas = plan.replica_routes.as_ref().map_or(&[][..], ReplicaRoutes::routes);
         let all = || routes.iter().chain(plan.shards()).chain(replicas).copied();
+        let is_dropped = |to| self.routes.overflows(to, broker) && plan.is_for_bystanders(to);
         // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
         if message.will.is_none()
-            && let Some(route) = all().find(|&to| self.routes.is_crowded(to, broker, now))
+            && let Some(route) = all().find(|&to| self.routes.is_crowded(to, broker, now) && !is_dropped(to))
         {
             return Err(Obstacle::Wait(Blocked::Route(route)));
         }
         // Must be found before anything is delivered. Otherwise the repeated message would be delivered twice.
         let may_miss_some = message.qos == QoS::AtMostOnce && origin.source != Source::Node;
-        if !may_miss_some && all().any(|to| self.routes.is_stuck(to, now)) {
+        if !may_miss_some && all().any(|to| self.routes.is_stuck(to, now) && !plan.is_for_bystanders(to)) {
             return Err(Obstacle::Stuck);
         }
         Ok(())

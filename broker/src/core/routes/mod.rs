@@ -96,6 +96,27 @@ impl Routes {
         self.at(route).is_stuck(now)
     }
 
+    /// Whether the destination has accepted nothing for a second, and `broker` has used up its share of the queue.
+    /// Messages for bystanders are then dropped.
+    pub fn overflows(&self, route: RouteIndex, broker: BrokerId) -> bool {
+        self.at(route).overflows(broker)
+    }
+
+    /// Notes whether a peer is in another region.
+    pub fn set_distant(&mut self, peer: Holder, is_distant: bool) {
+        let route = self.to(peer);
+        self.at_mut(route).is_distant = is_distant;
+    }
+
+    /// A tick has passed. Returns the waiters of [`Routes::await_briefly`] whose peers are late, and the routes that may
+    /// overflow from now on.
+    pub fn tick(&mut self) -> (Vec<Waiter>, Vec<RouteIndex>) {
+        let mut told = Vec::new();
+        let peers = (0..).zip(&mut self.all).filter(|(_, route)| matches!(route.holder(), Holder::Peer(_)));
+        let silent = peers.filter_map(|(index, route)| route.tick(&mut told).then_some(index)).collect();
+        (told, silent)
+    }
+
     /// The routes that are stuck.
     pub fn stuck(&self, now: Moment) -> Vec<RouteIndex> {
         self.by_holder.values().copied().filter(|route| self.is_stuck(*route, now)).collect()
@@ -168,6 +189,12 @@ impl Routes {
     /// Tells `waiter` once the `appended` message is accepted. `shared`: it is for members of shared subscriptions.
     pub fn await_appended(&mut self, route: RouteIndex, appended: Appended, waiter: Waiter, shared: bool) {
         self.at_mut(route).await_appended(appended, waiter, shared);
+    }
+
+    /// Tells `waiter` once the `appended` message for bystanders is accepted, or their node is late. `false` if it is late
+    /// already, or in another region.
+    pub fn await_briefly(&mut self, route: RouteIndex, appended: Appended, waiter: Waiter) -> bool {
+        self.at_mut(route).await_briefly(appended, waiter)
     }
 
     /// Tells `waiter` once all queued messages of `broker` are accepted, except those already in batches. `false` if

@@ -28,6 +28,8 @@ pub(super) struct Chunk {
     weight: usize,
     /// Told when the chunk is accepted.
     pub waiters: Vec<Waiter>,
+    /// Told when the chunk is accepted, or the destination is late.
+    pub brief_waiters: Vec<Waiter>,
     /// Whether some publishes are for members of shared subscriptions.
     pub shared: bool,
     /// The waiters of these publishes, which are also in `waiters`.
@@ -74,6 +76,7 @@ impl Chunk {
             retained_bytes: 0,
             weight: 0,
             waiters: Vec::new(),
+            brief_waiters: Vec::new(),
             shared: false,
             shared_waiters: Vec::new(),
         }
@@ -170,6 +173,18 @@ impl Queues {
                 chunk.shared_waiters.push(waiter);
             }
         }
+    }
+
+    /// Tells `waiter` when the message `appended` last is accepted, or the destination is late.
+    pub fn await_briefly(&mut self, appended: Appended, waiter: Waiter) {
+        if let Some(chunk) = self.last_chunk(appended) {
+            chunk.brief_waiters.push(waiter);
+        }
+    }
+
+    /// Removes the waiters of [`Queues::await_briefly`].
+    pub fn take_brief_waiters(&mut self) -> impl Iterator<Item = Waiter> {
+        self.queues.iter_mut().flat_map(|(_, queue)| &mut queue.chunks).flat_map(|it| it.brief_waiters.drain(..))
     }
 
     /// Tells `waiter` when all queued messages of `broker` are accepted; `false` if there are none.

@@ -15,6 +15,11 @@ use super::encoding::Encoder;
 use super::queue::{Appended, Queues};
 use crate::core::keys::ConnKey;
 
+/// A destination is *late* from this tick without an answer on: after 250 to 500 ms.
+const LATE_TICKS: u8 = 2;
+/// It is *silent* from this one on: after a second.
+const SILENT_TICKS: u8 = 5;
+
 /// A batch, complete and numbered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Batch {
@@ -92,6 +97,12 @@ pub(super) struct Route {
     outstanding_bytes: usize,
     /// The waiters of each batch, by its number.
     waiters: VecDeque<(u64, Waiter)>,
+    /// The same for those that do not wait for a destination that is late.
+    brief_waiters: VecDeque<(u64, Waiter)>,
+    /// Ticks at which a batch was due, since the destination last accepted one.
+    unanswered_ticks: u8,
+    /// Whether the destination is in another region.
+    pub is_distant: bool,
     /// Unaccepted publishes for members of shared subscriptions, by batch number. The stream uses the same buffers.
     shared: VecDeque<(u64, Unaccepted)>,
     /// All batches up to this number are accepted.
@@ -116,6 +127,9 @@ impl Route {
             outstanding: VecDeque::new(),
             outstanding_bytes: 0,
             waiters: VecDeque::new(),
+            brief_waiters: VecDeque::new(),
+ unanswered_ticks: 0,
+ is_distant: false,
             shared: VecDeque::new(),
             accepted: 0,
             sent: u64::MAX,
@@ -182,6 +196,34 @@ impl Route {
     /// See [`super::Routes::await_appended`].
     pub fn await_appended(&mut self, appended: Appended, waiter: Waiter, shared: bool) {
         self.waiting.await_appended(appended, waiter, shared);
+    }
+
+    /// See [`super::Routes::await_briefly`].
+    pub fn await_briefly(&mut self, appended: Appended, waiter: Waiter) -> bool {
+        let waits = !self.is_distant && self.unanswered_ticks < LATE_TICKS;
+        if waits {
+            self.waiting.await_briefly(appended, waiter);
+        }
+        waits
+    }
+
+    /// See [`super::Routes::overflows`].
+    pub fn overflows(&self, broker: BrokerId) -> bool {
+        self.unanswered_ticks >= SILENT_TICKS && self.waiting.is_crowded(broker)
+    }
+
+    /// A tick has passed. Adds to `told` the waiters that wait no longer. Returns whether the destination has now fallen
+    /// silent.
+    pub fn tick(&mut self, told: &mut Vec<Waiter>) -> bool {
+        if self.accepted >= self.made() {
+            return false;
+        }
+        self.unanswered_ticks = self.unanswered_ticks.saturating_add(1);
+        if self.unanswered_ticks == LATE_TICKS {
+            told.extend(self.brief_waiters.drain(..).map(|(_, waiter)| waiter));
+            told.extend(self.waiting.take_brief_waiters());
+        }
+        self.unanswered_ticks == SILENT_TICKS
     }
 
     /// See [`super::Routes::await_unsent`].
@@ -254,6 +296,7 @@ impl Route {
         let mut runs = Vec::with_capacity(chunks.len());
         for chunk in chunks {
             self.waiters.extend(chunk.waiters.into_iter().map(|waiter| (seq, waiter)));
+            self.brief_waiters.extend(chunk.brief_waiters.into_iter().map(|waiter| (seq, waiter)));
             let body = chunk.body.into_body().freeze();
             if chunk.shared && matches!(self.holder, Holder::Peer(_)) {
                 let (broker, body, waiters) = (chunk.broker, body.clone(), chunk.shared_waiters);
@@ -278,7 +321,7 @@ impl Route {
 
     /// All batches up to `through` are accepted. Calls `tell` for each of their waiters.
     pub fn accepted(&mut self, through: u64, mut tell: impl FnMut(Waiter)) {
-        self.accepted = self.accepted.max(through);
+        (self.accepted, self.unanswered_ticks) = (self.accepted.max(through), 0);
         while let Some(&(_, bytes)) = self.outstanding.front().filter(|(seq, _)| *seq <= through) {
             self.outstanding.pop_front();
             self.outstanding_bytes -= bytes;
@@ -287,10 +330,11 @@ impl Route {
         while self.shared.front().is_some_and(|(seq, _)| *seq <= through) {
             self.shared.pop_front();
         }
-        while let Some(&(_, waiter)) = self.waiters.front().filter(|(seq, _)| *seq <= through) {
-            self.waiters.pop_front();
+        for waiters in [&mut self.waiters, &mut self.brief_waiters] {
+        while let Some(&(_, waiter)) = waiters.front().filter(|(seq, _)| *seq <= through) {
+            waiters.pop_front();
             tell(waiter);
-        }
+        }}
     }
 
     /// See [`super::Routes::expired`].
@@ -299,14 +343,14 @@ impl Route {
             self.seal();
         }
         let dropped = self.pending.iter().flat_map(|b| &b.runs).map(|r| u64::from(r.count)).sum::<u64>();
-        for (_, waiter) in mem::take(&mut self.waiters) {
+        for (_, waiter) in self.waiters.drain(..).chain(self.brief_waiters.drain(..)) {
             tell(waiter);
         }
         let sent = self.sent;
         let shared = mem::take(&mut self.shared).into_iter();
         let shared = shared.map(|(seq, unaccepted)| Unaccepted { sent: seq <= sent, ..unaccepted }).collect();
         let (holder, paused, scheduled) = (self.holder, self.paused, self.scheduled);
-        *self = Self { paused, scheduled, ..Self::new(holder) };
+        *self = Self { paused, scheduled, is_distant: self.is_distant, ..Self::new(holder) };
         (dropped, shared)
     }
 

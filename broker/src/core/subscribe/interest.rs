@@ -4,10 +4,17 @@ use rookery_cluster::handle::{Holder, InterestChange};
 use rookery_cluster::ids::GroupId;
 
 use super::{Core, Effect};
+use crate::core::View;
 use crate::core::keys::FOR_SHARDS;
 
 impl Core {
-    pub(in crate::core) fn on_interest(&mut self, token: u64, changes: &[InterestChange], out: &mut Vec<Effect>) {
+    pub(in crate::core) fn on_interest(&mut self, token: u64, changes: &[InterestChange], view: &dyn View, out: &mut Vec<Effect>) {
+        for change in changes {
+            // Each incarnation of a peer begins with this change, and stays in its region.
+            if let InterestChange::Clear { holder: holder @ Holder::Peer(node) } = *change {
+                self.routes.set_distant(holder, view.is_in_other_region(node));
+            }
+        }
         self.apply_interest(changes);
         self.confirm_interest(token, changes, out);
     }
@@ -24,10 +31,10 @@ impl Core {
     fn apply_interest(&mut self, changes: &[InterestChange]) {
         for change in changes {
             match change {
-                InterestChange::Add { holder, broker, filter } => {
+                InterestChange::Add { holder, broker, filter, need } => {
                     let route = self.routes.to(*holder);
                     let tenant = self.tenants.of(*broker);
-                    self.tenants[tenant].add_route(route, filter);
+                    self.tenants[tenant].add_route(route, filter, *need);
                 }
                 InterestChange::Remove { holder, broker, filter } => {
                     let route = self.routes.to(*holder);

@@ -94,18 +94,10 @@ impl Core {
         }
     }
 
-    /// SUBACK refuses these filters. New subscriptions end. Those from an earlier SUBSCRIBE go on as they were, because
-    /// publishers count on them.
+    /// SUBACK refuses these filters.
     fn undo_subscribe(&mut self, key: ConnKey, filters: Vec<(Arc<str>, Option<u64>)>, out: &mut Vec<Effect>) {
         for (filter, before) in &filters {
-            let tenant = self.clients.served(key).map(|client| &self.tenants[client.tenant()]);
-            match before.filter(|_| tenant.is_some_and(|tenant| tenant.options(key, filter).is_some())) {
-                Some(options) => {
-                    self.add_subscription(key, filter, Options::from_bits(options), out);
-                    self.borrow_for(key, filter, out);
-                }
-                None => _ = self.unsubscribe_one(key, filter, out),
-            }
+            self.restore_subscription(key, filter, before.map(Options::from_bits), out);
         }
         // The shard may have stored some of them anyway.
         self.persist_unawaited(key, filters.into_iter().map(|(filter, _)| filter).collect(), out);

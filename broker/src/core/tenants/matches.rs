@@ -10,8 +10,12 @@ use crate::mqtt::codec::QoS;
 pub struct Matches {
     /// Connections of this worker.
     pub receivers: Vec<Receiver>,
-    /// Routes to other workers and nodes with subscribers.
+    /// Routes to other workers and nodes with subscribers, in the order of their `Need`.
     pub routes: Vec<RouteIndex>,
+    /// How many of them an acknowledgement must wait for.
+    pub awaited: usize,
+    /// How many of them need the messages of every QoS.
+    pub for_all: usize,
     /// Routes to the shards that queue the messages of QoS 1 and 2 for some of their sessions.
     pub shards: Vec<RouteIndex>,
     /// Those among them that also queue QoS 0, for named queues.

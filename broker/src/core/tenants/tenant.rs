@@ -1,6 +1,7 @@
 //! One tenant on one worker: the subscriptions of clients, and the interest of other workers and nodes.
 
 mod counters;
+mod subscriptions;
 mod work;
 
 use std::collections::{BTreeMap, HashMap};
@@ -8,15 +9,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::Need;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
+pub use self::subscriptions::Interest;
+use self::subscriptions::Untold;
 use super::account::Account;
 use super::delivered::Delivered;
 use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
-use super::{Counts, GroupId, Matches, Member, Options, Receiver};
+use super::{Counts, GroupId, Matches, Options, Receiver};
 use crate::core::keys::{ConnKey, RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 use crate::mqtt::codec::QoS;
 use crate::mqtt::session::Settings;
@@ -38,31 +42,11 @@ const REMEMBERED_MATCH_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Subscriber {
     /// A connection of this worker.
-    Connection(ConnKey),
+    Connection(Need, ConnKey),
     /// Subscribers at the end of a route.
-    Route(RouteIndex),
+    Route(Need, RouteIndex),
     /// The members of a shared subscription, here or elsewhere.
     Group(GroupId),
-}
-
-/// Why some workers or nodes may not know a filter of this worker's clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Untold {
-    /// This barrier is open.
-    Barrier(u64),
-    /// The last barrier timed out. The next subscription tells the other workers and nodes again.
-    TimedOut,
-}
-
-/// Whether other workers and nodes must be told of a new subscription.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Interest {
-    /// All of them know the filter.
-    Known,
-    /// They are being told. Wait for this barrier.
-    Pending(u64),
-    /// They must be told. Begin this new barrier.
-    New(u64),
 }
 
 /// One tenant on one worker.
@@ -70,11 +54,11 @@ pub enum Interest {
 pub struct Tenant {
     broker: BrokerId,
     index: Index<Subscriber, Options>,
-    /// The filters of other workers and nodes, as far as it takes them. The others are in `index`.
-    elsewhere: Fingerprints<RouteIndex>,
+    /// The filters of other workers and nodes by their need, as far as it takes them. The others are in `index`.
+    elsewhere: [Fingerprints<RouteIndex>; Need::ALL.len()],
     groups: Groups,
-    /// By filter, with the `$share` prefix of shared ones.
-    untold: BTreeMap<Arc<str>, Untold>,
+    /// By need and filter, with the `$share` prefix of shared ones.
+    untold: [BTreeMap<Arc<str>, Untold>; Need::ALL.len()],
     remembered: HashMap<Box<str>, Rc<Matches>, Seeded>,
     remembered_bytes: usize,
     /// Steps of costly look-ups that no tick has repaid yet.
@@ -107,9 +91,9 @@ impl Tenant {
         Self {
             broker,
             index: Index::new(seed),
-            elsewhere: Fingerprints::new(seed),
+            elsewhere: Need::ALL.map(|_| Fingerprints::new(seed)),
             groups: Groups::default(),
-            untold: BTreeMap::new(),
+            untold: Default::default(),
             remembered: HashMap::with_hasher(Seeded::new(seed)),
             remembered_bytes: 0,
             debt: 0,
@@ -136,7 +120,7 @@ impl Tenant {
 
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
-        let has_filters = !self.index.is_empty() || !self.elsewhere.is_empty();
+        let has_filters = !self.index.is_empty() || !self.elsewhere.iter().all(Fingerprints::is_empty);
         self.connections == 0 && self.parked == 0 && !has_filters && self.redelivery.is_empty()
     }
 
@@ -191,11 +175,11 @@ impl Tenant {
 
     fn find(&mut self, topic: &str) -> Matches {
         let mut receivers: Vec<Receiver> = Vec::new();
-        let (mut routes, mut groups) = (Vec::new(), Vec::new());
+        let (mut by_need, mut groups) = (Need::ALL.map(|_| Vec::new()), Vec::new());
         let steps = self.index.for_each_match(topic, |subscriber, options| match subscriber {
-            Subscriber::Route(route) => routes.push(*route),
+            Subscriber::Route(need, route) => by_need[*need as usize].push(*route),
             Subscriber::Group(group) => groups.push(*group),
-            Subscriber::Connection(conn) => receivers.push(Receiver {
+            Subscriber::Connection(_, conn) => receivers.push(Receiver {
                 conn: *conn,
                 qos: options.qos,
                 no_local: options.no_local,
@@ -205,7 +189,10 @@ impl Tenant {
             }),
         });
         self.count_steps(topic, steps);
-        self.elsewhere.for_each_match(topic, |route| routes.push(route));
+        for (filters, routes) in self.elsewhere.iter().zip(&mut by_need).filter(|(filters, _)| !filters.is_empty()) {
+            filters.for_each_match(topic, |route| routes.push(route));
+        }
+        let [mut routes, copies, unqueued] = by_need;
         let named = self.groups.take_partitions(&mut groups, topic);
         routes.extend(&named);
         routes.extend(groups.iter().filter_map(|group| self.groups.get(*group)?.queue));
@@ -221,80 +208,15 @@ impl Tenant {
         });
         let mut split = |kind| routes.split_off(routes.partition_point(|route| *route < kind));
         let (fanouts, shards, full_queues) = (split(TO_FANOUT), split(TO_SHARD), split(TO_FULL_QUEUES));
-        Matches { receivers, routes, shards, named, fanouts, has_full_queue: !full_queues.is_empty(), groups }
+        let (awaited, for_all) = (add_new(&mut routes, copies), add_new(&mut routes, unqueued));
+        let has_full_queue = !full_queues.is_empty();
+        Matches { receivers, routes, awaited, for_all, shards, named, fanouts, has_full_queue, groups }
     }
 
     fn changed(&mut self) {
         self.generation += 1;
         self.wants_dropped = self.index.has_first_level(DROPPED);
         self.forget_matches();
-    }
-
-    /// Adds or replaces a connection's subscription. If other workers and nodes must be told, `new_barrier` identifies
-    /// the barrier.
-    pub fn subscribe(&mut self, conn: ConnKey, filter: &Arc<str>, options: Options, new_barrier: u64) -> Interest {
-        let first = !self.is_held(filter);
-        let replaced = self.index.insert(filter.clone(), Subscriber::Connection(conn), options).is_some();
-        self.changed();
-        self.subscribed(filter, first, replaced, new_barrier)
-    }
-
-    /// As [`Tenant::subscribe`], for a shared subscription. `client`: a hash of the client ID.
-    pub fn join(&mut self, conn: ConnKey, client: u64, filter: &Arc<str>, options: Options, barrier: u64) -> Interest {
-        let (first, group) = (!self.is_held(filter), self.group(filter));
-        let replaced = self.groups.join(group, conn, Member { client, options });
-        self.subscribed(filter, first, replaced, barrier)
-    }
-
-    /// Whether a client of this worker is subscribed to exactly this filter.
-    fn is_held(&self, filter: &str) -> bool {
-        match self.groups.find(filter).and_then(|group| self.groups.get(group)) {
-            Some(group) => group.has_members(),
-            None => matches!(self.index.keys(filter).next(), Some(Subscriber::Connection(_))),
-        }
-    }
-
-    fn subscribed(&mut self, filter: &Arc<str>, first: bool, replaced: bool, new_barrier: u64) -> Interest {
-        if !replaced {
-            self.subscriptions += 1;
-            self.kept_bytes.filters += kept_bytes::of_subscription(filter);
-            self.to_figures += u64::from(filter.starts_with(SYS));
-        }
-        match self.untold.get(filter) {
-            None if !first => Interest::Known,
-            Some(Untold::Barrier(open)) => Interest::Pending(*open),
-            None | Some(Untold::TimedOut) => {
-                self.untold.insert(filter.clone(), Untold::Barrier(new_barrier));
-                Interest::New(new_barrier)
-            }
-        }
-    }
-
-    /// Removes a connection's subscription. Returns whether the subscription existed, and whether it was the filter's
-    /// last one on this worker. In that case, other workers and nodes must be told.
-    pub fn unsubscribe(&mut self, conn: ConnKey, filter: &str) -> (bool, bool) {
-        if let Some(group) = self.groups.find(filter) {
-            if !self.groups.leave(group, conn) {
-                return (false, false);
-            }
-            self.forget_group(group);
-        } else if self.index.remove(filter, &Subscriber::Connection(conn)).is_none() {
-            return (false, false);
-        } else {
-            self.changed();
-        }
-        self.subscriptions -= 1;
-        if self.subscriptions == 0 {
-            // Releases may not reach this worker any more.
-            self.delivered = Delivered::default();
-        }
-        self.kept_bytes.filters -= kept_bytes::of_subscription(filter);
-        self.to_figures -= u64::from(filter.starts_with(SYS));
-        let last = !self.is_held(filter);
-        if last {
-            self.untold.remove(filter);
-        }
-        (true, last)
     }
 
     /// The group of a shared subscription. `filter` includes the `$share` prefix.
@@ -315,38 +237,6 @@ impl Tenant {
     /// Notes that a message was sent to the group's members at `route`.
     pub fn sent_to(&mut self, group: GroupId, route: RouteIndex, now: Moment) {
         self.groups.sent_to(group, route, now);
-    }
-
-    /// The options of a connection's subscription.
-    pub fn options(&self, conn: ConnKey, filter: &str) -> Option<Options> {
-        match self.groups.find(filter) {
-            Some(group) => Some(self.groups.get(group)?.member(conn)?.options),
-            None => self.index.get(filter, &Subscriber::Connection(conn)).copied(),
-        }
-    }
-
-    /// Changes the key of a client's subscriptions from `old` to `new`.
-    pub fn rekey<'f>(&mut self, old: ConnKey, new: ConnKey, filters: impl Iterator<Item = &'f Arc<str>>) {
-        for filter in filters {
-            if let Some(group) = self.groups.find(filter) {
-                self.groups.rename(group, old, new);
-            } else if let Some(options) = self.index.remove(filter, &Subscriber::Connection(old)) {
-                self.index.insert(filter.clone(), Subscriber::Connection(new), options);
-            }
-        }
-        self.changed();
-    }
-
-    /// The barrier `token` of `filter` ended. `seen`: all workers and live nodes know the filter. Returns `false` if
-    /// the barrier is outdated, because its subscriptions have ended.
-    pub fn barrier_ended(&mut self, filter: &str, token: u64, seen: bool) -> bool {
-        let Some(open) = self.untold.get_mut(filter).filter(|it| **it == Untold::Barrier(token)) else { return false };
-        if seen {
-            self.untold.remove(filter);
-        } else {
-            *open = Untold::TimedOut;
-        }
-        true
     }
 
     /// The group of a shared filter, created if there is none.
@@ -378,15 +268,17 @@ impl Tenant {
     }
 
     /// The worker or node at the end of `route` has subscribers of `filter`, or members if it is shared.
-    pub fn add_route(&mut self, route: RouteIndex, filter: &Arc<str>) {
+    pub fn add_route(&mut self, route: RouteIndex, filter: &Arc<str>, need: Need) {
         if is_shared(filter) {
             let group = self.group(filter);
             self.groups.add_route(group, route);
             return self.queue_changed(route);
         }
-        if self.elsewhere.takes(filter) {
-            self.elsewhere.insert(filter, route);
-        } else if self.index.insert(filter.clone(), Subscriber::Route(route), ELSEWHERE).is_none() {
+        self.remove_route(route, filter);
+        let elsewhere = &mut self.elsewhere[need as usize];
+        if elsewhere.takes(filter) {
+            elsewhere.insert(filter, route);
+        } else if self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none() {
             self.kept_bytes.filters += kept_bytes::of_entry(filter);
         }
         self.changed();
@@ -395,11 +287,12 @@ impl Tenant {
     /// Removes all interest of the worker or node at the end of `route`. Returns whether it wanted client events.
     pub(super) fn clear_route(&mut self, route: RouteIndex) -> bool {
         let mut wanted_events = false;
-        for filter in self.index.filters_of(&Subscriber::Route(route)).iter().chain(&self.groups.on_route(route)) {
+        let filters = Need::ALL.map(|need| self.index.filters_of(&Subscriber::Route(need, route)));
+        for filter in filters.iter().flatten().chain(&self.groups.on_route(route)) {
             wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }
-        self.elsewhere.clear(route);
+        self.elsewhere.iter_mut().for_each(|filters| filters.clear(route));
         self.changed();
         wanted_events
     }
@@ -411,13 +304,26 @@ impl Tenant {
             self.forget_group(group);
             return self.queue_changed(route);
         }
-        if self.elsewhere.takes(filter) {
-            self.elsewhere.remove(filter, route);
-        } else if self.index.remove(filter, &Subscriber::Route(route)).is_some() {
+        if self.elsewhere[0].takes(filter) {
+            self.elsewhere.iter_mut().for_each(|filters| filters.remove(filter, route));
+        } else if Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()) {
             self.kept_bytes.filters -= kept_bytes::of_entry(filter);
         }
         self.changed();
     }
+}
+
+/// Appends those of `more` that `routes` lacks. Returns how many routes there were before.
+fn add_new(routes: &mut Vec<RouteIndex>, mut more: Vec<RouteIndex>) -> usize {
+    more.retain(|route| !routes.contains(route));
+    more.sort_unstable();
+    more.dedup();
+    let before = routes.len();
+    match before {
+        0 => *routes = more,
+        _ => routes.append(&mut more),
+    }
+    before
 }
 
 /// Options for subscriptions at other workers and nodes, which apply the real options themselves.

@@ -63,7 +63,7 @@ fn qos_2_that_never_left_this_node_is_acknowledged_once_another_node_has_it() {
     publish(&mut w, from, QoS::ExactlyOnce, 1);
     publish(&mut w, from, QoS::AtLeastOnce, 2);
     w.flush();
-    let changes = [InterestChange::Add { holder: OTHER, broker: B, filter: SHARED.into() }];
+    let changes = [InterestChange::Add { holder: OTHER, broker: B, filter: SHARED.into(), need: Need::Acceptance }];
     w.step(Input::Interest { token: 9, changes: &changes });
     w.step(Input::Sent { to: PEER, through: 0 });
     w.step(Input::Expired { holder: PEER });

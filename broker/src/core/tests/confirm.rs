@@ -96,7 +96,7 @@ fn who_begins_to_want_something_is_heard_of_once_the_store_has_what_was_gathered
 fn a_sibling_is_heard_of_once_the_store_has_what_was_gathered_unless_it_takes_nothing() {
     let mut w = world(three());
     let (p, _) = w.connect(Version::V5, "p");
-    let wants = [InterestChange::Add { holder: SIBLING, broker: B, filter: "t".into() }];
+    let wants = [InterestChange::Add { holder: SIBLING, broker: B, filter: "t".into(), need: Need::Acceptance }];
     assert_eq!(w.step(Input::Interest { token: 4, changes: &wants }), [Effect::InterestSeen { token: 4 }]);
     w.retain(p, "u", Some(7), "x");
     assert_eq!(w.step(Input::Interest { token: 5, changes: &wants }), []);

@@ -29,7 +29,7 @@ impl World {
 
     fn announce(&mut self, shard: GroupId, holder: Holder, filter: &str) {
         let receipt = Arc::new(Receipt::new(1, Box::new(|| ())));
-        let changes = [InterestChange::Add { holder, broker: B, filter: filter.into() }].into();
+        let changes = [InterestChange::Add { holder, broker: B, filter: filter.into(), need: Need::Acceptance }].into();
         self.step(Input::Feed(&FeedEvent::Filters { shard, changes, receipt }));
     }
 

@@ -201,7 +201,7 @@ fn a_session_moves_to_another_worker_with_what_it_queued_and_nothing_comes_twice
     let [Effect::Subscribe { token, .. }] = effects[..] else { panic!("{effects:?}") };
     // From now on, the publisher's worker sends to both workers.
     let sibling = Holder::Worker(WorkerId(1));
-    let changes = [InterestChange::Add { holder: sibling, broker: B, filter: "t".into() }];
+    let changes = [InterestChange::Add { holder: sibling, broker: B, filter: "t".into(), need: Need::Acceptance }];
     old.step(Input::Interest { token: 1, changes: &changes });
     publish(&mut old, from, "b", 2);
     let sent = old.flush();

@@ -16,7 +16,7 @@ impl World {
     fn others_have(&mut self, holder: Holder, filter: &str, wanted: bool) {
         let filter = filter.into();
         let change = match wanted {
-            true => InterestChange::Add { holder, broker: B, filter },
+            true => InterestChange::Add { holder, broker: B, filter, need: Need::Acceptance },
             false => InterestChange::Remove { holder, broker: B, filter },
         };
         self.step(Input::Interest { token: 1, changes: &[change] });
@@ -398,7 +398,7 @@ impl Cluster {
         for at in others.filter(|at| at / WORKERS == of / WORKERS || !known) {
             let (holder, filter) = (holder(of, at), SHARED.into());
             self.untold[at].push(match wanted {
-                true => InterestChange::Add { holder, broker: B, filter },
+                true => InterestChange::Add { holder, broker: B, filter, need: Need::Acceptance },
                 false => InterestChange::Remove { holder, broker: B, filter },
             });
         }

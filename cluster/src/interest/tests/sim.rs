@@ -8,12 +8,12 @@ use super::*;
 
 const NODES: u64 = 3;
 const WORKERS: u16 = 2;
-const FILTERS: [&str; 3] = ["a", "b", "c"];
+const FILTERS: [&str; 2] = ["a", "b"];
 
 /// One step of a schedule; the numbers choose among what is possible.
 #[derive(Clone, Debug)]
 enum Step {
-    Toggle { node: u64, worker: u16, filter: usize },
+    Toggle { node: u64, worker: u16, filter: usize, need: usize },
     WorkerReads { node: u64, worker: u16 },
     Connect { from: u64, to: u64 },
     Break { from: u64, to: u64 },
@@ -26,10 +26,10 @@ enum Step {
 #[derive(Default)]
 struct Worker {
     mailbox: VecDeque<(u64, Arc<[InterestChange]>)>,
-    view: BTreeSet<(Holder, Interest)>,
-    own: BTreeSet<Interest>,
+    view: BTreeMap<(Holder, Interest), Need>,
+    own: BTreeSet<(Interest, Need)>,
     /// Tokens of the barriers that wait, and what for, unless it is no longer wanted.
-    waiting: BTreeMap<u64, Option<Interest>>,
+    waiting: BTreeMap<u64, Option<(Interest, Need)>>,
 }
 
 struct Node {
@@ -136,14 +136,14 @@ impl World {
     }
 
     /// P8: whoever accepts publishes anywhere knows the filter.
-    fn check_barrier(&self, node: u64, worker: WorkerId, wanted: &Interest) {
+    fn check_barrier(&self, node: u64, worker: WorkerId, (wanted, need): &(Interest, Need)) {
         for (other, there) in &self.nodes {
             for (index, view) in there.workers.iter().map(|w| &w.view).enumerate() {
                 if *other == node {
                     let own = WorkerId(index as u16) == worker;
-                    assert!(own || view.contains(&(Holder::Worker(worker), wanted.clone())));
+                    assert!(own || view.contains_key(&(Holder::Worker(worker), wanted.clone())));
                 } else if there.complete {
-                    assert!(view.contains(&(Holder::Peer(NodeId(node)), wanted.clone())));
+                    assert!(view[&(Holder::Peer(NodeId(node)), wanted.clone())] <= *need);
                 }
             }
         }
@@ -204,14 +204,14 @@ impl World {
         let Some((token, changes)) = worker.mailbox.pop_front() else { return false };
         for change in changes.iter().cloned() {
             match change {
-                InterestChange::Add { holder, broker, filter } => {
-                    worker.view.insert((holder, Interest { broker, filter }));
+                InterestChange::Add { holder, broker, filter, need } => {
+                    worker.view.insert((holder, Interest { broker, filter }), need);
                 }
                 InterestChange::Remove { holder, broker, filter } => {
                     worker.view.remove(&(holder, Interest { broker, filter }));
                 }
                 InterestChange::Clear { holder } | InterestChange::Replace { holder } => {
-                    worker.view.retain(|(of, _)| *of != holder)
+                    worker.view.retain(|(of, _), _| *of != holder)
                 }
             }
         }
@@ -219,18 +219,18 @@ impl World {
         true
     }
 
-    fn toggle(&mut self, node: u64, index: u16, filter: &str) {
+    fn toggle(&mut self, node: u64, index: u16, filter: &str, need: Need) {
         self.last += 1;
         let token = self.last;
         let worker = &mut self.nodes.get_mut(&node).unwrap().workers[usize::from(index)];
-        let interest = interest(filter);
-        let input = if worker.own.insert(interest.clone()) {
-            worker.waiting.insert(token, Some(interest.clone()));
-            Input::Subscribe { worker: WorkerId(index), interest, token }
+        let (interest, own) = (interest(filter), (interest(filter), need));
+        let input = if worker.own.insert(own.clone()) {
+            worker.waiting.insert(token, Some(own));
+            Input::Subscribe { worker: WorkerId(index), interest, need, token }
         } else {
-            worker.own.remove(&interest);
-            worker.waiting.values_mut().for_each(|waits| drop(waits.take_if(|i| *i == interest)));
-            Input::Unsubscribe { worker: WorkerId(index), interest }
+            worker.own.remove(&own);
+            worker.waiting.values_mut().for_each(|waits| drop(waits.take_if(|i| *i == own)));
+            Input::Unsubscribe { worker: WorkerId(index), interest, need }
         };
         self.input(node, input);
     }
@@ -246,7 +246,7 @@ impl World {
 
     fn take(&mut self, step: Step) {
         match step {
-            Step::Toggle { node, worker, filter } => self.toggle(node, worker, FILTERS[filter]),
+            Step::Toggle { node, worker, filter, need } => self.toggle(node, worker, FILTERS[filter], Need::ALL[need]),
             Step::WorkerReads { node, worker } => {
                 self.worker_reads(node, worker);
             }
@@ -300,7 +300,8 @@ impl World {
             }
             for (a, holder) in me.workers.iter().enumerate() {
                 for (_, other) in me.workers.iter().enumerate().filter(|(b, _)| *b != a) {
-                    assert_eq!(held(other, Holder::Worker(WorkerId(a as u16))), holder.own.iter().cloned().collect());
+                    let its = holder.own.iter().map(|(interest, _)| (interest.clone(), Need::Acceptance));
+assert_eq!(held(other, Holder::Worker(WorkerId(a as u16))), its.collect());
                 }
             }
         }
@@ -308,13 +309,14 @@ impl World {
 }
 
 fn held(worker: &Worker, holder: Holder) -> Interests {
-    worker.view.iter().filter(|(of, _)| *of == holder).map(|(_, interest)| interest.clone()).collect()
+    worker.view.iter().filter(|((of, _), _)| *of == holder).map(|((_, it), need)| (it.clone(), *need)).collect()
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let node = || 1..=NODES;
     prop_oneof![
-        6 => (node(), 0..WORKERS, 0..FILTERS.len()).prop_map(|(node, worker, filter)| Step::Toggle { node, worker, filter }),
+        6 => (node(), 0..WORKERS, 0..FILTERS.len(), 0..Need::ALL.len())
+            .prop_map(|(node, worker, filter, need)| Step::Toggle { node, worker, filter, need }),
         12 => (node(), 0..WORKERS).prop_map(|(node, worker)| Step::WorkerReads { node, worker }),
         6 => (node(), node()).prop_map(|(from, to)| Step::Connect { from, to }),
         2 => (node(), node()).prop_map(|(from, to)| Step::Break { from, to }),

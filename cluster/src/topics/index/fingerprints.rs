@@ -90,7 +90,7 @@ impl<K: Copy + Eq> Fingerprints<K> {
 
     /// Removes an entry, if it is there.
     pub fn remove(&mut self, filter: &str, key: K) {
-        let Some(entry) = self.entry(filter, key) else { return };
+        let Some(entry) = (!self.is_empty()).then(|| self.entry(filter, key)).flatten() else { return };
         if let Ok(found) = self.entries.find_entry(entry.hash, |known| *known == entry) {
             found.remove();
             self.shapes[usize::from(entry.shape.names)][entry.shape.ending as usize] -= 1;

@@ -5,8 +5,12 @@ use super::*;
 const A: ConnKey = ConnKey { index: 1, generation: 1 };
 const B: ConnKey = ConnKey { index: 2, generation: 1 };
 
-fn options(qos: QoS) -> Options {
-    Options { qos, no_local: false, retain_as_published: false, id: None }
+fn options(qos: QoS) -> (Options, Need) {
+    with_id(qos, None)
+}
+
+fn with_id(qos: QoS, id: Option<u32>) -> (Options, Need) {
+    (Options { qos, no_local: false, retain_as_published: false, id }, Need::Copy)
 }
 
 fn tenant() -> Tenant {
@@ -16,13 +20,13 @@ fn tenant() -> Tenant {
 #[test]
 fn overlapping_subscriptions_deliver_once_at_the_highest_qos() {
     let mut t = tenant();
-    t.subscribe(A, &"a/+".into(), Options { id: Some(3), ..options(QoS::AtMostOnce) }, 1);
-    t.subscribe(A, &"a/#".into(), Options { id: Some(4), ..options(QoS::AtLeastOnce) }, 2);
+    t.subscribe(A, &"a/+".into(), with_id(QoS::AtMostOnce, Some(3)), 1);
+    t.subscribe(A, &"a/#".into(), with_id(QoS::AtLeastOnce, Some(4)), 2);
     t.subscribe(B, &"a/b".into(), options(QoS::AtMostOnce), 3);
-    t.add_route(7, &"#".into());
-    t.add_route(7, &"a/b".into());
+    t.add_route(7, &"#".into(), Need::Copy);
+    t.add_route(7, &"a/b".into(), Need::Acceptance);
     let m = t.matches("a/b");
-    assert_eq!(m.routes, [7]);
+    assert_eq!((&m.routes[..], m.awaited), (&[7][..], 1));
     assert_eq!(m.receivers.len(), 2);
     assert_eq!((m.receivers[0].conn, m.receivers[0].qos), (A, QoS::AtLeastOnce));
     let mut ids = m.receivers[0].ids.clone();
@@ -34,19 +38,19 @@ fn overlapping_subscriptions_deliver_once_at_the_highest_qos() {
 fn others_are_told_of_the_first_and_the_last_only() {
     let mut t = tenant();
     let f: Arc<str> = "x".into();
-    assert_eq!(t.subscribe(A, &f, options(QoS::AtMostOnce), 1), Interest::New(1));
-    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 2), Interest::Pending(1));
-    assert!(!t.barrier_ended("x", 2, true));
-    assert!(t.barrier_ended("x", 1, true));
-    assert!(!t.barrier_ended("x", 1, true));
-    assert_eq!(t.subscribe(B, &f, options(QoS::AtLeastOnce), 3), Interest::Known);
-    assert_eq!(t.unsubscribe(A, "x"), (true, false));
-    assert_eq!(t.unsubscribe(A, "x"), (false, false));
-    assert_eq!(t.unsubscribe(B, "x"), (true, true));
-    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 4), Interest::New(4));
-    assert!(t.barrier_ended("x", 4, false));
-    assert_eq!(t.subscribe(A, &f, options(QoS::AtMostOnce), 5), Interest::New(5), "not all know of it");
-    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 6), Interest::Pending(5));
+    assert_eq!(t.subscribe(A, &f, options(QoS::AtMostOnce), 1).0, Interest::New(1));
+    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 2).0, Interest::Pending(1));
+    assert!(!t.barrier_ended(&f, 2, true));
+    assert!(t.barrier_ended(&f, 1, true));
+    assert!(!t.barrier_ended(&f, 1, true));
+    assert_eq!(t.subscribe(B, &f, options(QoS::AtLeastOnce), 3).0, Interest::Known);
+    assert_eq!(t.unsubscribe(A, "x"), None);
+    assert_eq!(t.unsubscribe(A, "x"), None);
+    assert_eq!(t.unsubscribe(B, "x"), Some(Need::Copy));
+    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 4).0, Interest::New(4));
+    assert!(t.barrier_ended(&f, 4, false));
+    assert_eq!(t.subscribe(A, &f, options(QoS::AtMostOnce), 5).0, Interest::New(5), "not all know of it");
+    assert_eq!(t.subscribe(B, &f, options(QoS::AtMostOnce), 6).0, Interest::Pending(5));
     assert!(t.matches("y").receivers.is_empty());
 }
 
