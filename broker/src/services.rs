@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use rookery_cluster::feeds::Feeds;
-use rookery_cluster::handle::{Need, 
-    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
+use rookery_cluster::handle::{
+    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};

@@ -234,7 +234,9 @@ impl Shared {
             Effect::Release { after: Some(conn), .. } => {
                 self.releases.borrow_mut().entry(conn).or_default().push(effect);
             }
-            Effect::Subscribe { broker, filter, need, token } => services.subscribe(worker, broker, filter, need, token),
+            Effect::Subscribe { broker, filter, need, token } => {
+                services.subscribe(worker, broker, filter, need, token)
+            }
             Effect::Unsubscribe { broker, filter, need } => services.unsubscribe(worker, broker, filter, need),
             Effect::CountSubscribers { conn, broker, filters } => {
                 services.clone().count_subscribers(self.mailbox(), conn, broker, filters);

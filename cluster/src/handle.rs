@@ -6,6 +6,7 @@ mod clients;
 mod events;
 mod feeds;
 mod interest;
+mod links;
 mod loans;
 mod partitions;
 mod pushes;
@@ -26,6 +27,7 @@ pub use self::clients::{
 pub use self::events::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
 pub use self::feeds::{FeedEvent, FeedOrder, OpenPublishes, QueueState, Reader, Refusals, Sharding, Stretch};
 pub use self::interest::{Holder, InterestChange, Need};
+pub use self::links::{LinkCounts, LinkProgress, SeenLink};
 pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit, Membership};
 pub use self::partitions::SeenPartition;
 pub use self::pushes::{PushProgress, SeenPush};

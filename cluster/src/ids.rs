@@ -137,6 +137,26 @@ hex_id! {
     /// A named queue. One that is deleted and created again has another ID.
     NamedQueueId
 }
+hex_id! {
+    /// A link between two brokers. One that is deleted and created again has another ID.
+    LinkId
+}
+
+/// The beginning of the client ID of a link's sessions in its own cluster.
+const LINK_CLIENT_PREFIX: &str = "$link/";
+
+impl LinkId {
+    /// The client ID of the link's sessions in its own cluster.
+    pub fn client_id(self, name: &str) -> ClientId {
+        format!("{LINK_CLIENT_PREFIX}{name}/{self}").into()
+    }
+}
+
+/// Whether a client ID has the form of [`LinkId::client_id`]. No client from outside may have such an ID.
+pub fn is_link_client_id(id: &str) -> bool {
+    let parts = id.strip_prefix(LINK_CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
+    parts.is_some_and(|(_, id)| id.parse::<LinkId>().is_ok())
+}
 
 impl GroupId {
     /// The metadata group.

@@ -62,6 +62,8 @@ impl Level {
     pub const QUEUES_IN_USE: Level = Level(13);
     /// Brokers have named queues.
     pub const NAMED_QUEUES: Level = Level(13);
+    /// Brokers have links to other brokers.
+    pub const LINKS: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

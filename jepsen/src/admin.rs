@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use rookery_check::history::Reply;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::links_client::LinksClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
 use rookery_proto::admin::queues_client::QueuesClient;
@@ -53,6 +54,10 @@ impl Admin {
 
     pub fn push(&self) -> PushSubscriptionsClient<Via> {
         PushSubscriptionsClient::new(self.0.clone())
+    }
+
+    pub fn links(&self) -> LinksClient<Via> {
+        LinksClient::new(self.0.clone())
     }
 
     pub fn queues(&self) -> QueuesClient<Via> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId, is_link_client_id};
 use rookery_cluster::metadata::{State, is_push_client_id};
 use rookery_cluster::rng::SystemRng;
 
@@ -68,9 +68,9 @@ pub(super) fn admit_key(
     Ok(Admitted { settings: Arc::new(settings), ..admitted })
 }
 
-/// Refuses the client IDs of push subscriptions, so that no client can take over or read their sessions.
+/// Refuses the client IDs of push subscriptions and links, so that no client can take over or read their sessions.
 fn unreserved(client: ClientId) -> Result<ClientId, Denied> {
-    if is_push_client_id(&client) { Err(Denied::ReservedClientId) } else { Ok(client) }
+    if is_push_client_id(&client) || is_link_client_id(&client) { Err(Denied::ReservedClientId) } else { Ok(client) }
 }
 
 fn certificate(certified: Certified) -> Arc<Certificate> {
@@ -84,7 +84,7 @@ pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Resu
     state.broker(broker).ok_or(Denied::NoBroker)?;
     match admitted.principal {
         // It must also connect after its deletion, to end its session.
-        Principal::Push => return Ok(()),
+        Principal::Push | Principal::Link => return Ok(()),
         Principal::Absent => return Err(Denied::Missing),
         Principal::Hub(key) => return still_in_hub(state, broker, key),
         Principal::ApiToken(id) => {

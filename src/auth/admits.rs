@@ -55,9 +55,12 @@ pub fn still_valid(
         Principal::Token(kid) => state.broker_of_key(kid).is_some_and(|owner| owner.id == broker),
         Principal::Password | Principal::Ingest(_) => with_id(state, broker, jti).is_some(),
         Principal::Login { rules, key } => logins::is_current(state, broker, *rules, *key),
-        Principal::Certificate | Principal::ApiToken(_) | Principal::Hub(_) | Principal::Push | Principal::Absent => {
-            false
-        }
+        Principal::Certificate
+        | Principal::ApiToken(_)
+        | Principal::Hub(_)
+        | Principal::Push
+        | Principal::Link
+        | Principal::Absent => false,
     };
     if is_vouched_for { Ok(()) } else { Err(Denied::UnknownKey) }
 }
@@ -134,8 +137,8 @@ pub enum Denied {
     /// The login leaves the client ID to the client, which sent none.
     #[error("the client sent no client ID, and its login has none either")]
     NoClientId,
-    /// The credential is for a client ID that has the form of a push subscription's.
-    #[error("the client ID is reserved for push subscriptions")]
+    /// The credential is for a client ID that has the form of a push subscription's or a link's.
+    #[error("the client ID is reserved for push subscriptions and links")]
     ReservedClientId,
 }
 

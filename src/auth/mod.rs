@@ -14,6 +14,7 @@ mod ingest_keys;
 mod issue;
 mod jwt;
 mod keys;
+mod links;
 mod logins;
 mod passwords;
 mod provider;
@@ -36,6 +37,7 @@ pub use ingest_keys::{
 pub use issue::{Clients, Credential, IssueError, Order, issue};
 pub use jwt::{MAX_TOKEN_BYTES, Rights, TopicAcl, Verifier};
 pub use keys::{Jwk, JwkSet, SigningKey, generate_key, jwk_set, outdated, reseal, signing_key, thumbprint};
+pub use links::LinkSecrets;
 pub use logins::{
     LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, login_keys, question, read_answer,
 };

@@ -33,6 +33,7 @@ use crate::features::clients::cli::{self as client, trace};
 use crate::features::cluster::cli as cluster;
 use crate::features::hubs::cli as hub;
 use crate::features::ingest::cli::{self as ingest, datagen};
+use crate::features::links::cli as link;
 use crate::features::namespaces::cli as namespace;
 use crate::features::push::cli as push;
 use crate::features::queues::cli as queue;
@@ -71,6 +72,8 @@ enum Command {
     Push(WithApi<push::PushCommand>),
     /// Manage queues, which keep messages for workers and for replays.
     Queue(WithApi<queue::QueueCommand>),
+    /// Manage links, which carry messages to and from other brokers.
+    Link(WithApi<link::LinkCommand>),
     /// Manage ingests, which deliver what devices send to S3 or a folder, as segments and Parquet.
     Ingest(WithApi<ingest::IngestCommand>),
     /// Send made-up readings to an ingest.
@@ -150,6 +153,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),
+        Command::Link(with) => link::run(&Api::find(&with.api)?, with.command),
         Command::Queue(with) => queue::run(&Api::find(&with.api)?, with.command),
         Command::Ingest(with) => ingest::run(&with.api, with.command),
         Command::Datagen(command) => datagen::run(&command),

@@ -1,13 +1,14 @@
 //! Packets over a byte stream, and the keep-alive.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use rookery_broker::mqtt::codec::{MAX_PACKET, Packet, Sender, Version, decode, encode, split};
+use bytes::{Buf as _, BytesMut};
+use rookery_broker::mqtt::codec::{Connack, Connect, MAX_PACKET, Packet, Sender, Version, decode, encode, split};
 use rookery_cluster::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::time::Sleep;
+use tokio::time::{Sleep, sleep};
 
 use super::ClientError;
 
@@ -23,9 +24,10 @@ const FOREIGN: &[(&[u8], &str)] = &[
 ];
 
 /// A connection with its read buffer and its write buffer.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     stream: Pin<Box<dyn Stream>>,
     version: Version,
+    max_packet: usize,
     input: BytesMut,
     output: BytesMut,
     keep_alive: Duration,
@@ -39,31 +41,80 @@ pub(super) struct Connection {
 
 impl Connection {
     pub(super) fn new(stream: Pin<Box<dyn Stream>>, version: Version, keep_alive: Duration) -> Self {
-        Self {
-            stream,
-            version,
-            input: BytesMut::new(),
-            output: BytesMut::new(),
-            keep_alive,
-            quiet: Box::pin(tokio::time::sleep(ping_after(keep_alive))),
-            pinged: false,
-            silent: false,
+        let (input, output, quiet) = (BytesMut::new(), BytesMut::new(), Box::pin(sleep(ping_after(keep_alive))));
+        Self { stream, version, max_packet: MAX_PACKET, input, output, keep_alive, quiet, pinged: false, silent: false }
+    }
+
+    /// Sends `connect`, and waits for the CONNACK. `max_packet`: the largest packet that the server may send, bytes.
+    pub(crate) async fn open(
+        stream: Pin<Box<dyn Stream>>,
+        connect: Connect,
+        max_packet: usize,
+    ) -> Result<(Self, Connack), ClientError> {
+        let keep_alive = Duration::from_secs(connect.keep_alive.into());
+        let mut it = Self { max_packet, ..Self::new(stream, connect.version, keep_alive) };
+        it.send(&Packet::Connect(Box::new(connect)))?;
+        let connack = match it.next().await? {
+            Packet::Connack(connack) => *connack,
+            other => return Err(ClientError::Unexpected { packet: other.packet_type() }),
+        };
+        if connack.reason.is_error() {
+            return Err(ClientError::Refused { reason: connack.reason, text: connack.properties.reason_string });
+        }
+        // Without a keep-alive, the client would not notice that the server is gone.
+        if let Some(seconds @ 1..) = connack.properties.server_keep_alive {
+            it.keep_alive = Duration::from_secs(seconds.into());
+            it.quiet.set(sleep(ping_after(it.keep_alive)));
+        }
+        Ok((it, connack))
+    }
+
+    /// The write buffer.
+    pub(crate) fn output(&mut self) -> &mut BytesMut {
+        &mut self.output
+    }
+
+    /// Writes as much as the stream takes, for a caller that reads at the same time. Sends pings. `is_reading`: whether
+    /// that caller has asked for the next packet, and so would have seen the answer to a ping.
+    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, is_reading: bool) -> Poll<Result<(), ClientError>> {
+        while self.quiet.as_mut().poll(cx).is_ready() {
+            let after = ping_after(self.keep_alive);
+            if std::mem::replace(&mut self.silent, is_reading) && is_reading {
+                return Poll::Ready(Err(ClientError::Timeout { what: "pingresp", after }));
+            }
+            self.ping()?;
+            self.quiet.set(sleep(after));
+        }
+        while !self.output.is_empty() {
+            match ready!(self.stream.as_mut().poll_write(cx, &self.output)).map_err(ClientError::lost)? {
+                0 => return Poll::Ready(Err(ClientError::Closed)),
+                written => self.output.advance(written),
+            }
+        }
+        self.stream.as_mut().poll_flush(cx).map_err(ClientError::lost)
+    }
+
+    /// The next packet. Writes nothing.
+    pub(crate) fn poll_packet(&mut self, cx: &mut Context<'_>) -> Poll<Result<Packet, ClientError>> {
+        loop {
+            if let Some(packet) = self.take()? {
+                return Poll::Ready(Ok(packet));
+            }
+            self.input.reserve(READ_BYTES);
+            match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).map_err(ClientError::lost)? {
+                0 => return Poll::Ready(Err(ClientError::Closed)),
+                _ => self.silent = false,
+            }
         }
     }
 
-    /// Uses the keep-alive that the server asked for.
-    pub(super) fn keep_alive(&mut self, keep_alive: Duration) {
-        self.keep_alive = keep_alive;
-        self.quiet = Box::pin(tokio::time::sleep(ping_after(keep_alive)));
-    }
-
     /// Adds a packet to the write buffer.
-    pub(super) fn send(&mut self, packet: &Packet) -> Result<(), ClientError> {
+    pub(crate) fn send(&mut self, packet: &Packet) -> Result<(), ClientError> {
         encode(packet, self.version, &mut self.output).map(|_| ()).map_err(ClientError::Encode)
     }
 
     /// Writes the whole write buffer.
-    pub(super) async fn flush(&mut self) -> Result<(), ClientError> {
+    pub(crate) async fn flush(&mut self) -> Result<(), ClientError> {
         if self.output.is_empty() {
             return Ok(());
         }
@@ -71,12 +122,12 @@ impl Connection {
             self.stream.write_buf(&mut self.output).await.map_err(ClientError::lost)?;
         }
         self.stream.flush().await.map_err(ClientError::lost)?;
-        self.quiet = Box::pin(tokio::time::sleep(ping_after(self.keep_alive)));
+        self.quiet.set(sleep(ping_after(self.keep_alive)));
         Ok(())
     }
 
     /// Flushes, then waits for the next packet. Sends pings meanwhile.
-    pub(super) async fn next(&mut self) -> Result<Packet, ClientError> {
+    pub(crate) async fn next(&mut self) -> Result<Packet, ClientError> {
         loop {
             if let Some(packet) = self.take()? {
                 return Ok(packet);
@@ -125,7 +176,7 @@ impl Connection {
         if let Some((_, speaks)) = FOREIGN.iter().find(|(first, _)| self.input.starts_with(first)) {
             return Err(ClientError::Foreign { speaks });
         }
-        let Some(frame) = split(&self.input, MAX_PACKET).map_err(ClientError::Decode)? else { return Ok(None) };
+        let Some(frame) = split(&self.input, self.max_packet).map_err(ClientError::Decode)? else { return Ok(None) };
         let bytes = self.input.split_to(frame.total);
         let packet = decode(Some(self.version), Sender::Server, frame.first_byte, frame.body(&bytes))
             .map_err(ClientError::Decode)?;

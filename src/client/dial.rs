@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use rookery_cluster::net::Stream;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::ClientError;
 use super::options::{Options, ServerUrl, Trust};
@@ -30,9 +31,55 @@ const SYSTEM_BUNDLES: &[&str] = &[
 pub(super) async fn dial(options: &Options) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let url = &options.url;
     let tcp = tcp(&options.dial.clone().unwrap_or_else(|| url.authority())).await?;
-    let stream: Pin<Box<dyn Stream>> =
-        if url.scheme.is_tls() { tls(tcp, url, &options.trust).await? } else { Box::pin(tcp) };
-    if url.scheme.is_websocket() { websocket(stream, url).await } else { Ok(stream) }
+    let config = url.scheme.is_tls().then(|| tls_config(&options.trust, None)).transpose()?;
+    upgrade(tcp, url, config, None).await
+}
+
+/// Adds TLS, and a WebSocket if `url` asks for one. `most`: the largest WebSocket message, bytes.
+///
+/// # Errors
+/// A handshake failed.
+pub async fn upgrade(
+    tcp: TcpStream,
+    url: &ServerUrl,
+    config: Option<ClientConfig>,
+    most: Option<usize>,
+) -> Result<Pin<Box<dyn Stream>>, ClientError> {
+    let stream: Pin<Box<dyn Stream>> = match config {
+        Some(config) => tls(tcp, url, config).await?,
+        None => Box::pin(tcp),
+    };
+    if url.scheme.is_websocket() { websocket(stream, url, most).await } else { Ok(stream) }
+}
+
+/// The settings for TLS. `identity`: the client's certificates and its private key, as PEM. Reads files.
+///
+/// # Errors
+/// A certificate or the key cannot be used.
+pub fn tls_config(trust: &Trust, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
+    with_roots(roots(trust)?, identity)
+}
+
+/// Checks a client's certificates and its private key, as PEM.
+///
+/// # Errors
+/// They cannot be used.
+pub fn check_identity(chain: &str, key: &str) -> Result<(), ClientError> {
+    with_roots(RootCertStore::empty(), Some((chain, key))).map(drop)
+}
+
+fn with_roots(roots: RootCertStore, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .with_root_certificates(roots);
+    let Some((chain, key)) = identity else { return Ok(config.with_no_client_auth()) };
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
+    let chain = chain.ok().filter(|it| !it.is_empty()).ok_or(ClientError::Identity("it is no certificate in PEM"))?;
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
+    let key = key.map_err(|_| ClientError::Identity("its key is no private key in PEM, or has a passphrase"))?;
+    config.with_client_auth_cert(chain, key).map_err(|_| ClientError::Identity("its key does not belong to it"))
 }
 
 async fn tcp(to: &str) -> Result<TcpStream, ClientError> {
@@ -50,16 +97,10 @@ fn loopback_name(to: &str) -> String {
     }
 }
 
-async fn tls(tcp: TcpStream, url: &ServerUrl, trust: &Trust) -> Result<Pin<Box<dyn Stream>>, ClientError> {
+async fn tls(tcp: TcpStream, url: &ServerUrl, config: ClientConfig) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let failed = |error| ClientError::Tls { name: url.host.clone(), error };
     let name = ServerName::try_from(url.host.clone())
         .map_err(|error| failed(io::Error::new(io::ErrorKind::InvalidInput, error)))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| failed(io::Error::other(error)))?
-        .with_root_certificates(roots(trust)?)
-        .with_no_client_auth();
     let stream = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.map_err(failed)?;
     Ok(Box::pin(stream))
 }
@@ -88,6 +129,11 @@ fn roots(trust: &Trust) -> Result<RootCertStore, ClientError> {
         }
         Trust::CaPem(text) => ("the given certificates".to_owned(), text.clone().into_bytes()),
         Trust::System => system_authorities()?,
+        Trust::SystemAnd(path) => {
+            let mut all = roots(&Trust::CaFile(path.clone()))?;
+            all.extend(roots(&Trust::System).into_iter().flat_map(|system| system.roots));
+            return Ok(all);
+        }
     };
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(&pem) {
@@ -102,13 +148,18 @@ fn roots(trust: &Trust) -> Result<RootCertStore, ClientError> {
     if roots.is_empty() { Err(refuse(&what, "the file has no certificate".into())) } else { Ok(roots) }
 }
 
-async fn websocket(stream: Pin<Box<dyn Stream>>, url: &ServerUrl) -> Result<Pin<Box<dyn Stream>>, ClientError> {
+async fn websocket(
+    stream: Pin<Box<dyn Stream>>,
+    url: &ServerUrl,
+    most: Option<usize>,
+) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let scheme = if url.scheme.is_tls() { "wss" } else { "ws" };
     let mut request = format!("{scheme}://{}{}", url.authority(), url.path)
         .into_client_request()
         .map_err(|error| ClientError::WebSocket(error.to_string()))?;
     request.headers_mut().insert("Sec-WebSocket-Protocol", HeaderValue::from_static("mqtt"));
-    let (socket, _) = tokio_tungstenite::client_async(request, stream)
+    let config = most.map(|_| WebSocketConfig::default().max_message_size(most).max_frame_size(most));
+    let (socket, _) = tokio_tungstenite::client_async_with_config(request, stream, config)
         .await
         .map_err(|error| ClientError::WebSocket(error.to_string()))?;
     Ok(Box::pin(WsStream::new(socket)))

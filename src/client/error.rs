@@ -40,6 +40,9 @@ pub enum ClientError {
         /// The cause.
         problem: String,
     },
+    /// The client's own certificate cannot be used.
+    #[error("the client certificate cannot be used: {0}")]
+    Identity(&'static str),
     /// The WebSocket handshake failed.
     #[error("the WebSocket handshake failed: {0}")]
     WebSocket(String),

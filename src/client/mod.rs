@@ -19,13 +19,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use connection::Connection;
+pub(crate) use connection::Connection;
 pub use dial::system_authorities;
+pub(crate) use dial::{check_identity, tls_config, upgrade};
 pub use error::ClientError;
 pub use options::{Options, Scheme, ServerUrl, Trust};
 use rookery_broker::mqtt::codec::{
-    Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe, SubscribeFilter,
-    Unsubscribe, Version,
+    Ack, Connack, Connect, Disconnect, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Subscribe,
+    SubscribeFilter, Unsubscribe, Version,
 };
 use rookery_cluster::net::BoxStream;
 pub use text::read_text;
@@ -72,19 +73,7 @@ impl Client {
 
     async fn greet(stream: BoxStream, connect: Connect) -> Result<(Self, Connack), ClientError> {
         let (version, requested_id) = (connect.version, connect.client_id.clone());
-        let mut connection = Connection::new(stream, version, Duration::from_secs(connect.keep_alive.into()));
-        connection.send(&Packet::Connect(Box::new(connect)))?;
-        let connack = match connection.next().await? {
-            Packet::Connack(connack) => *connack,
-            other => return Err(ClientError::Unexpected { packet: other.packet_type() }),
-        };
-        if connack.reason.is_error() {
-            let text = connack.properties.reason_string;
-            return Err(ClientError::Refused { reason: connack.reason, text });
-        }
-        if let Some(seconds) = connack.properties.server_keep_alive {
-            connection.keep_alive(Duration::from_secs(seconds.into()));
-        }
+        let (connection, connack) = Connection::open(stream, connect, MAX_PACKET).await?;
         let client_id = connack.properties.assigned_client_id.clone().unwrap_or(requested_id);
         let client =
             Self { connection, version, client_id, last_id: 0, waiting: VecDeque::new(), unreleased: BTreeSet::new() };

@@ -64,6 +64,8 @@ impl Options {
 pub enum Trust {
     /// Those that the system trusts.
     System,
+    /// These, if there are any, and those in this PEM file.
+    SystemAnd(PathBuf),
     /// Only those in this PEM file.
     CaFile(PathBuf),
     /// Only those in this PEM text.

@@ -19,6 +19,7 @@ mod http;
 pub mod hubs;
 pub(crate) mod ingest;
 pub(crate) mod keys;
+pub(crate) mod links;
 pub mod logins;
 pub(crate) mod namespaces;
 pub mod push;
@@ -34,6 +35,7 @@ pub(crate) use self::context::Context;
 use self::hooks::feature::HooksFeature;
 use self::hubs::feature::HubsFeature;
 use self::ingest::feature::IngestFeature;
+use self::links::feature::LinksFeature;
 use self::push::feature::PushFeature;
 use crate::api::Catalog;
 use crate::listeners::Visits;
@@ -53,6 +55,7 @@ pub fn catalog() -> Catalog {
     hubs::api::register(&mut catalog);
     ingest::api::register(&mut catalog);
     keys::api::register(&mut catalog);
+    links::api::register(&mut catalog);
     logins::api::register(&mut catalog);
     namespaces::api::register(&mut catalog);
     push::api::register(&mut catalog);
@@ -66,6 +69,7 @@ pub(crate) struct Features {
     pub hooks: Arc<HooksFeature>,
     pub hubs: HubsFeature,
     pub ingest: Arc<IngestFeature>,
+    pub links: LinksFeature,
     pub push: PushFeature,
 }
 
@@ -76,6 +80,7 @@ impl Features {
             hooks: Arc::new(HooksFeature::new(&context)),
             hubs: HubsFeature::new(context.clone()),
             ingest: Arc::new(IngestFeature::new(context.clone())),
+            links: LinksFeature::new(context.clone()),
             push: PushFeature::new(context),
         }
     }
@@ -92,6 +97,7 @@ impl Features {
         local: impl Fn() -> Local,
     ) -> Result<Visits, String> {
         self.push.start(tasks, local())?;
+        self.links.start(tasks, local());
         self.ingest.start(tasks, incarnation).await?;
         let hooks = self.hooks.clone();
         Ok(self.hubs.start(tasks, local(), Box::new(move |answer, message| hooks.ask(answer, vec![message]))))
@@ -106,6 +112,7 @@ impl Features {
     pub fn metrics(&self, page: &mut Page) {
         self.hooks.metrics(page);
         self.push.metrics(page);
+        self.links.metrics(page);
         self.ingest.metrics(page);
         self.hubs.metrics(page);
     }

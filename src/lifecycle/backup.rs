@@ -22,7 +22,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::api::{BackupAsked, BackupPart};
-use crate::auth::{CA_KEY_PURPOSE, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority};
+use crate::auth::{
+    CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
+};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -194,6 +196,11 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
         let sealed = reseal_bucket(ingest, from, to, rng);
         let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
         sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
+    }
+    if let Entry::Link(metadata::Link { id, name, remote: metadata::Remote::Server(server), .. }) = &mut entry {
+        let secrets = LinkSecrets::unseal(*id, &server.secrets, from);
+        let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of link {name}: {error}"))?;
+        server.secrets = secrets.seal(*id, to, rng);
     }
     if let Entry::Hub(hub) = &mut entry {
         for key in &mut hub.keys {

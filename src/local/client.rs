@@ -38,6 +38,17 @@ pub struct Client {
 }
 
 impl Local {
+    /// Gives the worker of `by` a connection. Returns that worker, and the other end.
+    pub(super) fn open(
+        &self,
+        by: Admitted,
+        (from, transport): (SocketAddr, Transport),
+    ) -> Result<(Arc<Mailbox>, DuplexStream), Refused> {
+        let (worker, (near, far)) = (self.worker(by.broker, &by.client)?, tokio::io::duplex(PIPE_BYTES));
+        worker.post(Mail::AdoptLocal { stream: far, from, transport, admitted: Box::new(by) });
+        Ok((worker, near))
+    }
+
     /// Connects a client that the caller has admitted, and waits for the CONNACK. The real client is at `from`, and uses
     /// `transport`.
     ///
@@ -49,16 +60,14 @@ impl Local {
     pub async fn connect(
         &self,
         by: Admitted,
-        (from, transport): (SocketAddr, Transport),
+        from: (SocketAddr, Transport),
         connect: Connect,
     ) -> Result<(Client, Connack), Refused> {
-        let (worker, (near, far)) = (self.worker(by.broker, &by.client)?, tokio::io::duplex(PIPE_BYTES));
-        let mut client =
-            Client { worker, output: BytesMut::new(), input: BytesMut::new(), stream: near, is_closed: false };
+        let (worker, stream) = self.open(by, from)?;
+        let mut client = Client { worker, output: BytesMut::new(), input: BytesMut::new(), stream, is_closed: false };
         let connect = Connect { version: Version::V5, user_name: None, password: None, ..connect };
         let sent = client.send(&Packet::Connect(Box::new(connect)));
         sent.map_err(|why| Refused::with(ReasonCode::MALFORMED_PACKET, why.to_string()))?;
-        client.worker.post(Mail::AdoptLocal { stream: far, from, transport, admitted: Box::new(by) });
         match timeout(PATIENCE, poll_fn(|cx| client.poll_packet(cx))).await {
             Ok(Some(Packet::Connack(connack))) if connack.reason.is_error() => {
                 Err(Refused::by_worker(connack.reason, connack.properties.reason_string))

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, PacketId, Publish, QoS, RetainHandling, SubscribeFilter, Version};
-use rookery_cluster::handle::ClientKey;
+use rookery_cluster::backoff::Backoff;
+use rookery_cluster::handle::{ClientKey, ClientsFound};
+use tokio::io::DuplexStream;
 
 use super::subscriber::Subscriber;
 use super::{Local, Refused};
@@ -15,6 +17,12 @@ use super::{Local, Refused};
 const NOWHERE: (SocketAddr, Transport) = (SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0), Transport::Http);
 /// How long the nodes may take to say how many messages wait.
 const COUNT_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long such a session is kept while no node uses it, seconds.
+pub const SESSION_EXPIRY: u32 = 7 * 24 * 3600;
+/// How often a node tries to end one that is not needed any more. If no node succeeds, the session expires.
+const END_TRIES: u32 = 20;
+const END_PAUSES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 
 /// The connection of such a session. When it is dropped, the session stays.
 pub struct Durable {
@@ -39,6 +47,34 @@ impl Local {
         let wanted = SubscribeFilter::new(filter, QoS::AtLeastOnce);
         subscriber.subscribe(vec![SubscribeFilter { retain_handling: RetainHandling::Never, ..wanted }]).await?;
         Ok(Durable { subscriber, local: self.clone(), key: (by.broker, by.client.clone()) })
+    }
+
+    /// A stream to the worker of `by`, for a caller that speaks MQTT 5 on it as it does to other servers.
+    ///
+    /// # Errors
+    /// The node serves no clients now.
+    pub fn stream(&self, by: Admitted) -> Result<DuplexStream, Refused> {
+        self.open(by, (NOWHERE.0, Transport::Tcp)).map(|(_, stream)| stream)
+    }
+
+    /// What this node and its shard know of a client. `None`: a node did not answer in time.
+    pub async fn describe(&self, client: ClientKey) -> Option<ClientsFound> {
+        tokio::time::timeout(COUNT_WITHIN, self.node().describe(client)).await.ok()?
+    }
+
+    /// Ends the session of a deleted push subscription or link. Every node does this, because the node with the session
+    /// may have just died. `by` gives `None` if the broker was deleted, which ends its sessions.
+    pub async fn end_unused_session(&self, by: impl Fn() -> Option<Admitted>) {
+        for failures in 1..=END_TRIES {
+            let Some(by) = by() else { return };
+            match self.end_session(&by).await {
+                Ok(()) => return,
+                Err(_) if failures < END_TRIES => tokio::time::sleep(END_PAUSES.after(failures)).await,
+                Err(error) => {
+                    tracing::warn!(client = %by.client, %error, "this node could not end the session of a deleted push subscription or link; if `rookery client list` shows it, kick it with --session");
+                }
+            }
+        }
     }
 
     /// Ends the session of `by`, on whichever node it is.
@@ -87,8 +123,7 @@ impl Durable {
     /// # Errors
     /// The connection has ended. So a caller that reads no messages learns it too.
     pub async fn count(&mut self) -> Result<Option<u64>, Refused> {
-        let found = tokio::time::timeout(COUNT_WITHIN, self.local.node().describe(self.key.clone())).await;
-        let Ok(Some(found)) = found else { return Ok(None) };
+        let Some(found) = self.local.describe(self.key.clone()).await else { return Ok(None) };
         let seen = found.clients.first().filter(|seen| seen.connection.is_some());
         let seen = seen.ok_or_else(|| Refused::busy("the node ended the connection to its worker"))?;
         Ok(Some(u64::from(seen.queued) + u64::from(seen.unacknowledged)))

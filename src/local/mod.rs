@@ -3,7 +3,7 @@
 //!
 //! - `client` is that connection, and `subscriber` one that only receives. `publish` needs no connection.
 //! - `http` connects for an HTTP request: for a `stream` of messages, or to `ask` a device. `durable` connects for a push
-//!   subscription.
+//!   subscription or a link, at the node that `placement` chooses.
 //! - `body`, `pace` and `sessions` bound what HTTP requests use.
 
 mod ask;
@@ -13,6 +13,7 @@ mod durable;
 mod error;
 mod http;
 mod pace;
+mod placement;
 mod publish;
 mod sessions;
 mod stream;
@@ -27,9 +28,10 @@ use std::sync::Arc;
 pub use ask::{Asked, MOST_PATIENCE};
 pub use body::BodyMemory;
 pub use client::Client;
-pub use durable::Durable;
+pub use durable::{Durable, SESSION_EXPIRY};
 pub use error::Refused;
 use pace::Pace;
+pub use placement::runner;
 pub use publish::{Checked, Published};
 use rookery_broker::Mailbox;
 use rookery_broker::core::{Admitted, AuthRequest};

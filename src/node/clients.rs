@@ -32,6 +32,7 @@ fn most(asked: &ClientsAsked) -> usize {
         ClientsAsked::Trace(_)
         | ClientsAsked::Receivers { .. }
         | ClientsAsked::Pushes(_)
+        | ClientsAsked::Links(_)
         | ClientsAsked::Hub(_)
         | ClientsAsked::Partitions(_) => 0,
     }
@@ -41,6 +42,9 @@ fn most(asked: &ClientsAsked) -> usize {
 pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
     if let ClientsAsked::Pushes(broker) = asked {
         return Some(services.features.push.answer(broker));
+    }
+    if let ClientsAsked::Links(broker) = asked {
+        return Some(services.features.links.answer(broker));
     }
     if let ClientsAsked::Hub(order) = asked {
         return services.features.hubs.answer(order).await;

@@ -16,8 +16,8 @@ use rookery_cluster::control::{
 };
 use rookery_cluster::feeds::Feeds;
 use rookery_cluster::forward::Forward;
-use rookery_cluster::handle::{Need, 
-    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Replicas, Report, Run, SendError, SessionAsked,
+use rookery_cluster::handle::{
+    ClaimRequest, EventsPublished, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Incarnation, IngestId, LogIndex, NodeId, Nonce, WorkerId};

@@ -30,6 +30,12 @@ pub enum OutboundError {
         /// The host in the URL.
         host: String,
     },
+    /// The same for another protocol than HTTP.
+    #[error("{host} needs TLS; without it, the node connects only to the addresses in its setting outbound.allow")]
+    NoTls {
+        /// The host in the URL.
+        host: String,
+    },
     /// A header cannot be sent.
     #[error("the header {0:?} is not valid, or the node sets it itself")]
     Header(String),

@@ -1,4 +1,4 @@
-//! Requests to URLs that tenants gave, such as hooks, push subscriptions and logins. Nothing else in a node sends a request
+//! Requests to URLs that tenants gave, such as hooks, push subscriptions, links and logins. Nothing else in a node sends a request
 //! to such an address.
 //!
 //! One rule holds for all of them: the node connects only to public addresses and to those in its setting
@@ -10,6 +10,7 @@ mod body;
 mod error;
 mod names;
 mod shown;
+mod streams;
 
 #[cfg(test)]
 pub mod testing;

@@ -3,8 +3,8 @@
 use super::clients::Client;
 use super::read::Fault;
 use super::{ConnKey, Core, Effect, Transport};
-use crate::mqtt::codec::{Connect, Packet};
-use crate::mqtt::session::{POSITION, connect};
+use crate::mqtt::codec::{Connect, Packet, QoS};
+use crate::mqtt::session::{LINK, POSITION, connect};
 
 impl Core {
     /// Sends CONNACK, and then the session's waiting messages. `present`: the client resumes a session.
@@ -26,6 +26,13 @@ impl Core {
         {
             let next = format!("{}.{}", session.id.0, feed.name_positions());
             connack.properties.user_properties.push((POSITION.to_owned(), next));
+        }
+        if let Some((_, qos)) = connect.properties.user_properties.iter().find(|(name, _)| name == LINK)
+            && let Packet::Connack(connack) = &mut connack
+        {
+            connack.properties.user_properties.push((LINK.to_owned(), client.broker().to_string()));
+            let qos = if qos == "2" { client.settings().qos() } else { QoS::AtLeastOnce };
+            client.session_mut().feed_mut().into_iter().for_each(|feed| feed.link_qos = Some(qos));
         }
         self.report_connected(key, &client, present, out);
         self.clients.activate(key, connect.version, &connack, client);

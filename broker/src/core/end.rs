@@ -176,7 +176,8 @@ impl Core {
         self.end_borrowing(&mut client, out);
         let report = self.close_feed(&mut client, leave.keep.is_some(), out);
         let may_be_overtaken = farewell.fire_will || client.has_unawaited();
-        let awaits_all = may_be_overtaken && client.may_be_owed(self.clock) || self.held.has_of(&owner) || report.is_some();
+        let awaits_all =
+            may_be_overtaken && client.may_be_owed(self.clock) || self.held.has_of(&owner) || report.is_some();
         let shards = if leave.keep.is_some() { client.session_mut().owing_shards().to_vec() } else { Vec::new() };
         let (nonce, release) = (client.nonce(), release(&client, leave, after));
         self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, shards }, out);

@@ -40,7 +40,14 @@ fn matches(client: &mut Client, tenant: &mut Tenant, topic: &str) -> Rc<Matches>
 
 /// Whether an acknowledgement can tell the client that its message was refused for this reason.
 pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
-    client.session().version == Version::V5 && why != STUCK
+    // A link sends such a message again, and its later ones must not overtake it.
+    let is_repeated = client.session().is_link() && !why.reason.refuses_for_good();
+    client.session().version == Version::V5 && why != STUCK && !is_repeated
+}
+
+/// Whether subscribers get the user properties of the client's publishes. Links need them to find loops.
+fn keeps_user_properties(client: &Client) -> bool {
+    client.settings().forward_user_properties || client.session().is_link()
 }
 
 /// The PUBLISH in an encoded packet of MQTT 5.
@@ -98,7 +105,7 @@ impl Core {
         let settings = client.settings();
         let metered = settings.publishes_per_second > 0;
         let passed_on =
-            (!settings.forward_user_properties).then(|| publish.properties.without_user_properties()).flatten();
+            (!keeps_user_properties(client)).then(|| publish.properties.without_user_properties()).flatten();
         let mut message = Message::new(topic, &publish);
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);

@@ -178,7 +178,13 @@ impl Core {
 
     /// SUBACK refuses `filter`. A new subscription ends. One that it has `replaced` goes on as it was, because publishers
     /// count on it.
-    fn restore_subscription(&mut self, key: ConnKey, filter: &Arc<str>, replaced: Option<Options>, out: &mut Vec<Effect>) {
+    fn restore_subscription(
+        &mut self,
+        key: ConnKey,
+        filter: &Arc<str>,
+        replaced: Option<Options>,
+        out: &mut Vec<Effect>,
+    ) {
         let tenant = self.clients.served(key).map(|client| &self.tenants[client.tenant()]);
         match replaced.filter(|_| tenant.is_some_and(|tenant| tenant.options(key, filter).is_some())) {
             Some(options) => {

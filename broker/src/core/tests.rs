@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Need, Keep, Leave, Run};
+use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Need, Run};
 use rookery_cluster::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
 use rookery_cluster::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
 use rookery_cluster::topics::Acl;
@@ -307,6 +307,28 @@ fn a_publish_that_is_never_accepted_closes_its_publisher() {
     assert_eq!(w.sent(p, Version::V5), [disconnect(ReasonCode::SERVER_BUSY)]);
     assert!(effects.contains(&Effect::Close { conn: p }));
     assert!(effects.iter().any(|e| matches!(e, Effect::Release { nonce: n, .. } if *n == nonce)));
+}
+
+#[test]
+fn a_subscription_stays_as_it_was_if_peers_do_not_confirm_its_higher_qos() {
+    let mut w = World::new();
+    let a = w.subscribed("a", "t", QoS::AtMostOnce);
+    let effects = w.subscribe(a, "t", QoS::AtLeastOnce);
+    let [Effect::Subscribe { need: Need::Acceptance, token, .. }, Effect::Unsubscribe { need: Need::Copy, .. }] =
+        effects[..]
+    else {
+        panic!("{effects:?}")
+    };
+    let effects = w.step(Input::Barrier { token, seen: false });
+    assert!(
+        matches!(effects[..], [Effect::Subscribe { need: Need::Copy, .. }, Effect::Unsubscribe { .. }]),
+        "{effects:?}"
+    );
+    let (p, _) = w.connect(Version::V5, "p");
+    w.publish(p, "t", Some(1));
+    let sent = w.sent(a, Version::V5);
+    let [Packet::Suback(answer), Packet::Publish(message)] = &sent[..] else { panic!("{sent:?}") };
+    assert_eq!((answer.reasons[0], message.qos), (ReasonCode::IMPLEMENTATION_SPECIFIC, QoS::AtMostOnce));
 }
 
 #[test]

@@ -149,6 +149,8 @@ pub enum Principal {
     Hub(Option<u64>),
     /// A push subscription. It has no credential.
     Push,
+    /// A link. It has no credential.
+    Link,
     /// A key of this ingest.
     Ingest(IngestId),
     /// Nothing: the session came from a disk or from another node, and its client has not connected here.

@@ -14,7 +14,9 @@ impl Shared {
             ClientsAsked::Trace(wanted) => self.core.borrow_mut().trace(self.now(), wanted),
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),
             // The node answers these itself.
-            ClientsAsked::Partitions(_) | ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
+            ClientsAsked::Partitions(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
+                ClientsFound::default()
+            }
             ClientsAsked::Kick { client, session } => {
                 let ticket = self.ticket();
                 self.kicks.borrow_mut().insert(ticket, answer);

@@ -75,6 +75,7 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
         ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
         ClientsAsked::Hub(order) => Asked::Hub(order.clone()),
         ClientsAsked::Partitions(broker) => Asked::Partitions(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
+        ClientsAsked::Links(broker) => Asked::Links(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
     };
     wire::ClientsRequest { asked: Some(asked) }
 }
@@ -100,6 +101,7 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
         }
         Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
         Some(Asked::Partitions(broker)) => ClientsAsked::Partitions(broker_from_wire(&broker)?),
+        Some(Asked::Links(broker)) => ClientsAsked::Links(broker_from_wire(&broker)?),
         Some(Asked::Hub(order)) => ClientsAsked::Hub(order),
         None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
@@ -129,6 +131,7 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
             .flat_map(|it| postcard::to_extend(it, Vec::new()))
             .map(Bytes::from)
             .collect(),
+        links: found.links.iter().flat_map(|it| postcard::to_extend(it, Vec::new())).map(Bytes::from).collect(),
     }
 }
 
@@ -140,6 +143,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         wire::KickedSession::Ended => KickedSession::Ended,
     };
     let partitions: Result<_, _> = answer.partitions.iter().map(|it| postcard::from_bytes(it)).collect();
+    let links: Result<_, _> = answer.links.iter().map(|it| postcard::from_bytes(it)).collect();
     Ok(ClientsFound {
         clients: answer.clients.into_iter().map(|one| client_from_wire(node, one)).collect::<Result<_, _>>()?,
         up_to: answer.up_to.map(|name| name_from_wire(Some(name))).transpose()?,
@@ -150,6 +154,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
         hub: answer.hub,
         partitions: partitions.map_err(|_| Status::invalid_argument("a partition of a queue is malformed"))?,
+        links: links.map_err(|_| Status::invalid_argument("a link is malformed"))?,
     })
 }
 
@@ -293,6 +298,7 @@ mod tests {
             ClientsAsked::Receivers { broker: client.0, topic: "a".into() },
             ClientsAsked::Pushes(client.0),
             ClientsAsked::Partitions(client.0),
+            ClientsAsked::Links(client.0),
         ] {
             assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
         }
@@ -342,6 +348,11 @@ mod tests {
                 detail: "more".into(),
             }],
             missed: 4,
+            links: vec![crate::handle::SeenLink {
+                id: crate::ids::LinkId(8),
+                node: NodeId(3),
+                progress: <_>::default(),
+            }],
             partitions: vec![crate::handle::SeenPartition { number: 3, next: 9, ..<_>::default() }],
             pushes: vec![SeenPush {
                 id: PushId(u128::MAX - 2),

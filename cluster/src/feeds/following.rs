@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::pressure::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
 use crate::handle::{
-    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Need, Lent, Loan, LoanCredit, Reader, Stretch,
+    BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Need, Reader,
+    Stretch,
 };
 use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
 use crate::sessions::{Demand, FilterChange};

@@ -147,7 +147,7 @@ impl Feeds {
             ClientsAsked::Partitions(broker) => {
                 ClientsFound { partitions: named::see(config, &replica, Some(*broker)), ..<_>::default() }
             }
-            ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
+            ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
         };
         let answers_for = |shard: &&GroupId| {
             let status = config.consensus.status(**shard);

@@ -161,7 +161,7 @@ impl Iterator for Parts {
             let (broker_high, broker_low) = halves(interest.broker);
             let filter = interest.filter.as_ref().to_owned();
             let (removed, need) = (need.is_none(), need.map_or(0, |need| need as u32));
-changes.push(proto::Change { broker_high, broker_low, filter, removed, need });
+            changes.push(proto::Change { broker_high, broker_low, filter, removed, need });
         }
         self.done = self.changes.peek().is_none();
         let part = proto::InterestPart { seq: self.seq, snapshot: self.snapshot, last: self.done, changes };
@@ -217,7 +217,7 @@ impl Assembler {
             let interest =
                 Interest { broker: broker(change.broker_high, change.broker_low), filter: change.filter.into() };
             let need = Need::ALL.get(change.need as usize).copied().unwrap_or(Need::Acceptance);
-self.changes.insert(interest, (!change.removed).then_some(need));
+            self.changes.insert(interest, (!change.removed).then_some(need));
         }
         if !part.last {
             return Ok(None);
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn long_messages_travel_in_parts() {
         let all = (0..20_000).map(|i| Interest { broker: BrokerId(1 << 100 | i), filter: format!("f/{i}").into() });
-let all: Interests = all.zip(Need::ALL.into_iter().cycle()).collect();
+        let all: Interests = all.zip(Need::ALL.into_iter().cycle()).collect();
         for (content, several) in [
             (Content::Snapshot(all), true),
             (Content::Snapshot(Interests::default()), false),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{SeenPartition, SeenPush, Subscription, TraceWanted, TracedStep};
+use super::{SeenLink, SeenPartition, SeenPush, Subscription, TraceWanted, TracedStep};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId};
 
@@ -62,6 +62,8 @@ pub enum ClientsAsked {
     Hub(Bytes),
     /// The partitions of the named queues of a broker. Only asked if it has some, so every node knows the question.
     Partitions(BrokerId),
+    /// The links of a broker. Only asked if it has some.
+    Links(BrokerId),
 }
 
 /// Which clients are listed.
@@ -216,6 +218,8 @@ pub struct ClientsFound {
     pub hub: Vec<Bytes>,
     /// The answer to [`ClientsAsked::Partitions`]. While a shard has no leader, several nodes name its partitions.
     pub partitions: Vec<SeenPartition>,
+    /// The answer to [`ClientsAsked::Links`]. While a link moves, two nodes may name it.
+    pub links: Vec<SeenLink>,
 }
 
 impl ClientsFound {
@@ -226,7 +230,7 @@ impl ClientsFound {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
         let (mut steps, mut missed, mut pushes, mut hub) = (Vec::new(), 0, Vec::new(), Vec::new());
-        let mut partitions = Vec::new();
+        let (mut partitions, mut links) = (Vec::new(), Vec::new());
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -236,6 +240,7 @@ impl ClientsFound {
             steps.extend(found.steps);
             missed += found.missed;
             pushes.extend(found.pushes);
+            links.extend(found.links);
             hub.extend(found.hub);
             partitions.extend(found.partitions);
         }
@@ -258,7 +263,7 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub, partitions }
+        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub, partitions, links }
     }
 }
 

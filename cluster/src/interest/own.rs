@@ -46,7 +46,8 @@ impl Interests {
     /// Removes a filter. Returns whether it was the worker's only one with this broker and need.
     pub(super) fn remove(&mut self, holder: (WorkerId, Need), interest: &Interest) -> bool {
         let Some(workers) = self.0.get_mut(&interest.broker) else { return false };
-        let was_last = workers.get_mut(&holder).is_some_and(|it| it.remove(&interest.filter).is_some() && it.is_empty());
+        let was_last =
+            workers.get_mut(&holder).is_some_and(|it| it.remove(&interest.filter).is_some() && it.is_empty());
         if was_last {
             workers.remove(&holder);
         }

@@ -32,7 +32,12 @@ fn snapshot(seq: u64, filters: &[&str]) -> Message {
 }
 
 fn changes(seq: u64, filters: &[(&str, bool)]) -> Message {
-    Message { seq, content: Content::Changes(filters.iter().map(|(f, wanted)| (interest(f), wanted.then_some(Need::Acceptance))).collect()) }
+    Message {
+        seq,
+        content: Content::Changes(
+            filters.iter().map(|(f, wanted)| (interest(f), wanted.then_some(Need::Acceptance))).collect(),
+        ),
+    }
 }
 
 fn at(millis: u64) -> Moment {

@@ -18,6 +18,7 @@ use super::former_names::{self, FormerNamesOf};
 use super::hubs::{self, Hub};
 use super::ingests::{self, IngestEntry};
 use super::journal::Change;
+use super::links::{self, Link};
 use super::namespaces::Namespace;
 use super::outcome::Outcome;
 use super::pushes::{self, Push};
@@ -28,7 +29,7 @@ use super::stored::{self, Grant, NewStored, StoredKind, TextHash};
 use super::tokens::{self, ApiToken};
 use super::trust::{self, BrokerTrust};
 use crate::clock::UnixMillis;
-use crate::ids::{AccountId, BrokerId, IngestId, NamespaceId, PushId, TokenId};
+use crate::ids::{AccountId, BrokerId, IngestId, LinkId, NamespaceId, PushId, TokenId};
 use crate::level::Level;
 use crate::limits::MAX_REVOCATIONS;
 use crate::topics::NamedQueue;
@@ -79,6 +80,8 @@ pub enum Entry {
     Hub(Hub),
     /// Comes after its broker.
     Queue(NamedQueue),
+    /// Its secrets are encrypted like the keys of its broker.
+    Link(Link),
 }
 
 impl Entry {
@@ -98,7 +101,7 @@ impl Entry {
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             // A new cluster is restored before it switches to queues.
-            Self::Queue(_) => Level::REPLICATED_QUEUES,
+            Self::Queue(_) | Self::Link(_) => Level::REPLICATED_QUEUES,
             _ => Level::BACKUPS,
         }
     }
@@ -117,6 +120,8 @@ pub enum Cursor {
     Audit(u64),
     Pushes(Option<(BrokerId, PushId)>),
     Ingests(Option<IngestId>),
+    /// A part has one link, which may have 30 KiB.
+    Links(Option<(BrokerId, LinkId)>),
 }
 
 impl Cursor {
@@ -187,6 +192,11 @@ impl State {
             }
             Cursor::Ingests(after) => match ingests::entries(self, after) {
                 Some((part, id)) => (part.into_iter().map(Entry::Ingest).collect(), Some(Cursor::Ingests(Some(id)))),
+                // With links, all nodes know what follows.
+                None => (Vec::new(), (!self.links.is_empty()).then_some(Cursor::Links(None))),
+            },
+            Cursor::Links(after) => match self.links.iter().find(|(key, _)| Some(**key) > after) {
+                Some((key, link)) => (vec![Entry::Link(link.as_ref().clone())], Some(Cursor::Links(Some(*key)))),
                 None => (Vec::new(), None),
             },
         }
@@ -277,6 +287,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
+            Entry::Link(link) => links::restore(state, link),
             Entry::Queue(queue) => queues::restore(state, cx, queue),
         }
     }

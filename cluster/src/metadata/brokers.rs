@@ -220,6 +220,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.revocations.remove(&id);
     state.stored.forget(id);
     super::pushes::forget(state, id);
+    super::links::forget(state, id);
     state.queues.remove(&id);
     super::ingests::forget(state, id);
     state.hubs.forget(id);

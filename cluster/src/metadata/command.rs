@@ -13,6 +13,7 @@ use super::hubs::HubChange;
 use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
 use super::limits::BrokerLimits;
+use super::links::LinkChange;
 use super::maintenance::Maintenance;
 use super::names::Name;
 use super::nodes::NodeCard;
@@ -235,6 +236,8 @@ pub enum CommandBody {
     Queue(QueueChange),
     /// Drains a node, declares one dead, or changes the settings for replicas.
     Maintenance(Maintenance),
+    /// Creates, changes or deletes a link.
+    Link(Box<LinkChange>),
 }
 
 impl CommandBody {
@@ -256,6 +259,7 @@ impl CommandBody {
             Self::Ingest(_) => Level::INGESTS_AND_HUBS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             Self::Queue(_) => Level::NAMED_QUEUES,
+            Self::Link(_) => Level::LINKS,
             Self::Maintenance(_) => Level::MAINTENANCE,
             _ => Level::FIRST,
         }

@@ -26,6 +26,7 @@ mod journal;
 mod keys;
 mod leaving;
 mod limits;
+mod links;
 mod lists;
 mod maintenance;
 mod names;
@@ -74,6 +75,7 @@ pub use ingests::{
 pub use journal::{Change, JOURNAL_MEMORY};
 pub use keys::{Key, KeyState, Kid, MAX_KEYS, NewKey};
 pub use limits::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
+pub use links::{Direction, Link, LinkChange, LinkTraffic, Remote, RemoteServer};
 pub use lists::{List, Position, Within};
 pub use maintenance::{DRAIN_RATES, Drain, Grace, MIN_GRACE_S, Maintenance, Replication};
 pub use names::{BadName, Name};

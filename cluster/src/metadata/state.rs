@@ -15,6 +15,7 @@ use super::hubs::Hubs;
 use super::ingests::Ingest;
 use super::journal::{Change, Journal};
 use super::keys::Kid;
+use super::links::Link;
 use super::lists::{self, Lists};
 use super::maintenance::Replication;
 use super::names::Name;
@@ -29,8 +30,8 @@ use super::tokens::ApiToken;
 use super::trust::{Retiring, SealingKeyId};
 use crate::clock::UnixMillis;
 use crate::ids::{
-    AccountId, BrokerId, GroupId, IncarnationNumber, IngestId, LogIndex, NamespaceId, NodeId, PushId, RequestId,
-    TokenId,
+    AccountId, BrokerId, GroupId, IncarnationNumber, IngestId, LinkId, LogIndex, NamespaceId, NodeId, PushId,
+    RequestId, TokenId,
 };
 use crate::level::Level;
 use crate::quota::Holder;
@@ -68,6 +69,7 @@ pub struct State {
     /// Only brokers that have named queues.
     pub(super) queues: OrdMap<BrokerId, Arc<Vec<NamedQueue>>>,
     pub(super) replication: Replication,
+    pub(super) links: OrdMap<(BrokerId, LinkId), Arc<Link>>,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]

@@ -11,7 +11,7 @@ use super::queued::QueuedMessage;
 use super::{ClaimKey, ImportHead};
 use crate::clock::UnixMillis;
 use crate::handle::{OpenPublishes, QueueState};
-use crate::ids::{GroupId, QueueId};
+use crate::ids::{GroupId, QueueId, is_link_client_id};
 use crate::queues::Positions;
 
 /// A message may be sent only while it is less than this many positions behind the first one in the committed queue.
@@ -117,11 +117,11 @@ pub struct Stop {
 impl Queue {
     pub(super) fn new(owner: ClaimKey) -> Self {
         Self {
+            bound: if is_link_client_id(&owner.client) { Bound::Link } else { Bound::Broker },
             owner,
             waiting: Positions::default(),
             next: 0,
             size: QueueSize::default(),
-            bound: Bound::Broker,
             sent: 0,
             maybe_sent: 0,
             connection: Connection::None,
@@ -153,7 +153,7 @@ impl Queue {
 
     /// Whether it belongs to a named queue.
     pub(super) fn is_named(&self) -> bool {
-        self.bound != Bound::Broker
+        matches!(self.bound, Bound::Bytes(_) | Bound::Log { .. })
     }
 
     pub(super) fn begin_partition(&mut self, bound: Bound, first: u64) {

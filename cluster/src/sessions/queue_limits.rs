@@ -35,7 +35,12 @@ pub(super) enum Bound {
     Bytes(u64),
     /// It is the log of a partition, and drops its oldest messages at this size or age.
     Log { bytes: u64, keep_s: u32 },
+    /// It is the buffer of a link: any number of messages, and at least [`LINK_BYTES`].
+    Link,
 }
+
+/// What the queue of a link may hold, unless its broker allows more for each queue.
+const LINK_BYTES: u64 = 1 << 30;
 
 impl Bound {
     /// The limits of a queue that holds `size`, in a broker with `limits`.
@@ -44,6 +49,7 @@ impl Bound {
         match self {
             Self::Broker => (limits, fill),
             Self::Bytes(bytes) => (QueueLimits { most: most(bytes), ..limits }, fill),
+            Self::Link => (QueueLimits { most: most(limits.most.bytes.max(LINK_BYTES)), ..limits }, fill),
             Self::Log { bytes, .. } => {
                 // In a full broker, it goes on with the room that it has.
                 let most = most(if fill == BrokerFill::Room { bytes } else { bytes.min(size.bytes) });

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Need, Holder, Run, SendError};
+use rookery_cluster::handle::{Holder, Need, Run, SendError};
 use rookery_cluster::ids::{NodeId, WorkerId};
 use rookery_cluster::limits;
 use rookery_proto::forward::forward_client::ForwardClient;

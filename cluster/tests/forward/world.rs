@@ -12,7 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::forward::{Forward, ForwardConfig, Service};
-use rookery_cluster::handle::{Need, ClusterEvent, ForwardedBatch, Holder, InterestChange, WorkerPort};
+use rookery_cluster::handle::{ClusterEvent, ForwardedBatch, Holder, InterestChange, Need, WorkerPort};
 use rookery_cluster::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_endpoint, tune_server};
 use rookery_cluster::retained::store::Store;

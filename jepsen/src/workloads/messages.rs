@@ -1,9 +1,9 @@
-//! Workloads for the delivery of messages: P4 to P8, P12, shared subscriptions and named queues.
+//! Workloads for the delivery of messages: P4 to P8, P12, shared subscriptions, named queues and links.
 
 use std::time::Duration;
 
 use anyhow::Result;
-use rookery_proto::admin::CreateQueueRequest;
+use rookery_proto::admin::{CreateLinkRequest, CreateQueueRequest};
 
 use super::clients::{Presence, Publishing, clean, connect, persistent, unrecorded};
 use super::stage::Broker;
@@ -15,6 +15,7 @@ use crate::mqtt::{Client, Options};
 const FLEET_PING: Duration = Duration::from_secs(20);
 /// The roaming clients of a fleet make about so many connections a second, together.
 const ROAMING_PER_SECOND: u64 = 20;
+const LINKS: u64 = 4;
 const FLOOD_BYTES: usize = 64 << 10;
 
 fn members(stage: &Stage) -> usize {
@@ -38,6 +39,8 @@ pub async fn watched_publishers(stage: &mut Stage, broker: &Broker, v311: bool) 
 
 pub async fn live(stage: &mut Stage) -> Result<()> {
     let broker = stage.broker("live").await?;
+    let watchers = broker.clients("watcher", 2, |_| clean().subscribed("live/live/#", 0)).await?;
+    stage.subscribers(watchers, |_| Presence::Roams { stays: 2000..20_000, away: 0..500 });
     watched_publishers(stage, &broker, true).await
 }
 
@@ -218,5 +221,38 @@ pub async fn named(stage: &mut Stage) -> Result<()> {
     stage.subscribers(replays, |number| if number == 0 { Presence::Always } else { Presence::Never });
     let (publishers, pace) = (broker.clients("publisher", 3, |_| clean()).await?, stage.env.pace(3));
     stage.publishers(publishers, |_| Publishing::new(pace, |_, id| format!("named/{}", id % 16)));
+    Ok(())
+}
+
+/// The checkers know no brokers. So they hold the two to the promises of one: P5, P6 and P7.
+pub async fn link(stage: &mut Stage) -> Result<()> {
+    let brokers = [stage.broker("link-near").await?, stage.broker("link-far").await?];
+    // With several links, most faults hit a node that runs one.
+    for number in 0..LINKS {
+        let create = async |host: &Host, request_id| {
+            let (namespace, [broker, to_broker]) =
+                (stage.env.namespace.clone(), brokers.each_ref().map(|it| it.name.clone()));
+            let (name, filter, direction) = (format!("link-{number}"), format!("link/{number}"), "both".into());
+            let request = CreateLinkRequest {
+                namespace,
+                broker,
+                name,
+                filter,
+                direction,
+                to_broker,
+                request_id,
+                ..<_>::default()
+            };
+            host.admin.links().create(request).await
+        };
+        stage.env.administer("create a link", create).await?;
+    }
+    for broker in &brokers {
+        let subscribers = broker.clients("subscriber", 2, |_| persistent().subscribed("link/#", 2)).await?;
+        stage.subscribers(subscribers, |number| if number == 0 { Presence::Always } else { Presence::Never });
+        let (publishers, pace) = (broker.clients("publisher", 2, |_| persistent()).await?, stage.env.pace(4));
+        let topic = |env: &Env, _| format!("link/{}", env.dice.number(0..LINKS));
+        stage.publishers(publishers, |number| Publishing { qos: 2 - number as u8, ..Publishing::new(pace, topic) });
+    }
     Ok(())
 }

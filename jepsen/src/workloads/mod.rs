@@ -55,6 +55,8 @@ pub enum Workload {
     Shared,
     /// the workers of a named queue come and go, and others replay it
     Named,
+    /// two brokers with a link in both directions, and clients with sessions at each
+    Link,
     /// a push subscription
     Push,
     /// an ingest that delivers to S3
@@ -83,7 +85,7 @@ impl Workload {
             Self::Takeover => Promise::P3,
             Self::Live | Self::Flood => Promise::P4,
             Self::Queue => Promise::P5,
-            Self::Qos2 => Promise::P6,
+            Self::Qos2 | Self::Link => Promise::P6,
             Self::Order => Promise::P7,
             Self::Subscribe => Promise::P8,
             Self::Retained => Promise::P9,
@@ -122,6 +124,7 @@ impl Workload {
             Self::Events => connections::events(stage).await,
             Self::Shared => messages::shared(stage).await,
             Self::Named => messages::named(stage).await,
+            Self::Link => messages::link(stage).await,
             Self::Push => servers::push(stage).await,
             Self::Ingest => servers::ingest(stage).await,
             Self::Backup => backup::backup(stage).await,

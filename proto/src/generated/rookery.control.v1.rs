@@ -385,7 +385,7 @@ pub struct WaitAppliedResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
@@ -411,6 +411,9 @@ pub mod clients_request {
         /// The partitions of this broker's named queues: 16 bytes, big-endian.
         #[prost(bytes, tag = "8")]
         Partitions(::prost::bytes::Bytes),
+        /// The links of this broker: 16 bytes, big-endian.
+        #[prost(bytes, tag = "9")]
+        Links(::prost::bytes::Bytes),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -515,6 +518,9 @@ pub struct ClientsResponse {
     /// Partitions of named queues, each a SeenPartition of the cluster crate as postcard.
     #[prost(bytes = "bytes", repeated, tag = "10")]
     pub partitions: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// Links, each a SeenLink of the cluster crate as postcard.
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// How a push subscription goes, see the cluster crate. Times are Unix milliseconds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -229,6 +229,10 @@ pub struct Change {
     /// Whether the filter was removed; otherwise it was added.
     #[prost(bool, tag = "4")]
     pub removed: bool,
+    /// What its subscribers need. 0 or an unknown number: acknowledgements wait for their node; 1: all messages, but they
+    /// have QoS 0; 2: only messages of QoS 0.
+    #[prost(uint32, tag = "5")]
+    pub need: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InterestReply {

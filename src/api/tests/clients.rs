@@ -44,7 +44,11 @@ pub(super) fn answer(asked: &ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
             found.steps.push(step(&client, wanted.filter.as_deref().unwrap_or("any")));
         }
         ClientsAsked::Receivers { topic, .. } => found.steps.push(step("dev-7", topic)),
-        ClientsAsked::Describe(_) | ClientsAsked::Pushes(_) | ClientsAsked::Hub(_) | ClientsAsked::Partitions(_) => {}
+        ClientsAsked::Describe(_)
+        | ClientsAsked::Pushes(_)
+        | ClientsAsked::Links(_)
+        | ClientsAsked::Hub(_)
+        | ClientsAsked::Partitions(_) => {}
     }
     (found, vec![NodeId(2)])
 }

@@ -9,7 +9,8 @@ use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::features::{
-    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, logins, namespaces, push, queues, tokens,
+    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, links, logins, namespaces, push, queues,
+    tokens,
 };
 
 /// A call of an action.
@@ -109,6 +110,13 @@ fn one_of_each() -> Vec<Case> {
         User "update push subscription" push::actions::update, a::UpdatePushSubscriptionRequest { namespace, broker, name };
         User "pause push subscription" push::actions::pause, a::PushSubscriptionRequest { namespace, broker, name };
         User "resume push subscription" push::actions::resume, a::PushSubscriptionRequest { namespace, broker, name };
+        User "create link" links::actions::create, a::CreateLinkRequest { namespace, broker, name };
+        Viewer "" links::actions::list, a::ListLinksRequest { namespace, broker };
+        Viewer "" links::actions::describe, a::LinkRequest { namespace, broker, name };
+        User "update link" links::actions::update, a::UpdateLinkRequest { namespace, broker, name };
+        User "pause link" links::actions::pause, a::LinkRequest { namespace, broker, name };
+        User "resume link" links::actions::resume, a::LinkRequest { namespace, broker, name };
+        User "delete link" links::actions::delete, a::LinkRequest { namespace, broker, name };
         User "create queue" queues::actions::create, a::CreateQueueRequest { namespace, broker, name };
         Viewer "" queues::actions::list, a::ListQueuesRequest { namespace, broker };
         Viewer "" queues::actions::describe, a::QueueRequest { namespace, broker, name };

@@ -4,7 +4,7 @@
 //! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
 //! node runs the subscription, because only one can claim the client ID.
 //!
-//! Three modules are pure. [`placement`] chooses the node, [`backlog`] decides what is sent when, and [`encode`] writes
+//! Two modules are pure. [`backlog`] decides what is sent when, and [`encode`] writes
 //! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
 //! batch.
 
@@ -15,7 +15,6 @@ pub(crate) mod cli;
 mod delivery;
 mod encode;
 pub(crate) mod feature;
-mod placement;
 mod send;
 mod stats;
 mod subscription;

@@ -9,17 +9,14 @@ use rookery_broker::core::{Admitted, Principal, Settings};
 use rookery_cluster::metadata::{MAX_CLIENT_ID_BYTES, Push, State};
 use rookery_cluster::topics::Acl;
 
+use super::Parts;
 use super::backlog::{HELD_MESSAGES, RETRY_DELAYS};
 use super::delivery::Delivery;
 use super::stats::Listed;
-use super::{Parts, placement};
+use crate::local::{SESSION_EXPIRY, runner};
 
-/// How long the session is kept while no node runs the subscription, seconds.
-const SESSION_EXPIRY: u32 = 7 * 24 * 3600;
 /// Longest delay between two tries to connect.
 const RECONNECT_DELAY: Duration = Duration::from_secs(4);
-/// How often a node tries to end the session of a deleted subscription. If no node succeeds, the session expires.
-const END_TRIES: u32 = 20;
 
 /// Runs until the subscription is deleted. It does not connect before `wait` has passed.
 pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
@@ -30,17 +27,14 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
         never = serve(&parts, &push, wait) => match never {},
     };
     if deleted {
-        end_session(&parts, &push).await;
+        parts.local.end_unused_session(|| admitted(&parts, &push)).await;
     }
 }
 
 /// A node that is no longer the chosen one goes on until the chosen one takes the session over. So there is no gap
 /// while that node starts.
 async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
-    let is_chosen = |state: &State| {
-        let among_drained = || placement::runner(push.id, state.live_set().keys().copied());
-        placement::runner(push.id, state.taking_clients()).or_else(among_drained) == Some(parts.node)
-    };
+    let is_chosen = |state: &State| runner(state, push.id.0) == Some(parts.node);
     let mut views = parts.state.clone();
     tokio::time::sleep(wait).await;
     loop {
@@ -72,20 +66,6 @@ async fn connect(parts: &Arc<Parts>, push: &Push, listed: &Listed) -> (bool, Str
         }
         Err(why) => (false, format!("it cannot subscribe: {why}")),
     }
-}
-
-/// Every node does this, because the node with the session may have just died.
-async fn end_session(parts: &Parts, push: &Push) {
-    for failures in 1..=END_TRIES {
-        // The sessions of a deleted broker end with it.
-        let Some(by) = admitted(parts, push) else { return };
-        if parts.local.end_session(&by).await.is_ok() {
-            return;
-        }
-        tokio::time::sleep(RETRY_DELAYS.after(failures).min(RECONNECT_DELAY)).await;
-    }
-    let client = push.client_id();
-    tracing::warn!(%client, "this node could not end the session of a deleted push subscription; if `rookery client list` shows it, kick it with --session");
 }
 
 /// The client that stands for the subscription. `None` if its broker was deleted.

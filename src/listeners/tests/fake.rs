@@ -15,8 +15,8 @@ use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Answer, Mail, Mailbox, Services};
 use rookery_cluster::clock::{Clock, Moment, SystemClock, UnixMillis};
 use rookery_cluster::handle::{
-    ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, Need, KeptSession, Leave, Replicas, Run, SendError,
-    SessionAsked, SubscriptionChanges,
+    ClaimEvent, ClaimRequest, ClusterEvent, Holder, Home, InterestChange, KeptSession, Leave, Need, Replicas, Run,
+    SendError, SessionAsked, SubscriptionChanges,
 };
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, NodeId, Nonce, WorkerId};
 use rookery_cluster::retained::store::Store;
@@ -276,7 +276,11 @@ impl Services for Fake {
     }
 
     fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, _: Need, token: u64) {
-        self.spread(worker, InterestChange::Add { holder: Holder::Worker(worker), broker, filter, need: Need::Acceptance }, Some(token));
+        self.spread(
+            worker,
+            InterestChange::Add { holder: Holder::Worker(worker), broker, filter, need: Need::Acceptance },
+            Some(token),
+        );
     }
 
     fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, _: Need) {

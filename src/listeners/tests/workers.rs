@@ -168,7 +168,8 @@ async fn what_waits_behind_a_full_socket_goes_out_when_the_client_reads_again() 
 #[tokio::test]
 async fn batches_to_a_peer_keep_their_order_when_credit_runs_out() {
     let world = World::new(1);
-    let wanted = InterestChange::Add { holder: Holder::Peer(PEER), broker: BROKER, filter: "t".into(), need: Need::Acceptance };
+    let wanted =
+        InterestChange::Add { holder: Holder::Peer(PEER), broker: BROKER, filter: "t".into(), need: Need::Acceptance };
     let wanted = ClusterEvent::Interest { token: 1 << 40, changes: [wanted].into() };
     world.workers[0].mailbox().post(Mail::Cluster(wanted));
     let mut subscriber = world.connect(Transport::Tcp, "subscriber").await;

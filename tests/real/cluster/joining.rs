@@ -67,6 +67,7 @@ async fn readyz_says(at: &str, words: &[&str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_grown_cluster_serves_every_client_id_at_every_node_or_says_which_not() {
     let cluster = three().await;
+    cluster.cli(1, &["cluster", "update", "--replicas", "3"]).await.expect("is set");
     let mut joined = Vec::new();
     for id in [4, 5] {
         let listen = free_address();

@@ -5,5 +5,6 @@ mod hooks;
 mod http;
 mod hubs;
 pub mod ingest;
+mod links;
 mod push;
 mod queues;

@@ -7,7 +7,7 @@ use super::*;
 
 impl Scene {
     /// Sets the number of replicas, and the shortest grace time.
-    fn replicates(&self, replicas: u32) {
+    pub(super) fn replicates(&self, replicas: u32) {
         assert!(matches!(self.run_task(async move |world| world.set_replication(1, replicas).await), Some(Ok(()))));
         self.run(300);
         assert_eq!(self.settle(), Ok(()));

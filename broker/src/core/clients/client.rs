@@ -124,7 +124,7 @@ impl Client {
             unconfirmed: Rare::default(),
             reads: Reads::default(),
             forwarded: None,
- has_unawaited: false,
+            has_unawaited: false,
             wills_before: None,
             parked_until: None,
             meter: Meter::default(),

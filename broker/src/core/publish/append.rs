@@ -9,8 +9,8 @@ use rookery_cluster::topics::name_hash;
 
 use super::Core;
 use super::pipeline::{Obstacle, Origin, Plan, Source};
-use crate::core::clients::Forwarded;
 use crate::core::DropReason;
+use crate::core::clients::Forwarded;
 use crate::core::dropped::Missed;
 use crate::core::keys::RouteIndex;
 use crate::core::routes::Blocked;

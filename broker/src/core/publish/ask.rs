@@ -10,11 +10,11 @@ use crate::core::dropped::Missed;
 use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
-use crate::mqtt::session::{Message, Settings};
+use crate::mqtt::session::Message;
 
 /// The message as an MQTT 5 PUBLISH with its full topic, without what the broker does not pass on.
-pub(in crate::core) fn encoded(publish: &PublishRef<'_>, topic: &str, settings: &Settings) -> Option<Bytes> {
-    let stripped = (!settings.forward_user_properties).then(|| publish.properties.without_user_properties()).flatten();
+pub(in crate::core) fn encoded(publish: &PublishRef<'_>, topic: &str, with_user_properties: bool) -> Option<Bytes> {
+    let stripped = (!with_user_properties).then(|| publish.properties.without_user_properties()).flatten();
     let mut message = Message::new(topic, publish);
     if let Some(stripped) = &stripped {
         message.properties = Forwardable::stored(stripped);
@@ -42,7 +42,7 @@ impl Core {
         {
             return self.refuse_publish(now, key, publish, topic, why);
         }
-        let Some(packet) = encoded(publish, topic, &settings) else {
+        let Some(packet) = encoded(publish, topic, super::keeps_user_properties(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
         };

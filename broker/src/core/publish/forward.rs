@@ -51,7 +51,8 @@ impl Core {
         let waiter = self.waiter_for(now, source, (!routes.is_empty()).then_some(forwarded));
         let mut waiting = 0;
         for (at, &route) in routes.iter().enumerate() {
-            if self.routes.is_stuck(route, now) || self.routes.overflows(route, broker) && plan.is_for_bystanders(route) {
+            if self.routes.is_stuck(route, now) || self.routes.overflows(route, broker) && plan.is_for_bystanders(route)
+            {
                 self.drop_message(tenant, DropReason::DestinationStuck, Missed::BySome, message);
                 continue;
             }

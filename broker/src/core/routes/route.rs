@@ -128,8 +128,8 @@ impl Route {
             outstanding_bytes: 0,
             waiters: VecDeque::new(),
             brief_waiters: VecDeque::new(),
- unanswered_ticks: 0,
- is_distant: false,
+            unanswered_ticks: 0,
+            is_distant: false,
             shared: VecDeque::new(),
             accepted: 0,
             sent: u64::MAX,
@@ -331,10 +331,11 @@ impl Route {
             self.shared.pop_front();
         }
         for waiters in [&mut self.waiters, &mut self.brief_waiters] {
-        while let Some(&(_, waiter)) = waiters.front().filter(|(seq, _)| *seq <= through) {
-            waiters.pop_front();
-            tell(waiter);
-        }}
+            while let Some(&(_, waiter)) = waiters.front().filter(|(seq, _)| *seq <= through) {
+                waiters.pop_front();
+                tell(waiter);
+            }
+        }
     }
 
     /// See [`super::Routes::expired`].

@@ -8,7 +8,13 @@ use crate::core::View;
 use crate::core::keys::FOR_SHARDS;
 
 impl Core {
-    pub(in crate::core) fn on_interest(&mut self, token: u64, changes: &[InterestChange], view: &dyn View, out: &mut Vec<Effect>) {
+    pub(in crate::core) fn on_interest(
+        &mut self,
+        token: u64,
+        changes: &[InterestChange],
+        view: &dyn View,
+        out: &mut Vec<Effect>,
+    ) {
         for change in changes {
             // Each incarnation of a peer begins with this change, and stays in its region.
             if let InterestChange::Clear { holder: holder @ Holder::Peer(node) } = *change {

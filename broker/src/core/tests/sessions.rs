@@ -164,7 +164,7 @@ fn a_clean_start_and_the_shards_word_end_what_is_kept() {
         let (conn, nonce) = first(&mut w);
         subscribe(&mut w, conn, nonce, "t");
         w.step(Input::Closed { conn });
-        let gone = [Effect::Unsubscribe { broker: B, filter: "t".into() }];
+        let gone = [Effect::Unsubscribe { broker: B, filter: "t".into(), need: Need::Acceptance }];
         if by_shard {
             let other = ClaimEvent::Discard { broker: B, client: "s".into(), session: SessionId(7) };
             assert_eq!(w.step(Input::Claim(other)), [], "another session is meant");
@@ -215,7 +215,7 @@ fn a_session_moves_to_another_worker_with_what_it_queued_and_nothing_comes_twice
     assert_eq!(new.step(Input::Barrier { token, seen: true }), [fetch(true)]);
     let mut state = old.step(Input::Asked { ticket: 4, asked: &asked(true, 2) });
     let Some(Effect::Answer { reply, .. }) = state.pop() else { panic!("{state:?}") };
-    assert_eq!(state, [Effect::Unsubscribe { broker: B, filter: "t".into() }]);
+    assert_eq!(state, [Effect::Unsubscribe { broker: B, filter: "t".into(), need: Need::Acceptance }]);
     assert_eq!(new.step(Input::Fetched { conn, reply }), []);
     let sent = new.sent(conn, Version::V5);
     assert!(
@@ -573,7 +573,7 @@ fn r14_a_session_goes_on_where_all_of_it_is_and_not_where_a_part_was_left_behind
     all.step(Input::Closed { conn });
     assert_eq!(ask(&mut all, &asked(true, 2)), Fetched::Superseded);
     let gone = part.step(Input::Fetched { conn: taken_by, reply: Fetched::Superseded });
-    assert_eq!(gone, [Effect::Unsubscribe { broker: B, filter: "t".into() }]);
+    assert_eq!(gone, [Effect::Unsubscribe { broker: B, filter: "t".into(), need: Need::Acceptance }]);
     assert_eq!(part.core.parked(), 0);
     // Nor is a copy that was given away for a later claim.
     assert!(matches!(ask(&mut all, &asked(true, 5)), Fetched::State(_)));
@@ -758,7 +758,10 @@ fn a_session_is_given_nothing_that_its_new_token_does_not_allow() {
     let (conn, nonce) = w.claiming_as(Admitted { acl, ..World::admitted("s") }, durable(false));
     let home = Some(here(&w));
     let effects = w.step(granted(nonce, 2, true, home));
-    assert!(effects.contains(&Effect::Unsubscribe { broker: B, filter: "t".into() }), "{effects:?}");
+    assert!(
+        effects.contains(&Effect::Unsubscribe { broker: B, filter: "t".into(), need: Need::Acceptance }),
+        "{effects:?}"
+    );
     let sent = w.sent(conn, Version::V5);
     let [Packet::Connack(_), Packet::Pubrel(ack), Packet::Publish(only)] = &sent[..] else { panic!("{sent:?}") };
     assert_eq!((&*only.topic, only.dup), ("news", false));

@@ -114,7 +114,7 @@ fn the_full_text_is_held_advertised_and_unsubscribed() {
         assert!(matches!(&sent[..], [Packet::Suback(s)] if s.reasons == [ReasonCode::GRANTED_QOS_1]), "{sent:?}");
         let unsubscribe = Unsubscribe { packet_id: id(2), filters: vec![SHARED.into()], user_properties: Vec::new() };
         let effects = w.packet(a, version, &Packet::Unsubscribe(unsubscribe));
-        assert_eq!(effects, [Effect::Unsubscribe { broker: B, filter: SHARED.into() }]);
+        assert_eq!(effects, [Effect::Unsubscribe { broker: B, filter: SHARED.into(), need: Need::Acceptance }]);
         w.step(Input::Closed { conn: a });
     }
 }

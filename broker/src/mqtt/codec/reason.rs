@@ -82,6 +82,11 @@ codes! {
 }
 
 impl ReasonCode {
+    /// Whether a PUBACK or PUBREC with this code says that sending the message again would not help.
+    pub fn refuses_for_good(self) -> bool {
+        [Self::NOT_AUTHORIZED, Self::TOPIC_NAME_INVALID, Self::PAYLOAD_FORMAT_INVALID].contains(&self)
+    }
+
     /// DISCONNECT 0x00.
     pub const NORMAL_DISCONNECTION: ReasonCode = ReasonCode::SUCCESS;
     /// SUBACK 0x00.

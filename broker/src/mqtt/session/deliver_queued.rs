@@ -35,6 +35,10 @@ pub struct Reading {
 /// The user property that has a message's position in its queue. It is the message's last property.
 pub const POSITION: &str = "rookery-position";
 
+/// The user property by which a CONNECT says that its client is a link. With the value `2`, the client gets all queued
+/// messages with QoS 2. In CONNACK, it has the broker's ID.
+pub const LINK: &str = "rookery-link";
+
 /// The properties of `message`, and further user properties.
 pub(super) fn with_properties(message: &Message<'_>, further: &[(&str, u64)]) -> Vec<u8> {
     const USER_PROPERTY: u8 = 0x26;
@@ -67,6 +71,11 @@ impl Session {
         self.window.feed.as_deref_mut()
     }
 
+    /// Whether its client is a link.
+    pub fn is_link(&self) -> bool {
+        self.feed().is_some_and(|feed| feed.link_qos.is_some())
+    }
+
     /// Takes messages from the shard. [`Session::pump`] sends them. Returns how many are damaged.
     pub fn take_fed(
         &mut self,
@@ -96,6 +105,7 @@ impl Session {
                     let (one, retain) =
                         (Some(delivery.id).filter(|id| *id > 0), message.retain && delivery.retain_as_published);
                     message.share_payload_with(body);
+                    let qos = feed.link_qos.map_or(qos, |least| qos.max(least));
                     let kept = message.keep(now, qos, retain, ids.as_deref().unwrap_or(one.as_slice()));
                     arrived = Arrived { kept: Some(kept), is_allowed, is_expired, ..arrived };
                 }

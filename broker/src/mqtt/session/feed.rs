@@ -54,6 +54,8 @@ pub struct Feed {
     pub(super) handshakes: Handshakes,
     /// Whether each message names its position, see [`POSITION`](super::POSITION).
     pub(super) names_positions: bool,
+    /// Set if the client is a link: the lowest QoS with which it gets messages, see [`LINK`](super::LINK).
+    pub link_qos: Option<QoS>,
     /// The retained messages for its new subscriptions.
     pub copies: StoredCopies,
     /// All messages before this position are finished, and the shard has committed that.
@@ -132,6 +134,7 @@ impl Feed {
             can_clear: false,
             handshakes: Handshakes::default(),
             names_positions: false,
+            link_qos: None,
             copies: StoredCopies::default(),
             committed: first(&wants).min(first(&releasing)),
             steps: Vec::new(),
@@ -332,9 +335,15 @@ impl Feed {
         self.steps.push((position, step));
     }
 
-    /// Clients acknowledge in order, so it is usually the first.
+    /// Positions usually follow each other, and so do their identifiers.
     fn find(&self, id: PacketId) -> Option<usize> {
-        self.unfinished.iter().position(|it| self.packet_id(it.position) == id)
+        let (first, has_id) = (self.unfinished.front()?, |it: &Unfinished| self.packet_id(it.position) == id);
+        let usual = usize::from(id.get().wrapping_sub(self.packet_id(first.position).get())) % SEND_WINDOW as usize;
+        if self.unfinished.get(usual).is_some_and(has_id) {
+            Some(usual)
+        } else {
+            self.unfinished.iter().position(has_id)
+        }
     }
 
     pub(super) fn stage(&self, id: PacketId) -> Option<Stage> {

@@ -96,6 +96,7 @@ impl Settings {
             max_client_id: own.max_client_id,
             max_packet: own.max_packet,
             max_session_expiry: own.max_session_expiry,
+            receive_maximum: own.receive_maximum,
             send_maximum: own.send_maximum,
             keep_alive_maximum: own.keep_alive_maximum,
             connections: own.connections,

@@ -301,7 +301,7 @@ impl World {
             for (a, holder) in me.workers.iter().enumerate() {
                 for (_, other) in me.workers.iter().enumerate().filter(|(b, _)| *b != a) {
                     let its = holder.own.iter().map(|(interest, _)| (interest.clone(), Need::Acceptance));
-assert_eq!(held(other, Holder::Worker(WorkerId(a as u16))), its.collect());
+                    assert_eq!(held(other, Holder::Worker(WorkerId(a as u16))), its.collect());
                 }
             }
         }

@@ -6,6 +6,7 @@ mod handle;
 mod history;
 mod hubs;
 mod ingests;
+mod links;
 mod names;
 mod nodes;
 mod props;

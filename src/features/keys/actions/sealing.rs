@@ -1,14 +1,15 @@
 //! Changes the key that encrypts the stored secrets.
 
 use rookery_cluster::metadata::{
-    CommandBody, HubChange, IngestChange, Level, MAX_KEYS_AT_ONCE, SealingKeyId, State, TrustCommand as Trust,
+    CommandBody, HubChange, IngestChange, Level, LinkChange, MAX_KEYS_AT_ONCE, SealingKeyId, State,
+    TrustCommand as Trust,
 };
 use rookery_cluster::rng::Rng;
 use rookery_proto::admin;
 
 use crate::api::{Access, ApiError, ApiResult, Call, Caller};
 use crate::auth::{
-    Sealer, key_of, outdated, outdated_access_keys, outdated_authorities, reseal_authority, reseal_bucket,
+    LinkSecrets, Sealer, key_of, outdated, outdated_access_keys, outdated_authorities, reseal_authority, reseal_bucket,
 };
 
 /// Encrypts all stored secrets with the newest key of this node. The authority's key comes first: from then on, all
@@ -45,6 +46,15 @@ pub async fn change_sealing_key(
         let Some(old) = ingest.secret().filter(|sealed| key_of(sealed) != Some(to)).cloned() else { continue };
         let new = reseal_bucket(ingest, sealer, sealer, rng).ok().flatten().ok_or_else(unreadable)?;
         caller.write_more(None, CommandBody::Ingest(IngestChange::Reseal { id: ingest.id, old, new })).await?;
+        changed += 1;
+    }
+    for link in state.links() {
+        let Some(old) = link.server().map(|it| it.secrets.clone()).filter(|it| key_of(it) != Some(to)) else {
+            continue;
+        };
+        let new = LinkSecrets::unseal(link.id, &old, sealer).map_err(|_| unreadable())?.seal(link.id, sealer, rng);
+        let change = LinkChange::Reseal { broker: link.broker, id: link.id, old, new };
+        caller.write_more(None, CommandBody::Link(change.into())).await?;
         changed += 1;
     }
     caller.note(String::new()).await?;

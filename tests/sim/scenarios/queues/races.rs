@@ -38,6 +38,7 @@ fn a_node_that_starts_while_a_shard_has_no_leader_waits_for_it() {
     scene_of(
         |shape| (shape.nodes, shape.shards) = (5, 5),
         |s| {
+            s.replicates(3);
             s.away("kay", A, AtLeastOnce);
             let down = &s.replicas(s.shard_of("kay"))[..2];
             let is_served = |client: &&str| !down.iter().all(|it| s.replicas(s.shard_of(client)).contains(it));
