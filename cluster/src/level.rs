@@ -64,6 +64,8 @@ impl Level {
     pub const NAMED_QUEUES: Level = Level(13);
     /// Brokers have links to other brokers.
     pub const LINKS: Level = Level(13);
+    /// Publishes for another region go by way of one of its nodes.
+    pub const GATEWAYS: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

@@ -3,6 +3,7 @@
 
 mod accepted;
 mod book;
+mod counted;
 mod cut;
 mod dial;
 mod links;
@@ -30,6 +31,7 @@ use crate::distance::{Distance, Distances};
 use crate::ids::NodeId;
 
 pub use accepted::Accepted;
+pub use counted::Traffic;
 pub use cut::{Cut, CutSignal, Cuttable};
 pub use dial::{LinkStats, plain};
 pub use peers::TlsPeerChannels;

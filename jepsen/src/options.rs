@@ -42,7 +42,7 @@ pub struct Programs {
 pub struct Foreign {
     /// The MQTT address of each node, such as mqtts://a.example.com:8883
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["api", "api_token_file"])]
-    #[arg(conflicts_with_all = ["faults", "nodes", "regions", "start", "hold", "mutant", "program"])]
+    #[arg(conflicts_with_all = ["faults", "nodes", "regions", "shards", "start", "hold", "mutant", "program"])]
     pub hosts: Vec<String>,
     /// The gRPC address of each node, or one for all, such as https://a.example.com:7947
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "hosts")]
@@ -79,6 +79,9 @@ pub struct RunOptions {
     /// The number of regions, with round trips of 80 to 150 ms between them
     #[arg(long, value_parser = value_parser!(u32).range(1..=3))]
     pub regions: Option<u32>,
+    /// The session shards of the cluster [default: 16]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub shards: Option<u32>,
     /// How the cluster gets its nodes
     #[arg(long)]
     pub start: Option<Start>,
@@ -115,6 +118,7 @@ pub struct Plan {
     pub skipped: Vec<(String, String)>,
     pub nodes: u32,
     pub regions: u32,
+    pub shards: u32,
     pub start: Start,
     pub sessions: u32,
     pub time: Duration,
@@ -172,8 +176,21 @@ impl RunOptions {
         }
         let (time, hold) = (Duration::from_secs(self.time), self.hold.map(Duration::from_secs));
         let (workloads, arguments) = Default::default();
-        let mut plan =
-            Plan { workloads, faults, skipped, nodes, regions, start, sessions, time, hold, rate: 0, seed, arguments };
+        let mut plan = Plan {
+            workloads,
+            faults,
+            skipped,
+            nodes,
+            regions,
+            shards: self.shards.unwrap_or(16),
+            start,
+            sessions,
+            time,
+            hold,
+            rate: 0,
+            seed,
+            arguments,
+        };
         plan.workloads = self.workloads(&plan)?;
         plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(MOST_RATE));
         plan.arguments = self.arguments(&plan, &asked);
@@ -231,6 +248,7 @@ impl RunOptions {
             ("faults", own(faults.to_owned())),
             ("nodes", own(plan.nodes.to_string())),
             ("regions", own(plan.regions.to_string())),
+            ("shards", self.shards.map(|it| it.to_string())),
             ("start", own(format!("{:?}", plan.start).to_lowercase())),
             ("sessions", Some(plan.sessions.to_string())),
             ("time", Some(self.time.to_string())),

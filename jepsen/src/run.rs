@@ -61,6 +61,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
                 scratch: scratch_path,
                 logs,
                 regions,
+                shards: plan.shards,
                 disks: has_disks,
                 clocks,
             };

@@ -10,6 +10,7 @@ use rookery_broker::core::{DropReason, Dropped};
 use rookery_broker::{Accountant, WorkerStats};
 use rookery_cluster::forward::Forward;
 use rookery_cluster::ids::NodeId;
+use rookery_cluster::metadata::State;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
 
@@ -64,7 +65,7 @@ impl ServingStats {
     }
 }
 
-pub fn links(peers: &TlsPeerChannels, page: &mut Page) {
+pub fn links(peers: &TlsPeerChannels, (own, state): (NodeId, &State), page: &mut Page) {
     let stats = peers.link_stats();
     let count = |c: &std::sync::atomic::AtomicU64| c.load(Ordering::Relaxed);
     let labels = |(peer, relay): (NodeId, NodeId)| [("peer", peer.to_string()), ("relay", relay.to_string())];
@@ -77,6 +78,20 @@ pub fn links(peers: &TlsPeerChannels, page: &mut Page) {
         "rookery_link_changes_total",
         "Times that a direct link to another node broke and was relayed, and times that it worked again.",
         [("broken", &stats.broken), ("healed", &stats.healed)].map(|(to, n)| ([("to", to.to_owned())], count(n))),
+    );
+    let traffic = stats.traffic.lock().clone().into_iter().flat_map(|(peer, traffic)| {
+        let [here, there] = [own, peer].map(|node| state.node(node).map_or("", |it| &it.card.region));
+        let span = if here == there { "within_region" } else { "between_regions" };
+        [("sent", &traffic.sent), ("received", &traffic.received)].map(|(direction, bytes)| {
+            let labels =
+                [("direction", direction), ("peer", &peer.to_string()), ("peer_region", there), ("span", span)];
+            (labels.map(|(name, value)| (name, value.to_owned())), count(bytes))
+        })
+    });
+    page.counters(
+        "rookery_link_bytes_total",
+        "Bytes of the connections that this node has opened to another node.",
+        traffic,
     );
     let relaying = "Connections between other nodes that this node relays.";
     page.gauge("rookery_relayed_connections", relaying, count(&stats.relaying));

@@ -14,6 +14,7 @@ use rookery_cluster::metadata::{Broker, Change, Lease, Level, State};
 use rookery_cluster::names;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
+use rookery_cluster::topics::mix;
 use rookery_raft::Groups;
 use tokio::sync::watch;
 
@@ -100,6 +101,7 @@ pub async fn workers(
     forward.set_members(members.clone());
     let mut live = live_peers(own, &view);
     forward.set_live(live.clone());
+    forward.set_gateways(gateways(own, &view));
     view.brokers().for_each(|broker| bound_retained(&retained, &view, broker));
     services.told(view.applied());
     loop {
@@ -120,6 +122,7 @@ pub async fn workers(
             live = now_live;
             forward.set_live(live.clone());
         }
+        forward.set_gateways(gateways(own, &next));
         tell(&services, &retained, &next, &view);
         view = next;
     }
@@ -133,6 +136,17 @@ fn members_of(view: &State) -> BTreeSet<NodeId> {
 
 fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> {
     view.live_set().iter().filter(|(node, _)| **node != own).map(|(node, incarnation)| (*node, *incarnation)).collect()
+}
+
+/// See [`Forward::set_gateways`]. Each node prefers other gateways, so they share the work.
+fn gateways(own: NodeId, view: &State) -> BTreeMap<NodeId, NodeId> {
+    let region = |node: NodeId| view.node(node).map(|it| &it.card.region);
+    let gateway = |peer| {
+        view.taking_clients().filter(|node| region(*node) == region(peer)).max_by_key(|node| mix(mix(own.0) ^ node.0))
+    };
+    let distant =
+        view.live_set().keys().filter(|peer| view.level() >= Level::GATEWAYS && region(**peer) != region(own));
+    distant.filter_map(|peer| Some((*peer, gateway(*peer)?))).collect()
 }
 
 /// Tells workers and the store of retained messages what has changed since `seen`.

@@ -46,7 +46,7 @@ impl Health for NodeHealth {
         let is_drained = self.admin.metadata.view().drain_of(self.admin.node).is_some();
         page.gauge("rookery_drained", "Whether this node is drained, or is being drained.", u8::from(is_drained));
         self.cluster(page);
-        metrics::links(&self.peers, page);
+        metrics::links(&self.peers, (self.admin.node, &self.admin.metadata.view()), page);
         self.admin.services.features.metrics(page);
         queues::feature::metrics(self.admin.services.feeds.get(), &self.admin.metadata.view(), page);
         metrics::budgets(&self.admin.services.budgets, page);

@@ -225,7 +225,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "cluster/src/forward",
-        &["futures_util", "parking_lot", "tokio", "tonic"],
+        &["futures_util", "parking_lot", "prost", "tokio", "tonic", "zstd"],
         &[
             BACKOFF,
             CLOCK,

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use futures_util::stream::{self, Stream};
+use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use rookery_proto::forward::data_request::Kind;
 use rookery_proto::forward::{Batch, DataReply, DataRequest, Hello};
 use tokio::sync::Notify;
-use tonic::{Request, Status, Streaming};
+use tonic::{Extensions, Status};
 
 use super::driver::{Inner, answer};
 use super::inbox::{Arrival, Inbox};
 use super::outbox::cost;
+use super::tunnel::Replies;
 use super::wire;
 use crate::handle::{ClusterEvent, ForwardedBatch, Receipt, Run};
 use crate::ids::{Incarnation, WorkerId};
@@ -93,10 +94,10 @@ impl State {
 /// needed.
 pub(super) async fn serve(
     inner: Arc<Inner>,
-    request: Request<Streaming<DataRequest>>,
-) -> Result<impl Stream<Item = Result<DataReply, Status>> + Send, Status> {
-    let (_, caller, mut requests) = request.into_parts();
-    let Some(DataRequest { kind: Some(Kind::Hello(hello)) }) = answer(requests.message()).await? else {
+    caller: Extensions,
+    mut requests: BoxStream<'static, Result<DataRequest, Status>>,
+) -> Result<Replies, Status> {
+    let Some(DataRequest { kind: Some(Kind::Hello(hello)) }) = answer(requests.try_next()).await? else {
         return Err(Status::invalid_argument("the first message is not Hello"));
     };
     let worker = u16::try_from(hello.worker).map_err(|_| Status::invalid_argument("no such worker"))?;
@@ -108,7 +109,7 @@ pub(super) async fn serve(
     let (session, wake) = receiver.begin(&hello)?;
     inner.counters.streams_opened.add(1);
     let served = Served { inner, receiver, session, wake, requests, told: None, since: 0 };
-    Ok(stream::unfold(Some(served), |served| async { served?.next().await }))
+    Ok(stream::unfold(Some(served), |served| async { served?.next().await }).boxed())
 }
 
 struct Served {
@@ -116,7 +117,7 @@ struct Served {
     receiver: Arc<Receiver>,
     session: u64,
     wake: Arc<Notify>,
-    requests: Streaming<DataRequest>,
+    requests: BoxStream<'static, Result<DataRequest, Status>>,
     /// The last acknowledgement on this connection.
     told: Option<u64>,
     /// Batches since then.
@@ -144,7 +145,7 @@ impl Served {
             let now = due && (self.told.is_none() || self.since >= BATCHES_PER_REPLY);
             let request = tokio::select! {
                 biased;
-                request = self.requests.message(), if !now => request?,
+                request = self.requests.try_next(), if !now => request?,
                 () = std::future::ready(()), if due => {
                     self.told = Some(reply.accepted);
                     self.since = 0;

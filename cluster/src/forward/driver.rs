@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
 use rookery_proto::forward::Hello;
 use rookery_proto::forward::forward_client::ForwardClient;
@@ -18,6 +19,7 @@ use super::data_out::{self, Sender};
 use super::interest_driver::{self, InterestState, Serving};
 use super::retained::{self, Retained};
 use super::stats::Counters;
+use super::tunnel::{Replies, Requests, Tunnels};
 use super::{ForwardConfig, ForwardStats, interest_out, wire};
 use crate::backoff::Backoff;
 use crate::clock::SharedClock;
@@ -40,7 +42,10 @@ pub(super) struct Inner {
     pub(super) ports: Vec<SharedWorkerPort>,
     pub(super) clock: SharedClock,
     pub(super) counters: Counters,
-    peers: SharedPeers,
+    pub(super) peers: SharedPeers,
+    /// See [`Forward::set_gateways`](super::Forward::set_gateways).
+    pub(super) gateways: RwLock<BTreeMap<NodeId, NodeId>>,
+    pub(super) tunnels: Tunnels,
     data: tokio::runtime::Handle,
     control: tokio::runtime::Handle,
     live: Mutex<Live>,
@@ -97,6 +102,8 @@ impl Inner {
             clock: config.clock,
             counters: Counters::default(),
             peers: config.peers,
+            gateways: RwLock::default(),
+            tunnels: Tunnels::default(),
             data: config.data,
             control: config.control,
             live: Mutex::default(),
@@ -215,8 +222,16 @@ impl Inner {
             .max_encoding_message_size(limits::MAX_GRPC_MESSAGE_BYTES))
     }
 
-    /// Checks a call: `hello` must name the node in the caller's certificate and this node's current incarnation, and
-    /// the caller's incarnation must be live. Calls `then` while the live set is locked, so that it registers nothing
+    /// Calls `Data` at `peer` itself.
+    pub(super) async fn call_data(&self, peer: NodeId, requests: Requests) -> Result<Replies, Status> {
+        let mut client = self.client(peer, Purpose::Data)?;
+        // Without the box, the compiler cannot prove that the call is `Send`.
+        let call: BoxFuture<'_, _> = Box::pin(client.data(requests));
+        Ok(Box::pin(answer(call).await?.into_inner()))
+    }
+
+    /// Checks a call: `hello` must name the node in the caller's certificate, as its origin or as a live gateway, and
+    /// this node's current incarnation. The origin's incarnation must be live. Calls `then` while the live set is locked, so that it registers nothing
     /// for an incarnation that has ended.
     pub(super) fn admit<T>(
         &self,
@@ -225,14 +240,15 @@ impl Inner {
         then: impl FnOnce(Incarnation) -> T,
     ) -> Result<T, Status> {
         let origin = wire::origin(hello);
+        let live = self.live.lock();
         match caller.get::<PeerIdentity>() {
             Some(PeerIdentity(node)) if *node == origin.node => {}
+            Some(PeerIdentity(node)) if node.0 == hello.gateway && live.peers.contains_key(node) => {}
             _ => return Err(Status::permission_denied("the caller's certificate belongs to another node")),
         }
         if hello.version != wire::VERSION {
             return Err(Status::unimplemented("unknown version"));
         }
-        let live = self.live.lock();
         if wire::target(hello) != self.own || self.stopped.load(Ordering::Acquire) {
             return Err(Status::failed_precondition("the call is for another incarnation of this node"));
         }

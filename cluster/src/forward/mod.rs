@@ -7,6 +7,8 @@
 //! batch's brokers. Batches are acknowledged in order, several in one reply if possible. A batch is one gRPC message,
 //! and this module does not decode the publishes in it.
 //!
+//! **Other regions** get these calls through a `tunnel` to one of their nodes, in compressed `bundles`.
+//!
 //! **Interest.** Each node tells each live peer which filters have subscribers, see [`crate::interest`].
 //!
 //! **Retained publishes** go to every live peer and into its [`Store`], see `retained`. Peers also compare their
@@ -20,6 +22,7 @@ pub mod fuzz;
 pub mod inbox;
 pub mod outbox;
 
+mod bundles;
 mod data_in;
 mod data_out;
 mod driver;
@@ -29,6 +32,7 @@ mod interest_out;
 mod retained;
 mod service;
 mod stats;
+mod tunnel;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +97,11 @@ impl Forward {
     /// was granted before this node's own, so it needs a linearizable read (R11).
     pub fn set_live(&self, live: BTreeMap<NodeId, IncarnationNumber>) {
         self.inner.set_live(live);
+    }
+
+    /// Sets, for each live peer in another region, the node of that region by way of which it gets publishes.
+    pub fn set_gateways(&self, gateways: BTreeMap<NodeId, NodeId>) {
+        *self.inner.gateways.write() = gateways;
     }
 
     /// Sets the members of the cluster, including this node. P9 needs a majority of them.

@@ -128,6 +128,18 @@ impl Outbox {
         Ok(Progress { resent: (self.sent + 1).saturating_sub(self.next), ..progress })
     }
 
+    /// The stream goes on by another way, without waiting for the receiver's state. All unaccepted batches are sent again.
+    /// Returns how many that are.
+    pub fn on_moved(&mut self) -> u64 {
+        (self.connected, self.next) = (true, self.first());
+        (self.sent + 1).saturating_sub(self.next)
+    }
+
+    /// Whether all batches are accepted.
+    pub fn is_empty(&self) -> bool {
+        self.unaccepted.is_empty()
+    }
+
     /// The stream is interrupted.
     pub fn on_disconnected(&mut self) {
         self.connected = false;

@@ -6,14 +6,14 @@ use std::sync::{Arc, OnceLock};
 use futures_util::Stream;
 use rookery_proto::forward::forward_server::{Forward, ForwardServer};
 use rookery_proto::forward::{
-    DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
+    Bundle, DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
     RetainedRecordsReply, RetainedRecordsRequest,
 };
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::driver::Inner;
-use super::{data_in, interest_in, retained};
+use super::{data_in, interest_in, retained, tunnel};
 use crate::limits;
 
 /// The service, to be added to the peer server.
@@ -51,11 +51,16 @@ type Replies<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl Forward for ForwardService {
     type DataStream = Replies<DataReply>;
+    type TunnelStream = Replies<Bundle>;
     type InterestStream = Replies<InterestReply>;
 
     async fn data(&self, request: Request<Streaming<DataRequest>>) -> Result<Response<Self::DataStream>, Status> {
-        let replies = data_in::serve(self.inner()?, request).await?;
-        Ok(Response::new(Box::pin(replies)))
+        let (_, caller, requests) = request.into_parts();
+        data_in::serve(self.inner()?, caller, Box::pin(requests)).await.map(Response::new)
+    }
+
+    async fn tunnel(&self, request: Request<Streaming<Bundle>>) -> Result<Response<Self::TunnelStream>, Status> {
+        Ok(Response::new(Box::pin(tunnel::serve(self.inner()?, request)?)))
     }
 
     async fn interest(

@@ -25,6 +25,8 @@ pub struct ForwardStats {
     pub no_credit: u64,
     /// Data streams that were opened by this node or by peers.
     pub streams_opened: u64,
+    /// Data streams that went the direct way, because their gateway failed.
+    pub gateway_failures: u64,
     /// Barriers that ended in time.
     pub barriers_passed: u64,
     /// Barriers that timed out.
@@ -37,7 +39,7 @@ pub struct ForwardStats {
 
 impl ForwardStats {
     /// All counters, with their names.
-    pub fn named(&self) -> [(&'static str, u64); 14] {
+    pub fn named(&self) -> [(&'static str, u64); 15] {
         [
             ("batches_sent", self.batches_sent),
             ("messages_sent", self.messages_sent),
@@ -49,6 +51,7 @@ impl ForwardStats {
             ("duplicates", self.duplicates),
             ("no_credit", self.no_credit),
             ("streams_opened", self.streams_opened),
+            ("gateway_failures", self.gateway_failures),
             ("barriers_passed", self.barriers_passed),
             ("barrier_timeouts", self.barrier_timeouts),
             ("interest_links_broken", self.interest_links_broken),
@@ -83,6 +86,7 @@ counters!(
     duplicates,
     no_credit,
     streams_opened,
+    gateway_failures,
     interest_too_large
 );
 

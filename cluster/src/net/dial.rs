@@ -14,6 +14,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::book::Book;
+use super::counted::{Counted, Traffic};
 use super::relay::{self, Asked};
 use super::tuning::SILENCE;
 use super::ways::{Way, Ways};
@@ -44,6 +45,8 @@ pub struct LinkStats {
     pub relayed_bytes: AtomicU64,
     /// Connections that were not relayed as there were too many.
     pub relay_full: AtomicU64,
+    /// For each member.
+    pub traffic: Mutex<BTreeMap<NodeId, Arc<Traffic>>>,
 }
 
 /// Makes connections to peers.
@@ -94,6 +97,7 @@ impl Dialer {
         self.book.lock().retain(there);
         self.distances.lock().retain(there);
         self.ways.lock().retain(there);
+        self.stats.traffic.lock().retain(|peer, _| there(*peer));
         self.failures.lock().retain(|peer, _| there(*peer));
     }
 
@@ -221,7 +225,7 @@ impl Dialer {
         let begun = self.clock.now();
         let stream = self.net.connect(&address).await?;
         self.distances.lock().connected(peer, self.clock.now().since(begun));
-        Ok(stream)
+        Ok(Box::pin(Counted(stream, self.stats.traffic.lock().entry(peer).or_default().clone())))
     }
 
     /// A connection to `peer` by way of `relay`.

@@ -84,7 +84,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     batches.extend([1, 2, 3, 2, 4, 5, 6].map(batch));
     let reply = |accepted, received| DataReply { accepted, received, window: 1 << 20 }.encode_to_vec();
     let replies = [reply(0, 0), reply(1, 2), reply(3, 3), reply(5, 6), reply(9, 9), reply(99, 99)];
-    let change = |filter: &str, removed| Change { broker_high: 0, broker_low: 9, filter: filter.into(), removed };
+    let change =
+        |filter: &str, removed| Change { need: 1, broker_high: 0, broker_low: 9, filter: filter.into(), removed };
     let part = |seq, snapshot, last, changes: &[Change]| {
         let part = InterestPart { seq, snapshot, last, changes: changes.to_vec() };
         InterestRequest { kind: Some(interest_request::Kind::Part(part)) }.encode_to_vec()

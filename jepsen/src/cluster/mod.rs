@@ -46,6 +46,7 @@ pub struct Equipment {
     pub scratch: PathBuf,
     pub logs: PathBuf,
     pub regions: u32,
+    pub shards: u32,
     /// Whether each machine gets a disk, and a wall clock, of its own.
     pub disks: bool,
     pub clocks: bool,

@@ -85,6 +85,7 @@ impl Cluster {
             zone = name
             [cluster]
             listen = peers
+            shards = (self.equipment.shards)
             [listeners]
             mqtt = mqtt
             mqtts = "off"

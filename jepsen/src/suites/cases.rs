@@ -20,9 +20,9 @@ const MUTANTS: [(&str, Promise, &str); 6] = [
 ];
 const MUTANT_SHAPE: &str = "--nodes 3 --regions 1 --start formed --sessions 10 --rate 40 --time 4 --seed 1";
 
-/// Short runs with five nodes. The load is light, because CI runs them with a debug build on two cores.
+/// Short runs with five nodes. The load is light and the shards are few, because CI runs them with a debug build on two cores.
 const QUICK: [&str; 2] = [
-    "--workload metadata,takeover,live,subscribe,will --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
+    "--workload metadata,takeover,live,subscribe,will,link --faults kill-one,partition-one --regions 3 --start grown --hold 7 --seed 1",
     "--workload revoke,retained,hook,ingest,queue,qos2,shared,named --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
@@ -97,7 +97,7 @@ pub fn known(violations: Vec<Known>) -> impl Iterator<Item = Case> {
 }
 
 pub fn quick() -> impl Iterator<Item = Case> {
-    QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --sessions 20 --rate 4 --time 10")))
+    QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --shards 5 --sessions 20 --rate 4 --time 10")))
 }
 
 /// Runs without end. In each round, all workloads meet each fault alone. From the second round on, the seed chooses the

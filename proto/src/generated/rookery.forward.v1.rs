@@ -25,6 +25,31 @@ pub struct Hello {
     /// of earlier batches.
     #[prost(uint64, tag = "8")]
     pub stream: u64,
+    /// Only for Data: the node that calls in the origin's place; 0: none.
+    #[prost(uint64, tag = "9")]
+    pub gateway: u64,
+}
+/// The bundles of one direction of a tunnel are one Zstandard stream. Each holds one `Frames`, and ends with a flush.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Bundle {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Frames {
+    #[prost(message, repeated, tag = "1")]
+    pub frames: ::prost::alloc::vec::Vec<Frame>,
+}
+/// A message of a call of Data. A call begins with its Hello, and ends with a frame that has no message.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Frame {
+    /// The origin's number for the call.
+    #[prost(uint64, tag = "1")]
+    pub call: u64,
+    #[prost(message, optional, tag = "2")]
+    pub request: ::core::option::Option<DataRequest>,
+    #[prost(message, optional, tag = "3")]
+    pub reply: ::core::option::Option<DataReply>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DataRequest {
@@ -357,6 +382,32 @@ pub mod forward_client {
                 .insert(GrpcMethod::new("rookery.forward.v1.Forward", "Data"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Carries calls of Data to the nodes of another region, compressed together. The callee is the origin's gateway to that
+        /// region, and makes the calls in its place.
+        pub async fn tunnel(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<Message = super::Bundle>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::Bundle>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.forward.v1.Forward/Tunnel",
+            );
+            let mut req = request.into_streaming_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.forward.v1.Forward", "Tunnel"));
+            self.inner.streaming(req, path, codec).await
+        }
         /// The filters that clients of the origin are subscribed to: first all of them, then numbered changes.
         pub async fn interest(
             &mut self,
@@ -463,6 +514,18 @@ pub mod forward_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::DataRequest>>,
         ) -> std::result::Result<tonic::Response<Self::DataStream>, tonic::Status>;
+        /// Server streaming response type for the Tunnel method.
+        type TunnelStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::Bundle, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Carries calls of Data to the nodes of another region, compressed together. The callee is the origin's gateway to that
+        /// region, and makes the calls in its place.
+        async fn tunnel(
+            &self,
+            request: tonic::Request<tonic::Streaming<super::Bundle>>,
+        ) -> std::result::Result<tonic::Response<Self::TunnelStream>, tonic::Status>;
         /// Server streaming response type for the Interest method.
         type InterestStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::InterestReply, tonic::Status>,
@@ -596,6 +659,50 @@ pub mod forward_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DataSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.forward.v1.Forward/Tunnel" => {
+                    #[allow(non_camel_case_types)]
+                    struct TunnelSvc<T: Forward>(pub Arc<T>);
+                    impl<T: Forward> tonic::server::StreamingService<super::Bundle>
+                    for TunnelSvc<T> {
+                        type Response = super::Bundle;
+                        type ResponseStream = T::TunnelStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<tonic::Streaming<super::Bundle>>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Forward>::tunnel(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TunnelSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

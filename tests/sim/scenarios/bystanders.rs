@@ -1,5 +1,7 @@
 //! Publishers do not wait for nodes whose subscribers were promised nothing, or have their messages in a shard.
 
+use rookery_broker::mqtt::codec::QoS::AtMostOnce;
+
 use super::*;
 
 impl Scene {

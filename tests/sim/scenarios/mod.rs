@@ -4,6 +4,7 @@
 mod bystanders;
 mod dead_nodes;
 mod drains;
+mod gateways;
 mod late_claims;
 mod queues;
 mod r01_leases;
