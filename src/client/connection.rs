@@ -1,10 +1,9 @@
 //! Packets over a byte stream, and the keep-alive.
 
-use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::{Buf as _, BytesMut};
+use bytes::BytesMut;
 use rookery_broker::mqtt::codec::{Connack, Connect, MAX_PACKET, Packet, Sender, Version, decode, encode, split};
 use rookery_cluster::net::Stream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -13,7 +12,7 @@ use tokio::time::{Sleep, sleep};
 use super::ClientError;
 
 /// Bytes that are reserved for one read.
-const READ_BYTES: usize = 16 << 10;
+pub(super) const READ_BYTES: usize = 16 << 10;
 
 /// The first bytes of servers that do not speak MQTT: a TLS alert, an HTTP response, or HTTP/2 settings. No MQTT packet
 /// from a server begins like this.
@@ -25,12 +24,12 @@ const FOREIGN: &[(&[u8], &str)] = &[
 
 /// A connection with its read buffer and its write buffer.
 pub(crate) struct Connection {
-    stream: Pin<Box<dyn Stream>>,
+    pub(super) stream: Pin<Box<dyn Stream>>,
     version: Version,
-    max_packet: usize,
-    input: BytesMut,
-    output: BytesMut,
-    keep_alive: Duration,
+    pub(super) max_packet: usize,
+    pub(super) input: BytesMut,
+    pub(super) output: BytesMut,
+    pub(super) keep_alive: Duration,
     /// Resolves when a PINGREQ is due.
     quiet: Pin<Box<Sleep>>,
     /// A PINGREQ was sent and not answered yet.
@@ -67,45 +66,6 @@ impl Connection {
             it.quiet.set(sleep(ping_after(it.keep_alive)));
         }
         Ok((it, connack))
-    }
-
-    /// The write buffer.
-    pub(crate) fn output(&mut self) -> &mut BytesMut {
-        &mut self.output
-    }
-
-    /// Writes as much as the stream takes, for a caller that reads at the same time. Sends pings. `is_reading`: whether
-    /// that caller has asked for the next packet, and so would have seen the answer to a ping.
-    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, is_reading: bool) -> Poll<Result<(), ClientError>> {
-        while self.quiet.as_mut().poll(cx).is_ready() {
-            let after = ping_after(self.keep_alive);
-            if std::mem::replace(&mut self.silent, is_reading) && is_reading {
-                return Poll::Ready(Err(ClientError::Timeout { what: "pingresp", after }));
-            }
-            self.ping()?;
-            self.quiet.set(sleep(after));
-        }
-        while !self.output.is_empty() {
-            match ready!(self.stream.as_mut().poll_write(cx, &self.output)).map_err(ClientError::lost)? {
-                0 => return Poll::Ready(Err(ClientError::Closed)),
-                written => self.output.advance(written),
-            }
-        }
-        self.stream.as_mut().poll_flush(cx).map_err(ClientError::lost)
-    }
-
-    /// The next packet. Writes nothing.
-    pub(crate) fn poll_packet(&mut self, cx: &mut Context<'_>) -> Poll<Result<Packet, ClientError>> {
-        loop {
-            if let Some(packet) = self.take()? {
-                return Poll::Ready(Ok(packet));
-            }
-            self.input.reserve(READ_BYTES);
-            match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx)).map_err(ClientError::lost)? {
-                0 => return Poll::Ready(Err(ClientError::Closed)),
-                _ => self.silent = false,
-            }
-        }
     }
 
     /// Adds a packet to the write buffer.
@@ -186,6 +146,6 @@ impl Connection {
 }
 
 /// When to send a PINGREQ, so that its answer comes within the keep-alive. Without a keep-alive (0), after a month.
-fn ping_after(keep_alive: Duration) -> Duration {
+pub(super) fn ping_after(keep_alive: Duration) -> Duration {
     if keep_alive.is_zero() { Duration::from_secs(30 * 86_400) } else { keep_alive * 3 / 4 }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rookery_cluster::net::Stream;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -79,7 +80,14 @@ fn with_roots(roots: RootCertStore, identity: Option<(&str, &str)>) -> Result<Cl
     let chain = chain.ok().filter(|it| !it.is_empty()).ok_or(ClientError::Identity("it is no certificate in PEM"))?;
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
     let key = key.map_err(|_| ClientError::Identity("its key is no private key in PEM, or has a passphrase"))?;
-    config.with_client_auth_cert(chain, key).map_err(|_| ClientError::Identity("its key does not belong to it"))
+    let key = config.crypto_provider().key_provider.load_private_key(key);
+    let identity =
+        CertifiedKey::new(chain, key.map_err(|_| ClientError::Identity("the kind of its key is not supported"))?);
+    // rustls cannot compare the keys of an X.509 v1 certificate, which servers do take.
+    match identity.keys_match() {
+        Err(rustls::Error::InconsistentKeys(_)) => Err(ClientError::Identity("its key does not belong to it")),
+        _ => Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))),
+    }
 }
 
 async fn tcp(to: &str) -> Result<TcpStream, ClientError> {

@@ -7,8 +7,10 @@
 
 mod connection;
 mod dial;
+mod duplex;
 mod error;
 mod options;
+mod silence;
 mod text;
 mod ws;
 
@@ -22,6 +24,7 @@ use bytes::Bytes;
 pub(crate) use connection::Connection;
 pub use dial::system_authorities;
 pub(crate) use dial::{check_identity, tls_config, upgrade};
+pub(crate) use duplex::Duplex;
 pub use error::ClientError;
 pub use options::{Options, Scheme, ServerUrl, Trust};
 use rookery_broker::mqtt::codec::{

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -10,6 +11,8 @@ use super::{CheckedNames, Outbound, OutboundError};
 
 /// How long one address of a host may take before the next one is tried.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(4);
+/// A connection ends if the other machine has confirmed none of its bytes for so long.
+const UNCONFIRMED_MS: u32 = 20_000;
 
 impl Outbound {
     fn names(&self, is_tls: bool) -> &CheckedNames {
@@ -33,7 +36,11 @@ impl Outbound {
         for address in self.names(is_tls).resolve(host).await.map_err(not_http)? {
             let connected = timeout(ADDRESS_TIMEOUT, TcpStream::connect(SocketAddr::new(address, port))).await;
             match connected.map_err(Into::into).and_then(|it| it).and_then(|it| it.set_nodelay(true).map(|()| it)) {
-                Ok(stream) => return Ok(stream),
+                Ok(stream) => {
+                    // Some containers have no such option. The caller's own timeout is longer, but ends the connection too.
+                    let _ = set_tcp_user_timeout(&stream, UNCONFIRMED_MS);
+                    return Ok(stream);
+                }
                 Err(why) => error = why.kind().to_string(),
             }
         }

@@ -37,7 +37,13 @@ impl Deref for Nemesis {
 
 impl Nemesis {
     /// Injects `faults` for about `time`, up to `at_once` at a time. Returns when all are healed.
-    pub async fn run(world: World, faults: Vec<&'static str>, at_once: u64, changes_members: bool, time: Duration) {
+    pub async fn run(
+        world: World,
+        faults: Vec<&'static str>,
+        at_once: u64,
+        (changes_members, grows_first): (bool, bool),
+        time: Duration,
+    ) {
         let (taken, network) = Default::default();
         let nemesis = Self { until: world.now() + time, world, changes_members, taken, network };
         let one_after_another = async |_| {
@@ -51,7 +57,8 @@ impl Nemesis {
             }
         };
         let all = futures_util::future::join_all((0..at_once).map(one_after_another));
-        futures_util::future::join3(all, nemesis.change_members(), nemesis.upgrade(!faults.is_empty())).await;
+        futures_util::future::join3(all, nemesis.change_members(grows_first), nemesis.upgrade(!faults.is_empty()))
+            .await;
     }
 
     /// Records the beginning of a fault, and returns its number.

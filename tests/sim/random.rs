@@ -21,6 +21,8 @@ pub struct Plan {
     pub faults: Vec<&'static str>,
     pub faults_at_once: u64,
     pub changes_members: bool,
+    /// Part of the plan, so that the first seeds add a node however the product behaves.
+    pub grows_first: bool,
     pub millis: u64,
 }
 
@@ -50,7 +52,15 @@ impl Plan {
         // Half of the upgrades meet no fault, so they may lose nothing.
         faults.retain(|_| seed % 8 != 3);
         let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30) && !upgrades);
-        Self { shape, workloads, faults, faults_at_once, changes_members, millis: dice.range(8000, 16_000) }
+        Self {
+            shape,
+            workloads,
+            faults,
+            faults_at_once,
+            changes_members,
+            millis: dice.range(8000, 16_000),
+            grows_first: dice.percent(70),
+        }
     }
 
     /// Plays the plan in a world of its shape.
@@ -74,7 +84,9 @@ impl Plan {
         workloads.iter().for_each(|workload| workload.start(&stage));
         world.run(ms(1500));
         let Self { faults_at_once, changes_members, millis, .. } = *self;
-        let nemesis = |world| Nemesis::run(world, self.faults.clone(), faults_at_once, changes_members, ms(millis));
+        let nemesis = |world| {
+            Nemesis::run(world, self.faults.clone(), faults_at_once, (changes_members, self.grows_first), ms(millis))
+        };
         world.run_task(nemesis).ok_or("the faults do not end")?;
 
         let unready = |world: &World| world.members().into_iter().find(|node| !world.is_ready(*node));

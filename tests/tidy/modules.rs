@@ -494,7 +494,7 @@ pub const MODULES: &[Module] = &[
             "src/outbound",
         ],
     ),
-    driver("src/outbound", &["futures_util", "reqwest", "tokio"], &[PKI, QUOTA, THREADS, "src/config"]),
+    driver("src/outbound", &["futures_util", "reqwest", "rustix", "tokio"], &[PKI, QUOTA, THREADS, "src/config"]),
     // Clients inside the node.
     driver(
         "src/local",
@@ -735,6 +735,8 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "src/features/hubs",
             "src/features/logins",
+            "src/client",
+            "src/outbound",
         ],
     ),
     driver(

@@ -713,7 +713,7 @@ fn a_client_at_its_limit_may_change_a_subscription() {
     w.grant("a", nonce, 1);
     w.sent(a, Version::V5);
     let answer = |w: &mut World, filter: &str, qos| {
-        if let [Effect::Subscribe { token, .. }] = w.subscribe(a, filter, qos)[..] {
+        if let [Effect::Subscribe { token, .. }, ..] = w.subscribe(a, filter, qos)[..] {
             w.step(Input::Barrier { token, seen: true });
         }
         match &w.sent(a, Version::V5)[..] {

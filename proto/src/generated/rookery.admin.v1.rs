@@ -1739,7 +1739,7 @@ pub struct CreateLinkRequest {
     /// mqtts://, wss://, mqtt:// or ws://, with the host and the port.
     #[prost(string, tag = "16")]
     pub url: ::prost::alloc::string::String,
-    /// "5.0" or "3.1.1". Empty: 5.0.
+    /// "5.0" or "3.1.1". Empty: the link keeps its version, and a new one has 5.0.
     #[prost(string, tag = "17")]
     pub mqtt_version: ::prost::alloc::string::String,
     /// Empty: the link keeps the one that it has, or makes one up.
@@ -1772,7 +1772,7 @@ pub struct UpdateLinkRequest {
     /// mqtts://, wss://, mqtt:// or ws://, with the host and the port.
     #[prost(string, tag = "4")]
     pub url: ::prost::alloc::string::String,
-    /// "5.0" or "3.1.1". Empty: 5.0.
+    /// "5.0" or "3.1.1". Empty: the link keeps its version, and a new one has 5.0.
     #[prost(string, tag = "5")]
     pub mqtt_version: ::prost::alloc::string::String,
     /// Empty: the link keeps the one that it has, or makes one up.

@@ -50,12 +50,11 @@ pub async fn create(call: Call, r: CreateLinkRequest) -> ApiResult<admin::Link> 
     let (id, broker) = (LinkId(caller.rng.u128()), caller.broker(&of)?.id);
     check_queued(&format!("{}{}", traffic.local_prefix, traffic.filter))?;
     let remote = if !given.url.is_empty() && r.to_broker.is_empty() && r.to_namespace.is_empty() {
-        // Every server takes a client ID of 23 letters and digits.
-        Remote::Server(server(&caller, id, &given, &format!("rookery{:016x}", id.0 as u64))?)
+        Remote::Server(server(&caller, id, &given, None)?)
     } else if !r.to_broker.is_empty() && given == UpdateLinkRequest::default() {
         Remote::Broker(caller.broker(&BrokerRef::parse(to_namespace, &r.to_broker)?)?.id)
     } else {
-        return Err(ApiError::invalid("name the other broker either by to_broker, or by a url with its credentials"));
+        return Err(ApiError::invalid("give either a broker of this cluster, without credentials, or a URL"));
     };
     let change = LinkChange::Create { id, broker, name: name.clone(), traffic, remote };
     let (index, _) = caller.write(|| command(change)).await?;
@@ -83,7 +82,7 @@ pub async fn update(call: Call, r: UpdateLinkRequest) -> ApiResult<admin::Link> 
     let about = |it: &Caller| it.about_broker(&of).with(format!("name={name}, to={}", without_secrets(&r.url)));
     let caller = call.change(Access::USER, "update link", &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
-    let server = server(&caller, link.id, &r, link.server().map_or("", |it| &it.client_id))?;
+    let server = server(&caller, link.id, &r, link.server())?;
     let (index, _) =
         caller.write(|| command(LinkChange::SetServer { broker: link.broker, id: link.id, server })).await?;
     settled(&caller.after(index).await?, link.broker, &name, "changed").await
@@ -104,7 +103,7 @@ async fn set_paused(call: Call, r: LinkRequest, paused: bool) -> ApiResult<admin
     let caller = call.change(Access::USER, action, &r.request_id, about).await?;
     let link = caller.state.find_link(caller.broker(&of)?.id, &name)?;
     if !paused && matches!(link.remote, Remote::Broker(other) if name_of_broker(&caller, other).is_none()) {
-        return Err(ApiError::forbidden("the link's other broker was deleted, or the token does not cover it"));
+        return Err(ApiError::precondition("the link's other broker was deleted, or the token does not cover it"));
     }
     let (index, _) =
         caller.write(|| command(LinkChange::SetPaused { broker: link.broker, name: name.clone(), paused })).await?;
@@ -121,7 +120,8 @@ pub async fn delete(call: Call, r: LinkRequest) -> ApiResult<()> {
 
 /// Waits until a node has connected or paused the link, as the caller's state has it.
 async fn settled(caller: &Caller, broker: BrokerId, name: &Name, done: &str) -> ApiResult<admin::Link> {
-    let (link, mut why) = (caller.state.find_link(broker, name)?, "it has not answered yet".to_owned());
+    let (link, mut why) =
+        (caller.state.find_link(broker, name)?, "its node or the other broker has not answered yet".to_owned());
     let wait = async {
         loop {
             let seen = Seen::ask(&caller.seeing(caller.service().view()), broker).await;

@@ -49,7 +49,8 @@ view!(admin::Link as "Link", |it| {
 
 const NAME: Field = path("link", Kind::Name, "The name of a link.");
 const URL: Field = body("url", Kind::Text, "The other broker: mqtts://, wss://, mqtt:// or ws://, its host and port.");
-const VERSION: Field = body("mqtt_version", Kind::Word(&["5.0", "3.1.1"]), "5.0 if it is not given.");
+const VERSION: Field =
+    body("mqtt_version", Kind::Word(&["5.0", "3.1.1"]), "Without it, the link keeps its version. A new one has 5.0.");
 const CLIENT_ID: Field = body("client_id", Kind::Text, "Without it, the link keeps its client ID, or makes one up.");
 const USER_NAME: Field = body("user_name", Kind::Text, "The link's user name there.");
 const PASSWORD: Field = body("password", Kind::Text, "Its password or token. It is never shown.");

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 use super::dial::{Opened, text};
 use super::splice::{History, Splice};
 use super::topics::{Side, Topics};
-use crate::client::Connection;
+use crate::client::Duplex;
 
 /// A broker is not read while so many bytes wait for the other one. That is more than the PUBRELs of all identifiers.
 const FULL_BYTES: usize = 320 << 10;
@@ -26,8 +26,8 @@ pub async fn carry(
     mut show: impl FnMut(&mut Splice<'_>),
 ) -> Failure {
     let terms = ends.each_ref().map(|end| end.terms.clone());
-    let mut connections = ends.map(|end| end.connection);
-    let mut splice = Splice::begin(topics, terms, history, &mut connections.each_mut().map(Connection::output));
+    let mut connections = ends.map(|end| Duplex::new(end.connection));
+    let mut splice = Splice::begin(topics, terms, history, &mut connections.each_mut().map(Duplex::output));
     poll_fn(|cx| {
         let result = turn(cx, &mut splice, &mut connections);
         show(&mut splice);
@@ -36,7 +36,7 @@ pub async fn carry(
     .await
 }
 
-fn turn(cx: &mut Context<'_>, splice: &mut Splice<'_>, connections: &mut [Connection; 2]) -> Result<(), Failure> {
+fn turn(cx: &mut Context<'_>, splice: &mut Splice<'_>, connections: &mut [Duplex; 2]) -> Result<(), Failure> {
     let waits = Side::BOTH.map(|side| read(cx, side, splice, connections));
     // Also after a failure: what the other broker is told now, it need not send again.
     let written = Side::BOTH.map(|side| connections[side as usize].poll_write(cx, waits[side as usize] == Ok(true)));
@@ -56,19 +56,20 @@ fn read(
     cx: &mut Context<'_>,
     side: Side,
     splice: &mut Splice<'_>,
-    connections: &mut [Connection; 2],
+    connections: &mut [Duplex; 2],
 ) -> Result<bool, String> {
     for _ in 0..TURN_PACKETS {
         if !has_room(side, connections) {
             break;
         }
-        let Poll::Ready(packet) = connections[side as usize].poll_packet(cx) else { return Ok(true) };
-        splice.on_packet(side, packet.map_err(text)?, &mut connections.each_mut().map(Connection::output))?;
+        let Poll::Ready(frame) = connections[side as usize].poll_frame(cx) else { return Ok(true) };
+        let (first_byte, body) = frame.map_err(text)?;
+        splice.on_frame(side, first_byte, &body, &mut connections.each_mut().map(Duplex::output))?;
     }
     Ok(false)
 }
 
-fn has_room(side: Side, connections: &mut [Connection; 2]) -> bool {
+fn has_room(side: Side, connections: &mut [Duplex; 2]) -> bool {
     connections[side.other() as usize].output().len() < FULL_BYTES
         && connections[side as usize].output().len() < OVERFULL_BYTES
 }

@@ -67,7 +67,7 @@ pub struct Credentials {
     /// A PEM file with its private key.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
-    /// 5.0 or 3.1.1. [default: 5.0]
+    /// 5.0 or 3.1.1. A new link has 5.0.
     #[arg(long, value_name = "VERSION")]
     mqtt_version: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! Connects a link to one of its brokers.
 
-use std::num::NonZeroU16;
+use std::num::{NonZeroU16, NonZeroU32};
 use std::sync::Arc;
 
 use rookery_broker::core::{Admitted, Principal, Settings};
@@ -27,8 +27,8 @@ use crate::outbound::CONNECT_TIMEOUT;
 const WINDOW: u16 = 16_384;
 /// The same towards a server of MQTT 3.1.1, which cannot name its limit. Mosquitto takes 20.
 const WINDOW_311: u16 = 20;
-/// Seconds. A silent server is given up after one and a half times as long.
-const KEEP_ALIVE: u16 = 10;
+/// Seconds. A server may count only whole packets, and a large one takes minutes on a slow line. The link pings more often.
+const KEEP_ALIVE: u16 = 300;
 /// The largest packet that is read. One that is too large for its destination is dropped, and does not stop the link.
 const READ_BYTES: usize = 2 * MAX_PACKET_BYTES;
 
@@ -143,6 +143,7 @@ impl Dialer {
         let Context { sealer, outbound, config, .. } = &*self.context;
         let LinkSecrets { password, key } = LinkSecrets::unseal(link.id, &server.secrets, sealer).map_err(text)?;
         (connect.client_id, connect.keep_alive) = (server.client_id.clone(), KEEP_ALIVE);
+        connect.properties.maximum_packet_size = NonZeroU32::new(READ_BYTES as u32);
         connect.user_name = Some(server.user_name.clone()).filter(|it| !it.is_empty());
         connect.password = (!password.is_empty()).then(|| password.into());
         let url: ServerUrl = server.url.parse().map_err(text)?;

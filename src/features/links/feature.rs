@@ -82,12 +82,14 @@ impl LinksFeature {
 /// Keeps a task for each link, until this is dropped. Without any, it wakes up only when the metadata changes.
 async fn run(dialer: Arc<Dialer>, running: Arc<Running>) {
     let (threads, mut views) = (Threads::on_demand("links", THREADS), dialer.context.metadata.watch());
-    let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
+    let (mut known, mut tasks, mut is_start) = (BTreeSet::new(), JoinSet::new(), true);
     loop {
         let state = views.borrow_and_update().clone();
         for link in state.links().filter(|link| known.insert((link.broker, link.id))) {
-            tasks.spawn_on(runner::run(dialer.clone(), running.clone(), link.clone()), &threads.handle());
+            let is_new = !is_start && !link.paused;
+            tasks.spawn_on(runner::run(dialer.clone(), running.clone(), link.clone(), is_new), &threads.handle());
         }
+        is_start = false;
         known.retain(|(broker, id)| state.link(*broker, *id).is_some());
         tokio::select! {
             changed = views.changed() => if changed.is_err() {

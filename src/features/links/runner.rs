@@ -25,7 +25,7 @@ use crate::local::runner;
 /// Pauses between attempts to connect.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// Connections that last this long have worked, even if no message has passed.
-const STEADY: Duration = Duration::from_secs(10);
+const STEADY: Duration = Duration::from_secs(30);
 /// How often a link that is paused or cut off renews its sessions in this cluster, so that they do not expire.
 const RENEW_EVERY: Duration = Duration::from_secs(3600);
 /// How often the waiting messages are counted, unless the link is idle.
@@ -45,12 +45,12 @@ pub struct Status {
     dequeued: [u64; 2],
 }
 
-/// Runs until the link is deleted.
-pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>) {
+/// Runs until the link is deleted. `is_new`: it was created just now.
+pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>, is_new: bool) {
     let (mut views, key) = (dialer.context.metadata.watch(), (link.broker, link.id));
     let is_chosen = |state: &State| runner(state, key.1.0) == Some(dialer.context.node);
     let orders = |state: &State| Some((state.link(key.0, key.1)?.clone(), is_chosen(state)));
-    let (mut history, mut lags) = <(History, [Lag; 2])>::default();
+    let (mut history, mut lags) = (History { is_new, ..History::default() }, <[Lag; 2]>::default());
     loop {
         let current = orders(&views.borrow_and_update());
         let Some((newest, runs)) = current.clone() else { break };
@@ -78,8 +78,9 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
     for side in Side::BOTH {
         dialer.local.end_unused_session(|| dialer.admitted(&link, side)).await;
     }
-    let is_same =
-        |other: &Arc<Link>| other.server().zip(link.server()).is_some_and(|(a, b)| a.client_id == b.client_id);
+    let is_same = |other: &Arc<Link>| {
+        other.server().zip(link.server()).is_some_and(|(a, b)| (&a.url, &a.client_id) == (&b.url, &b.client_id))
+    };
     let is_replaced = dialer.context.metadata.view().links_of(link.broker).any(is_same);
     if has_remote_session
         && !is_replaced
@@ -144,6 +145,10 @@ impl Runner<'_> {
                 self.subscribe(side, history).await?;
             }
             *renew_at = self.now() + RENEW_EVERY;
+        }
+        if history.is_new && self.link.server().is_some() {
+            self.dialer.end_remote_session(self.link).await.map_err(|why| (Side::Remote, why))?;
+            history.is_new = false;
         }
         // Each broker may send as many unfinished messages as the other one takes.
         let remote = self.resume(Side::Remote, self.dialer.window(self.link, Side::Local), history).await?;

@@ -10,11 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::BytesMut;
 use rookery_broker::mqtt::codec::{
-    Ack, Packet, PacketId, Publish, QoS, ReasonCode, Suback, Subscribe, Version, encode, encode_within,
+    Ack, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Suback, Subscribe, Version, decode, encode, encode_within,
 };
 use rookery_cluster::handle::{LinkCounts, cut};
 
 use super::topics::{Side, Topics, add_hop};
+
+/// Types of packets.
+const PUBLISH: u8 = 3;
+const PUBACK: u8 = 4;
+const PUBREC: u8 = 5;
 
 /// The write buffers of the two connections.
 pub type Outputs<'a> = [&'a mut BytesMut; 2];
@@ -40,6 +45,8 @@ pub struct History {
     /// Whether this side may remember packet identifiers that the other one has forgotten. It would take new messages with
     /// these identifiers for repetitions.
     pub is_stale: [bool; 2],
+    /// Whether the link is so new that a session at its server can only be that of an earlier link.
+    pub is_new: bool,
     /// Why the last message was dropped.
     pub refusal: Option<String>,
 }
@@ -123,7 +130,31 @@ impl<'a> Splice<'a> {
     ///
     /// # Errors
     /// What that broker has done, so that both connections must end. Nothing is lost by that.
-    pub fn on_packet(&mut self, from: Side, packet: Packet, out: &mut Outputs<'_>) -> Result<(), String> {
+    pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), String> {
+        let why = match decode(Some(self.terms[from as usize].version), Sender::Server, first_byte, body) {
+            Ok(packet) => return self.on_packet(from, packet, out),
+            Err(why) => why,
+        };
+        // These would come again on each connection.
+        let number = |at: usize| Some(u16::from_be_bytes(*body.get(at..)?.first_chunk()?));
+        let (id, qos) = (|at| PacketId::new(number(at)?), QoS::from_u8(first_byte >> 1 & 0b11));
+        match (first_byte >> 4, qos, id(0)) {
+            // A server has passed on what its publisher must not send.
+            (PUBLISH, Some(qos), _) => {
+                self.count_refused(from, &format!("it is invalid: {why}"));
+                let id = number(0).and_then(|topic| id(2 + usize::from(topic))).filter(|_| qos != QoS::AtMostOnce);
+                id.into_iter().for_each(|id| self.acknowledge(from, id, qos, out));
+                Ok(())
+            }
+            // Mosquitto refuses a message with this code, which the standard does not allow here.
+            (PUBACK | PUBREC, _, Some(id)) if body.get(2) == Some(&ReasonCode::PACKET_TOO_LARGE.value()) => {
+                self.on_answer(from.other(), &Ack::new(id, ReasonCode::PACKET_TOO_LARGE), out)
+            }
+            _ => Err(format!("it sent an invalid packet: {why}")),
+        }
+    }
+
+    fn on_packet(&mut self, from: Side, packet: Packet, out: &mut Outputs<'_>) -> Result<(), String> {
         match packet {
             Packet::Publish(message) => self.on_publish(from, message, out),
             Packet::Puback(answer) | Packet::Pubrec(answer) => self.on_answer(from.other(), &answer, out)?,

@@ -17,17 +17,17 @@ account = "ACCOUNT"
 "header.If-Match" = "*"
 
 [[operations]]
-include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken", "updateAccount", "setIngestView", "createIngestKey", "createJoinToken"]
+include-operation-id = ["createAccount", "createNamespace", "createBroker", "updateBroker", "issueCredentials", "revokeCredentials", "unrevokeCredentials", "listCredentials", "deleteCredentials", "listClients", "listAllClients", "traceMessages", "renameNamespace", "freeNamespaceName", "freeBrokerName", "createToken", "rotateKeys", "removeKey", "createHub", "createHubToken", "updateAccount", "setIngestView", "createIngestKey", "createJoinToken", "updateCluster"]
 checks.positive_data_acceptance.enabled = false
 
-# They would revoke the API token of these requests, and remove the node.
+# They would revoke the API token of these requests, and remove or drain the node.
 [[operations]]
-include-operation-id = ["revokeToken", "removeMember"]
+include-operation-id = ["revokeToken", "removeMember", "drainMember"]
 enabled = false
 
 # Streams that never end, bodies and answers of any kind, and requests to whatever host or folder a made-up URL names.
 [[operations]]
-include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription", "setHubHandler", "createIngest", "updateIngest"]
+include-operation-id = ["publishMessage", "publishMessages", "subscribe", "requestAnswer", "setLogin", "createPushSubscription", "updatePushSubscription", "createLink", "updateLink", "setHubHandler", "createIngest", "updateIngest"]
 enabled = false
 "#;
 

@@ -70,7 +70,7 @@ async fn gets(client: &mut Client, topic: &str, numbers: Range<u32>) {
 async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     let cluster = start(1).await;
     let mut second = subscribed(at_new_broker(&cluster, "second", "--set user_properties=off").await, "#").await;
-    let mut third = subscribed(at_new_broker(&cluster, "third", "--set packet_bytes=1024").await, "#").await;
+    let mut third = subscribed(at_new_broker(&cluster, "third", "--set packet_bytes=8192").await, "#").await;
     for (wrong, why) in [
         ("--to hello", "two different brokers"),
         ("--to nothing", "nothing"),
@@ -106,7 +106,7 @@ async fn links_in_one_cluster_rename_buffer_and_make_no_loop() {
     gets(&mut third, "site/1", 1..301).await;
     shows(&cluster, "c --broker third", "looped", 301).await;
 
-    publisher.publish("t/large", vec![0; 2000], QoS::AtLeastOnce, false).await.expect("is taken");
+    publisher.publish("t/large", vec![0; 9000], QoS::AtLeastOnce, false).await.expect("is taken");
     publisher.publish("t/state", "7", QoS::AtLeastOnce, true).await.expect("is taken");
     gets(&mut third, "site/state", 7..8).await;
     gets(&mut subscribed(third, "site/state").await, "site/state", 7..8).await;
@@ -177,10 +177,15 @@ async fn links_to_mosquitto_speak_both_versions_and_outlast_its_restart() {
         Client::connect(&Options::new(format!("mqtt://{at}").parse().expect("a URL"))).await.expect("connects").0
     };
     let mut server = mosquitto().await;
-    cli(&cluster, &format!("link create new --to mqtt://{at} --filter new/# --direction both")).await;
+    // It leaves a subscription behind, which would bring each message once more.
+    cli(&cluster, &format!("link create new --to mqtt://{at} --filter +/down --direction in --client-id c")).await;
+    cli(&cluster, "link pause new").await;
+    cli(&cluster, "link delete new").await;
+    cli(&cluster, &format!("link create new --to mqtt://{at} --filter new/# --direction both --client-id c")).await;
     cli(&cluster, &format!("link create up --to mqtt://{at} --filter old/up --mqtt-version 3.1.1 --qos 1")).await;
     cli(&cluster, &format!("link create down --to mqtt://{at} --filter old/down --mqtt-version 3.1.1 --direction in"))
         .await;
+    assert_eq!(cli(&cluster, &format!("link update up --to mqtt://{at}")).await["mqtt_version"], "3.1.1");
     let mut here = subscribed(connect(&cluster, 1, &credentials(&cluster)[0]).await, "+/down").await;
     for numbers in [0..100, 100..200] {
         for link in ["new", "up", "down"] {

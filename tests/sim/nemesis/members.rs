@@ -10,7 +10,7 @@ use crate::time::ms;
 const MOST: usize = 6;
 
 impl Nemesis {
-    pub(super) async fn change_members(&self) {
+    pub(super) async fn change_members(&self, mut grows_next: bool) {
         if !self.changes_members {
             return;
         }
@@ -20,7 +20,8 @@ impl Nemesis {
                 return;
             }
             let count = self.members().len();
-            let grows = count < 3 || count < MOST && self.rng().percent(50);
+            let grows = count < 3 || count < MOST && grows_next;
+            grows_next = self.rng().percent(50);
             if grows { self.grow().await } else { self.shrink().await }
         }
     }

@@ -53,7 +53,9 @@ fn the_death_of_a_node_with_qos_0_subscribers_stalls_no_publisher() {
             let message = s.publish_sized(publisher, "t", 250_000, false);
             s.must("acknowledged, although the queue for B is full", 100, || s.accepted(&[message]));
         }
-        assert!(s.metric(A, "rookery_publishes_dropped_total{reason=\"destination_stuck\"}") > 0);
+        s.must("the drops are counted", 1000, || {
+            s.metric(A, "rookery_publishes_dropped_total{reason=\"destination_stuck\"}") > 0
+        });
         s.end();
     });
 }

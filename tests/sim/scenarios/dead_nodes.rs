@@ -11,6 +11,10 @@ impl Scene {
         assert!(matches!(self.run_task(async move |world| world.set_replication(1, replicas).await), Some(Ok(()))));
         self.run(300);
         assert_eq!(self.settle(), Ok(()));
+        let running = |group| self.members().iter().filter(|node| self.status(**node, group).replica).count();
+        self.must("the other replicas stop", 10_000, || {
+            self.groups().all(|it| it == META || running(it) <= replicas as usize)
+        });
     }
 
     fn voters(&self, group: GroupId) -> Vec<Node> {

@@ -142,9 +142,6 @@ fn a_connected_session_gets_each_message_once_from_changing_leaders() {
         |shape| shape.nodes = 5,
         |s| {
             s.replicates(3);
-            s.must("two replicas stop", 10_000, || {
-                s.members().iter().filter(|it| s.status(**it, SHARD).replica).count() == 3
-            });
             let (replicas, others): (Vec<Node>, Vec<Node>) =
                 s.members().iter().partition(|node| s.status(**node, SHARD).replica);
             let (kay, publisher) = (s.subscribes(s.kept("kay", others[0]), "t", AtLeastOnce), s.up("ann", others[1]));

@@ -84,7 +84,8 @@ codes! {
 impl ReasonCode {
     /// Whether a PUBACK or PUBREC with this code says that sending the message again would not help.
     pub fn refuses_for_good(self) -> bool {
-        [Self::NOT_AUTHORIZED, Self::TOPIC_NAME_INVALID, Self::PAYLOAD_FORMAT_INVALID].contains(&self)
+        [Self::NOT_AUTHORIZED, Self::TOPIC_NAME_INVALID, Self::PACKET_TOO_LARGE, Self::PAYLOAD_FORMAT_INVALID]
+            .contains(&self)
     }
 
     /// DISCONNECT 0x00.

@@ -33,7 +33,9 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
                 continue;
             };
             let overtaker = &facts.messages[&later.message];
-            let is_finished = message.acknowledged.is_some_and(|acknowledged| acknowledged < overtaker.sent);
+            // A PUBACK does not wait for subscribers with QoS 0.
+            let is_finished =
+                receipt.qos > 0 && message.acknowledged.is_some_and(|acknowledged| acknowledged < overtaker.sent);
             let kind = match () {
                 () if overtaker.conn == message.conn || is_finished => {
                     if persistent {

@@ -17,8 +17,13 @@ const MAX_NAME_BYTES: usize = 1024;
 /// Longest password, key, or list of certificates, bytes. All of them together fit into a command.
 const MAX_PEM_BYTES: usize = 8 << 10;
 
-/// The server that `r` describes. `client_id` is used if `r` has none.
-pub fn server(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, client_id: &str) -> ApiResult<RemoteServer> {
+/// The server that `r` describes. Without a client ID or a version, it has those of `before`.
+pub fn server(
+    caller: &Caller,
+    id: LinkId,
+    r: &UpdateLinkRequest,
+    before: Option<&RemoteServer>,
+) -> ApiResult<RemoteServer> {
     let names = [("client_id", &r.client_id), ("user_name", &r.user_name)].map(|it| (it, MAX_NAME_BYTES));
     let long = [("password", &r.password), ("ca", &r.ca), ("certificate", &r.certificate), ("key", &r.key)];
     let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain([(("url", &r.url), MAX_URL_BYTES)]);
@@ -27,15 +32,18 @@ pub fn server(caller: &Caller, id: LinkId, r: &UpdateLinkRequest, client_id: &st
     }
     let url = url(caller, &r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
     check_tls(&url, r).map_err(ApiError::invalid)?;
-    let is_mqtt_311 = word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(false);
+    let is_mqtt_311 =
+        word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(before.is_some_and(|it| it.is_mqtt_311));
     if is_mqtt_311 && r.user_name.is_empty() && !r.password.is_empty() {
         return Err(ApiError::invalid("user_name: MQTT 3.1.1 allows no password without one"));
     }
     let secrets = LinkSecrets { password: r.password.clone(), key: r.key.clone() };
+    // Every server takes a client ID of 23 letters and digits.
+    let usual_id = || before.map_or_else(|| format!("rookery{:016x}", id.0 as u64), |it| it.client_id.clone());
     Ok(RemoteServer {
         url: url.to_string(),
         is_mqtt_311,
-        client_id: if r.client_id.is_empty() { client_id } else { &r.client_id }.to_owned(),
+        client_id: if r.client_id.is_empty() { usual_id() } else { r.client_id.clone() },
         user_name: r.user_name.clone(),
         ca: r.ca.clone(),
         certificate: r.certificate.clone(),

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use proptest::prelude::*;
-use rookery_broker::mqtt::codec::{MAX_PACKET, Sender, decode, split};
+use rookery_broker::mqtt::codec::{MAX_PACKET, split};
 use rookery_cluster::metadata::Direction;
 
 use super::Side::{Local, Remote};
@@ -63,10 +63,17 @@ fn only_a_message_that_can_never_pass_is_dropped() {
         gets(link, Local, publish(ID, b""));
         assert_eq!(gets(link, Remote, Packet::Pubrec(Ack::new(ID, ReasonCode::NOT_AUTHORIZED))), dropped);
         gets(link, Local, publish(ID, b""));
+        assert_eq!(written(|out| link.on_frame(Remote, 0x50, &[0, 1, 0x95], out).unwrap()).1, dropped);
+        let with_wildcard_as_response_topic = [0, 1, b't', 0, 1, 4, 8, 0, 1, b'#'];
+        assert_eq!(
+            written(|out| link.on_frame(Local, 0x34, &with_wildcard_as_response_topic, out).unwrap()).1,
+            dropped
+        );
+        gets(link, Local, publish(ID, b""));
         let full = Packet::Pubrec(Ack::new(ID, ReasonCode::QUOTA_EXCEEDED));
         assert_eq!(written(|out| link.on_packet(Remote, full, out).is_err()), (true, [vec![], vec![]]));
     });
-    assert_eq!(counts, LinkCounts { refused: 2, ..<_>::default() });
+    assert_eq!(counts, LinkCounts { refused: 4, ..<_>::default() });
 }
 
 #[test]
@@ -140,6 +147,12 @@ impl Sessions {
 }
 
 proptest! {
+    #[test]
+    fn whatever_a_server_sends_the_link_writes_only_valid_packets(first_byte: u8, body in prop::collection::vec(0..4_u8, 0..12)) {
+        // `written` decodes them.
+        with_link(QoS::ExactlyOnce, |link| drop(written(|out| link.on_frame(Local, first_byte, &body, out))));
+    }
+
     /// Each list of steps is one pair of connections, whose packets in flight are lost at its end.
     #[test]
     fn each_message_arrives_once_and_in_order(lives in prop::collection::vec(prop::collection::vec(0..5_usize, 0..60), 0..8)) {
