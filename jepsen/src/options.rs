@@ -218,7 +218,7 @@ impl RunOptions {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
             }
-            Workload::Named if plan.upgrades() => Some("needs a cluster whose nodes are all upgraded"),
+            Workload::Named | Workload::Link if plan.upgrades() => Some("needs a cluster whose nodes are all upgraded"),
             _ if hosts.is_empty() => None,
             Workload::Backup => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
@@ -294,7 +294,7 @@ mod tests {
             assert_eq!(format!("{first:?}"), format!("{again:?}"));
             nodes.insert(first.nodes);
         }
-        assert_eq!(nodes, (1..=MAX_NODES).collect());
+        assert_eq!(nodes, (1..=7).collect());
     }
 
     #[test]
@@ -311,6 +311,7 @@ mod tests {
             ("--faults kill-minority --nodes 2", "needs more nodes"),
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
+            ("--faults upgrade --old-program old --workload link --nodes 3", "all upgraded"),
             ("--faults kil", "no such fault"),
             ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),
             ("--hosts mqtt://a --api http://a --api-token-file t --faults kill", "cannot be used with"),

@@ -21,7 +21,7 @@ use crate::machine::network::Network;
 use crate::recorder::{Recorder, now};
 
 /// The largest cluster.
-pub const MAX_NODES: Node = 7;
+pub const MAX_NODES: Node = 9;
 /// The machine on which backups are restored.
 pub const SPARE: Node = MAX_NODES + 1;
 /// The time limit for each step of the manual. Only a broken cluster reaches it.
