@@ -64,7 +64,7 @@ impl Options {
 pub enum Trust {
     /// Those that the system trusts.
     System,
-    /// These, if there are any, and those in this PEM file.
+    /// The authorities in this PEM file, plus any that the system trusts.
     SystemAnd(PathBuf),
     /// Only those in this PEM file.
     CaFile(PathBuf),

@@ -1,4 +1,4 @@
-//! The regions of a `rookery dev` cluster: their names, the distances between them, and which ones are cut off.
+//! Keeps track of the regions of a `rookery dev` cluster, with their delays and cuts.
 //!
 //! A cut is a file in the cluster's folder. Nodes look for it before each delivery, so it holds as soon as it exists.
 

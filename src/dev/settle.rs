@@ -16,8 +16,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Time limit for one answer.
 const CALL: Duration = Duration::from_secs(5);
 
-/// Waits until every node is ready or drained, sees as many live leases as there are nodes, and misses nothing. `nodes` has their
-/// numbers and the addresses of their administration APIs.
+/// Waits until every node is ready or drained, sees as many live leases as there are nodes, and misses nothing.
+/// `nodes` has their numbers and the addresses of their administration APIs.
 ///
 /// # Errors
 /// What was missing at the end of the time limit. It may still come.

@@ -4,7 +4,7 @@ use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::State;
 use rookery_cluster::topics::mix;
 
-/// The node that runs the push subscription or link with this ID. It is a drained one only if there is no other.
+/// The node that runs the push subscription or link with this ID. Drained nodes are the last choice.
 pub fn runner(state: &State, id: u128) -> Option<NodeId> {
     choose(id, state.taking_clients()).or_else(|| choose(id, state.live_set().keys().copied()))
 }

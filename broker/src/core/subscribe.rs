@@ -176,8 +176,8 @@ impl Core {
         barrier
     }
 
-    /// SUBACK refuses `filter`. A new subscription ends. One that it has `replaced` goes on as it was, because publishers
-    /// count on it.
+    /// Undoes a subscription that SUBACK refuses. If it `replaced` an earlier subscription, this restores the earlier
+    /// options, because the client is still owed those messages.
     fn restore_subscription(
         &mut self,
         key: ConnKey,

@@ -113,7 +113,7 @@ impl Unpacker {
         self.0.write_all(&bundle.data)?;
         self.0.flush()?;
         let bytes = std::mem::replace(self.0.get_mut(), Self::buffer()).into_inner().into_inner();
-        // This copies each batch, so that one which waits does not keep the others in memory.
+        // Decoding from a slice copies each batch. Otherwise a waiting batch would keep the whole bundle in memory.
         Frames::decode(&bytes[..]).map(|it| it.frames).map_err(io::Error::other)
     }
 }

@@ -231,8 +231,8 @@ impl Inner {
     }
 
     /// Checks a call: `hello` must name the node in the caller's certificate, as its origin or as a live gateway, and
-    /// this node's current incarnation. The origin's incarnation must be live. Calls `then` while the live set is locked, so that it registers nothing
-    /// for an incarnation that has ended.
+    /// this node's current incarnation. The origin's incarnation must be live. Calls `then` while the live set is
+    /// locked, so that it registers nothing for an incarnation that has ended.
     pub(super) fn admit<T>(
         &self,
         caller: &Extensions,

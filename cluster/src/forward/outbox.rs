@@ -129,7 +129,7 @@ impl Outbox {
     }
 
     /// The stream goes on by another way, without waiting for the receiver's state. All unaccepted batches are sent again.
-    /// Returns how many that are.
+    /// Returns their number.
     pub fn on_moved(&mut self) -> u64 {
         (self.connected, self.next) = (true, self.first());
         (self.sent + 1).saturating_sub(self.next)

@@ -1729,7 +1729,7 @@ pub struct CreateLinkRequest {
     /// With 2, messages of QoS 1 and 2 arrive once; with 1, at least once. Absent: 2.
     #[prost(uint32, optional, tag = "8")]
     pub qos: ::core::option::Option<u32>,
-    /// The other broker, if it is one of this cluster. An empty namespace means that of this broker.
+    /// The other broker, for a link within this cluster. The namespace defaults to this broker's.
     #[prost(string, tag = "9")]
     pub to_namespace: ::prost::alloc::string::String,
     #[prost(string, tag = "10")]

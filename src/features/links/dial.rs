@@ -47,7 +47,7 @@ pub struct Opened {
     pub had_session: bool,
 }
 
-/// The broker at `side`, if it is one of this cluster.
+/// The broker at `side`, if it is in this cluster.
 pub fn broker_at(link: &Link, side: Side) -> Option<BrokerId> {
     match (side, &link.remote) {
         (Side::Local, _) => Some(link.broker),

@@ -1,4 +1,4 @@
-//! One link, as one node sees it: the node runs it while it is the chosen one, and ends its sessions when it is deleted.
+//! Runs a link while the link is assigned to this node. Ends the sessions of a deleted link.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -26,7 +26,7 @@ use crate::local::runner;
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
 /// Connections that last this long have worked, even if no message has passed.
 const STEADY: Duration = Duration::from_secs(30);
-/// How often a link that is paused or cut off renews its sessions in this cluster, so that they do not expire.
+/// How often a paused or disconnected link renews its local sessions to keep them from expiring.
 const RENEW_EVERY: Duration = Duration::from_secs(3600);
 /// How often the waiting messages are counted, unless the link is idle.
 const COUNT_EVERY: Duration = Duration::from_secs(1);

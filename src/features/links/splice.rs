@@ -129,7 +129,7 @@ impl<'a> Splice<'a> {
     /// Handles a packet of the broker at `from`.
     ///
     /// # Errors
-    /// What that broker has done, so that both connections must end. Nothing is lost by that.
+    /// The reason why the link must close both connections. Closing them loses no queued message.
     pub fn on_frame(&mut self, from: Side, first_byte: u8, body: &[u8], out: &mut Outputs<'_>) -> Result<(), String> {
         let why = match decode(Some(self.terms[from as usize].version), Sender::Server, first_byte, body) {
             Ok(packet) => return self.on_packet(from, packet, out),

@@ -84,8 +84,8 @@ impl Tenant {
         }
     }
 
-    /// Removes a connection's subscription. Returns its need if it was the filter's last one with that need on this
-    /// worker. In that case, other workers and nodes must be told.
+    /// Removes a connection's subscription. If no other subscription on this worker has the same filter and [`Need`],
+    /// returns that need. Other workers and nodes must then be told.
     pub fn unsubscribe(&mut self, conn: ConnKey, filter: &str) -> Option<Need> {
         let need = if let Some(group) = self.groups.find(filter) {
             self.groups.leave(group, conn).then(|| self.forget_group(group))?;
