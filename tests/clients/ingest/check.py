@@ -80,7 +80,9 @@ for marker in (json.loads(objects[key]) for key in markers):
             assert metadata.row_group(0).column(0).compression == "ZSTD"
     all_frames = list(frames(kinds["segment"]))
     expected = [record for frame in all_frames for record in records(frame)]
-    assert pq.ParquetFile(pa.BufferReader(kinds["parquet"])).read().to_pylist() == expected, marker
+    # A thread of Arrow that frees a Python buffer while the interpreter exits aborts the process.
+    table = pq.ParquetFile(pa.BufferReader(kinds["parquet"]), pre_buffer=False).read(use_threads=False)
+    assert table.to_pylist() == expected, marker
     assert (marker["frames"], marker["records"]) == (len(all_frames), len(expected)), marker
     times = [frame["timestamp_ms"] for frame in all_frames]
     assert (marker["first_timestamp_ms"], marker["last_timestamp_ms"]) == (min(times), max(times)), marker
