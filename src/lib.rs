@@ -10,6 +10,7 @@ mod client_tls;
 pub mod config;
 pub mod dev;
 pub mod features;
+mod homes;
 mod housekeeping;
 pub mod lifecycle;
 pub mod listeners;

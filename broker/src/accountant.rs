@@ -6,6 +6,8 @@
 //! the bytes of the current turn.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use rookery_cluster::ids::{BrokerId, WorkerId};
@@ -13,11 +15,13 @@ use rookery_cluster::limits::ACCOUNT_STEP_BYTES;
 
 use super::core::{MemoryLimit, Usage};
 
-/// The sums, shared by all workers.
+/// The sums, shared by the workers of one incarnation.
 #[derive(Debug)]
 pub struct Accountant {
     /// Bytes that the node may buffer for all brokers together.
     most: usize,
+    /// The total of this accountant and its siblings.
+    of_node: Arc<AtomicUsize>,
     books: Mutex<Books>,
 }
 
@@ -37,7 +41,13 @@ struct Book {
 impl Accountant {
     /// For a node that may buffer `most` bytes.
     pub fn new(most: usize) -> Self {
-        Self { most, books: Mutex::default() }
+        Self { most, of_node: Arc::default(), books: Mutex::default() }
+    }
+
+    /// An empty accountant for other workers of the same node. Both count towards one limit.
+    #[must_use]
+    pub fn sibling(&self) -> Self {
+        Self { most: self.most, of_node: self.of_node.clone(), books: Mutex::default() }
     }
 
     /// Takes a worker's report. Returns the limit that the broker has reached, if any. On the node's bytes, a broker
@@ -56,7 +66,9 @@ impl Accountant {
             books.brokers.remove(&usage.broker);
         }
         books.total = books.total + usage.bytes - before;
-        let left = self.most.saturating_sub(books.total).max(ACCOUNT_STEP_BYTES);
+        let of_node =
+            self.of_node.fetch_add(usage.bytes.wrapping_sub(before), Ordering::Relaxed) + usage.bytes - before;
+        let left = self.most.saturating_sub(of_node).max(ACCOUNT_STEP_BYTES);
         if bytes > usage.budget {
             return Some(MemoryLimit::Broker);
         }
@@ -77,6 +89,12 @@ impl Accountant {
     }
 }
 
+impl Drop for Accountant {
+    fn drop(&mut self) {
+        self.of_node.fetch_sub(self.books.get_mut().total, Ordering::Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,6 +112,16 @@ mod tests {
         assert_eq!(accountant.report(WorkerId(1), usage(1, 11)), Some(MemoryLimit::Broker));
         assert_eq!(accountant.report(WorkerId(0), usage(1, 20)), None);
         assert_eq!((accountant.total(), accountant.large()), (31 * MIB, vec![(BrokerId(1), 31 * MIB)]));
+    }
+
+    #[test]
+    fn siblings_share_the_limit_of_the_node_until_one_ends() {
+        let one = Accountant::new(50 * MIB);
+        let other = one.sibling();
+        assert_eq!(other.report(WorkerId(0), usage(1, 25)), None);
+        assert_eq!(one.report(WorkerId(0), usage(2, 20)), Some(MemoryLimit::Node));
+        drop(other);
+        assert_eq!(one.report(WorkerId(0), usage(2, 20)), None);
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod shares;
 #[cfg(test)]
 mod tests;
 mod unauthenticated;
+mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,6 +22,7 @@ pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
 pub use self::shares::Holders;
 use self::shares::Shares;
 use self::unauthenticated::Unauthenticated;
+pub(crate) use self::worker::WorkerBudget;
 use crate::core::MemoryBudget;
 
 /// What a connection over TCP takes before anything is read, bytes.

@@ -16,7 +16,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::{Notify, oneshot};
 
 use super::core::{
-    Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, ProgramPublish, Settings, Transport, Verdict,
+    Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, Passed, ProgramPublish, Settings, Transport, Verdict,
 };
 use super::transport::Incoming;
 use crate::mqtt::codec::{QoS, ReasonCode};
@@ -74,6 +74,8 @@ pub enum Mail {
     /// A new connection from inside the node, for a client that is `admitted` already. `from` and `transport` are those of
     /// the real client.
     AdoptLocal { stream: DuplexStream, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
+    /// A connection that another worker has admitted, on this node or another one.
+    AdoptPassed { incoming: Box<Incoming>, passed: Box<Passed> },
     /// A token was checked.
     Authenticated { conn: ConnKey, result: Result<Admitted, ReasonCode> },
     /// Publishes from another worker of this node.

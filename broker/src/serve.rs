@@ -66,6 +66,15 @@ pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<In
         turn
     })
     .await;
+    let passed = shared.core.borrow_mut().take_passed(key);
+    if let Some(passed) = passed {
+        shared.forget(key);
+        incoming.charge().into_iter().for_each(|charge| charge.authenticate(Payer::Broker(passed.admitted.broker)));
+        if incoming.park().is_ok() {
+            shared.config.services.pass(incoming, passed);
+        }
+        return;
+    }
     // The timers in `close` are large. The box keeps them out of the task until the connection closes.
     Box::pin(close(&shared, key, &mut incoming, end)).await;
 }

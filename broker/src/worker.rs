@@ -31,6 +31,7 @@ use self::loops::{flusher, ticker, wind_down};
 use self::mail::sweep;
 use super::Accountant;
 use super::Services;
+use super::budgets::WorkerBudget;
 use super::core::{Batch, ConnKey, Core, Effect, Input, Stats, Usage};
 use super::mailbox::{Answer, ClientsAnswer, Drained, LocalBatch, Mail, Mailbox, Published};
 use super::retained::Keeper;
@@ -386,7 +387,7 @@ const READ_BYTES: usize = 128 << 10;
 async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Moment) {
     let mut core = Core::new(config.id, config.incarnation, config.seed);
     core.share_quota(config.services.quota());
-    core.share_budget(config.services.budgets().clone());
+    core.share_budget(Arc::new(WorkerBudget::new(config.services.budgets().clone())));
     if let Some(bulletin) = config.services.bulletin() {
         core.publish_figures(bulletin);
     }

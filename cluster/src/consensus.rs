@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
 
 use crate::ids::{GroupId, LogIndex, NodeId};
 
@@ -107,6 +108,22 @@ pub struct GroupStatus {
     pub members_at: LogIndex,
     /// Why the local replica stopped, if it did.
     pub stopped: Option<String>,
+}
+
+/// Where the log of a replica ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// The term and the leader of its last entry, and the index. The greater one is newer.
+    pub last: (u64, NodeId, LogIndex),
+    /// The sets of voters at that point, which each need a majority.
+    pub voters: Vec<Vec<NodeId>>,
+}
+
+impl LogEnd {
+    /// Whether the voters that are not lost can elect a leader.
+    pub fn has_majority(&self, is_lost: impl Fn(NodeId) -> bool) -> bool {
+        self.voters.iter().all(|voters| 2 * voters.iter().filter(|node| !is_lost(**node)).count() > voters.len())
+    }
 }
 
 /// The Raft groups as seen from one node. Cheap to clone behind an `Arc`.

@@ -64,8 +64,12 @@ int_id! {
     IngestId(u64)
 }
 int_id! {
-    /// A Raft group: 0 is the metadata group, 1 and up are session shards.
+    /// A Raft group: 0 is the metadata group, 1 and up are session shards. Home 1 has the groups from 10,000, and so on.
     GroupId(u32)
+}
+int_id! {
+    /// Nodes that serve some brokers together, with their own leases and shards: 0 is the whole cluster, 1 and up are homes.
+    CellId(u32)
 }
 int_id! {
     /// One of `limits::SLOTS` hash slots of a placement (R6).
@@ -161,6 +165,33 @@ pub fn is_link_client_id(id: &str) -> bool {
 impl GroupId {
     /// The metadata group.
     pub const METADATA: GroupId = GroupId(0);
+
+    /// The cell that it belongs to.
+    pub const fn cell(self) -> CellId {
+        CellId(self.0 / CellId::GROUPS)
+    }
+
+    /// Whether it is the metadata group or the lease group of a home. All other groups are shards.
+    pub const fn keeps_leases(self) -> bool {
+        self.0.is_multiple_of(CellId::GROUPS)
+    }
+}
+
+impl CellId {
+    /// The cell of all nodes.
+    pub const CLUSTER: CellId = CellId(0);
+    /// The numbers of groups that are reserved for each cell.
+    pub(crate) const GROUPS: u32 = 10_000;
+
+    /// The group that keeps its leases.
+    pub const fn lease_group(self) -> GroupId {
+        GroupId(self.0 * Self::GROUPS)
+    }
+
+    /// Its counterpart of one of the cluster's groups.
+    pub const fn group(self, of_cluster: GroupId) -> GroupId {
+        GroupId(self.lease_group().0 + of_cluster.0)
+    }
 }
 
 /// A client ID as MQTT has it: UTF-8 text, cheap to clone.

@@ -66,6 +66,8 @@ impl Level {
     pub const LINKS: Level = Level(13);
     /// Publishes for another region go by way of one of its nodes.
     pub const GATEWAYS: Level = Level(13);
+    /// Brokers can have a home region.
+    pub const HOME_REGIONS: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

@@ -3,6 +3,7 @@
 
 mod accepted;
 mod book;
+mod cells;
 mod counted;
 mod cut;
 mod dial;
@@ -31,6 +32,7 @@ use crate::distance::{Distance, Distances};
 use crate::ids::NodeId;
 
 pub use accepted::Accepted;
+pub use cells::{CellRoutes, HomeChannels};
 pub use counted::Traffic;
 pub use cut::{Cut, CutSignal, Cuttable};
 pub use dial::{LinkStats, plain};
@@ -92,19 +94,25 @@ pub enum Purpose {
     Shards,
     /// Queued messages for a replica that lacks them.
     Copies,
+    /// As [`Purpose::Control`], between the nodes of a home.
+    HomeControl,
+    /// As [`Purpose::Data`], between the nodes of a home.
+    HomeData,
+    /// The connections of clients, on their way to the home of their broker.
+    Clients,
 }
 
 impl Purpose {
     /// Whether its connections may carry megabytes a second.
     fn is_bulk(self) -> bool {
-        !matches!(self, Self::Raft | Self::Control)
+        !matches!(self, Self::Raft | Self::Control | Self::HomeControl)
     }
 }
 
 /// Where the connections run that can keep a thread busy. All others run on the control plane (R18).
 #[derive(Clone)]
 pub struct PeerThreads {
-    /// For [`Purpose::Data`] and [`Purpose::Copies`].
+    /// For publishes, copies and clients.
     pub data: Handle,
     /// For [`Purpose::Shards`].
     pub shards: Handle,

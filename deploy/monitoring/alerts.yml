@@ -81,6 +81,13 @@ groups:
           summary: "{{ $labels.instance }} loses touch with the other nodes again and again"
           description: Each time it refuses clients for some seconds. Look at its links, its disk and its CPU time.
 
+      - alert: RookeryHomeCutOff
+        expr: rookery_home_cut_off_seconds > 60
+        labels: {severity: warning}
+        annotations:
+          summary: "The home {{ $labels.home }} is cut off from the cluster"
+          description: Revocations do not reach it, and each broker there stops at its cut-off limit. Repair the links to the other regions.
+
       - alert: RookeryLinkBroken
         expr: rookery_link_relayed == 1
         for: 5m

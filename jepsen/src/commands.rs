@@ -15,7 +15,7 @@ use serde::Deserialize;
 use crate::machine::abilities::Ability;
 use crate::machine::scratch;
 use crate::nemesis::FAULTS;
-use crate::options::{Plan, Programs, RunOptions, quoted};
+use crate::options::{Home, Plan, Programs, RunOptions, quoted};
 use crate::recorder::{self, HISTORY, Recorder};
 use crate::report;
 use crate::run::{self, Target};
@@ -123,6 +123,8 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
         promises: plan.workloads.iter().filter_map(|it| it.promise()).collect::<BTreeSet<_>>().into_iter().collect(),
         skipped: plan.skipped.clone(),
         memory_mib: BASE_MIB + u64::from(plan.sessions) * SESSION_KIB / 1024,
+        home: plan.home_machines(),
+        serves_cut_off: plan.home == Some(Home::Serve),
     })));
     run::run(&plan, target, &folder, &history);
     Ok(or_harness_failure(history.finish().and_then(|entries| judge(&entries, judging, &folder))))

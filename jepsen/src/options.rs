@@ -6,10 +6,12 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::{Args, Parser, ValueEnum, value_parser};
 use rookery_check::family;
+use rookery_check::history::Node;
 
 use crate::cluster::MAX_NODES;
 use crate::dice::Dice;
 use crate::machine::abilities::Ability;
+use crate::machine::links::{HOME, region};
 use crate::nemesis::{Action, Choice, Fault, Procedure};
 use crate::workloads::Workload;
 
@@ -23,6 +25,24 @@ pub enum Start {
     Formed,
     /// the cluster settles with three nodes, and again after each further one
     Grown,
+}
+
+/// How the brokers use the region of the first node as their home.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Home {
+    /// only its nodes serve them, and stop when they are cut off
+    Stop,
+    /// only its nodes serve them, also when they are cut off
+    Serve,
+    /// they survive its loss
+    Survive,
+}
+
+impl Home {
+    /// The fewest nodes that give the home enough of them.
+    fn least_nodes(self, regions: u32) -> u32 {
+        if self == Self::Survive { 3 } else { 2 * regions + 1 }
+    }
 }
 
 /// The programs under test.
@@ -42,7 +62,7 @@ pub struct Programs {
 pub struct Foreign {
     /// The MQTT address of each node, such as mqtts://a.example.com:8883
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires_all = ["api", "api_token_file"])]
-    #[arg(conflicts_with_all = ["faults", "nodes", "regions", "shards", "start", "hold", "mutant", "program"])]
+    #[arg(conflicts_with_all = ["faults", "nodes", "regions", "home", "shards", "start", "hold", "mutant", "program"])]
     pub hosts: Vec<String>,
     /// The gRPC address of each node, or one for all, such as https://a.example.com:7947
     #[arg(long, value_name = "URLS", value_delimiter = ',', requires = "hosts")]
@@ -79,6 +99,9 @@ pub struct RunOptions {
     /// The number of regions, with round trips of 80 to 150 ms between them
     #[arg(long, value_parser = value_parser!(u32).range(1..=3))]
     pub regions: Option<u32>,
+    /// Gives the brokers the home `eu`
+    #[arg(long)]
+    pub home: Option<Home>,
     /// The session shards of the cluster [default: 16]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub shards: Option<u32>,
@@ -118,6 +141,7 @@ pub struct Plan {
     pub skipped: Vec<(String, String)>,
     pub nodes: u32,
     pub regions: u32,
+    pub home: Option<Home>,
     pub shards: u32,
     pub start: Start,
     pub sessions: u32,
@@ -132,6 +156,12 @@ pub struct Plan {
 impl Plan {
     pub fn has(&self, is: impl Fn(Fault) -> bool) -> bool {
         self.faults.iter().flat_map(|choice| &choice.faults).copied().any(is)
+    }
+
+    /// The machines whose nodes serve the brokers. Empty if all do.
+    pub fn home_machines(&self) -> Vec<Node> {
+        let has_cell = matches!(self.home, Some(Home::Stop | Home::Serve));
+        (1..=MAX_NODES).filter(|node| has_cell && region(*node, self.regions) == HOME).collect()
     }
 
     pub fn upgrades(&self) -> bool {
@@ -182,6 +212,7 @@ impl RunOptions {
             skipped,
             nodes,
             regions,
+            home: self.home,
             shards: self.shards.unwrap_or(16),
             start,
             sessions,
@@ -191,6 +222,12 @@ impl RunOptions {
             seed,
             arguments,
         };
+        if let Some(home) = self.home {
+            let least = home.least_nodes(regions);
+            ensure!(nodes >= least, "with {regions} region(s), this home needs {least} nodes");
+            ensure!(home != Home::Survive || regions == 3, "a broker survives its region only if there are three");
+            ensure!(!plan.upgrades(), "a home needs a cluster whose nodes are all upgraded");
+        }
         plan.workloads = self.workloads(&plan)?;
         plan.rate = self.rate.unwrap_or((TOTAL_RATE / plan.workloads.len() as u64).min(MOST_RATE));
         plan.arguments = self.arguments(&plan, &asked);
@@ -209,6 +246,10 @@ impl RunOptions {
         let regions = if (dice.one_in(2) || needs_regions) && nodes >= 3 { 3 } else { 1 };
         let (start, sessions) = (dice.choose(&[Start::Formed, Start::Grown]), dice.choose(&[10, 100, 1000, 5000]));
         let regions = if self.foreign.hosts.is_empty() { self.regions.unwrap_or(regions) } else { 1 };
+        let (nodes, regions) = self.home.map_or((nodes, regions), |home| {
+            let regions = self.regions.unwrap_or(3);
+            (self.nodes.unwrap_or(nodes.max(home.least_nodes(regions))), regions)
+        });
         (nodes, regions, self.start.unwrap_or(start), self.sessions.unwrap_or(sessions))
     }
 
@@ -248,6 +289,7 @@ impl RunOptions {
             ("faults", own(faults.to_owned())),
             ("nodes", own(plan.nodes.to_string())),
             ("regions", own(plan.regions.to_string())),
+            ("home", self.home.map(|home| format!("{home:?}").to_lowercase())),
             ("shards", self.shards.map(|it| it.to_string())),
             ("start", own(format!("{:?}", plan.start).to_lowercase())),
             ("sessions", Some(plan.sessions.to_string())),
@@ -312,6 +354,7 @@ mod tests {
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
             ("--faults upgrade --old-program old --workload link --nodes 3", "all upgraded"),
+            ("--home serve --nodes 6", "needs 7 nodes"),
             ("--faults kil", "no such fault"),
             ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),
             ("--hosts mqtt://a --api http://a --api-token-file t --faults kill", "cannot be used with"),

@@ -61,6 +61,7 @@ pub fn run(plan: &Plan, target: Target, folder: &Path, history: &Recorder) {
                 scratch: scratch_path,
                 logs,
                 regions,
+                home: plan.home_machines(),
                 shards: plan.shards,
                 disks: has_disks,
                 clocks,
@@ -101,7 +102,13 @@ pub async fn unless_interrupted<T>(work: impl Future<Output = Result<T>>) -> Res
 }
 
 fn env(plan: &Plan, hosts: &Hosts, history: &Recorder) -> Env {
-    Env { rate: plan.rate, sessions: plan.sessions as usize, time: plan.time, ..Env::new(history, hosts, plan.seed) }
+    Env {
+        rate: plan.rate,
+        sessions: plan.sessions as usize,
+        time: plan.time,
+        home: plan.home,
+        ..Env::new(history, hosts, plan.seed)
+    }
 }
 
 async fn on_own_cluster(plan: &Plan, cluster: &Rc<Cluster>, history: &Recorder) -> Result<()> {

@@ -9,8 +9,8 @@ use tokio::sync::Mutex;
 pub(super) struct CatchUp {
     metadata: Metadata,
     clock: SharedClock,
-    /// When the last successful read began.
-    last: Mutex<Option<Moment>>,
+    /// When the last read began, and whether it succeeded.
+    last: Mutex<Option<(Moment, bool)>>,
 }
 
 impl CatchUp {
@@ -23,14 +23,12 @@ impl CatchUp {
     pub(super) async fn run(&self) -> bool {
         let asked = self.clock.now();
         let mut last = self.last.lock().await;
-        if last.is_some_and(|began| began >= asked) {
-            return true;
+        if let Some((_, read)) = last.filter(|(began, _)| *began >= asked) {
+            return read;
         }
         let began = self.clock.now();
         let read = self.metadata.read().await.is_ok();
-        if read {
-            *last = Some(began);
-        }
+        *last = Some((began, read));
         read
     }
 }

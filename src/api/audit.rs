@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{AccountId, NamespaceId};
-use rookery_cluster::metadata::{Administer, AuditEvent, CommandBody, Ended, Level, Scope};
+use rookery_cluster::metadata::{Administer, AuditEvent, CommandBody, Ended, Level, Scope, Within};
 use rookery_cluster::rate::Rate;
 
 use super::authenticate::Identity;
@@ -117,6 +117,12 @@ impl Trail {
             let record = AuditEvent { origin, action, subject, details, account, namespace };
             self.record.get_or_init(|| ((identity.scope, identity.grant.namespace), record.cut()));
         }
+    }
+
+    /// Whose things the call is about, if it has a record.
+    pub fn tenant(&self) -> Option<Within> {
+        let (_, event) = self.record.get()?;
+        Some(event.namespace.map(Within::Namespace).or(event.account.map(Within::Account)).unwrap_or(Within::Cluster))
     }
 
     /// The change, together with its record.

@@ -1,10 +1,12 @@
 //! A call before its sender is known. An action gets at the cluster only through the methods here.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{AccountId, RequestId};
+use rookery_cluster::ids::{AccountId, BrokerId, RequestId};
 use rookery_cluster::metadata::{AdminProtocol, Scope};
 
 use super::audit::{About, Trail};
@@ -34,14 +36,16 @@ pub struct Call {
     /// Which key of an ingest is accepted instead of an API token.
     pub(super) key: Option<KeyRule>,
     pub(super) trail: Arc<Trail>,
+    /// The brokers that the action is about.
+    pub(super) brokers: Mutex<BTreeSet<BrokerId>>,
 }
 
 impl Call {
     /// A call without conditions.
     pub fn new(service: &Service, protocol: AdminProtocol, token: Option<&str>, address: Option<IpAddr>) -> Self {
-        let (account, request, modified_on, page, is_head, key, trail) = Default::default();
+        let (account, request, modified_on, page, is_head, key, trail, brokers) = Default::default();
         let (service, token) = (service.clone(), token.map(str::to_owned));
-        Self { service, token, address, protocol, account, request, modified_on, page, is_head, key, trail }
+        Self { service, token, address, protocol, account, request, modified_on, page, is_head, key, trail, brokers }
     }
 
     /// Carries out `action`. If a change is refused, the audit log gets that too.

@@ -105,7 +105,13 @@ impl Caller {
         let (namespace, name) = (self.namespace(&target.namespace)?, target.broker.text());
         target
             .find(&self.state)
+            .inspect(|broker| self.note_broker(broker.id))
             .ok_or_else(|| ApiError::not_found(format!("there is no broker {name:?} in namespace {}", namespace.name)))
+    }
+
+    /// The action is about this broker, so it need not wait for the homes of others.
+    pub(crate) fn note_broker(&self, broker: BrokerId) {
+        self.call.brokers.lock().insert(broker);
     }
 
     /// The node with that name, or else with that number.

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::consensus::{BoxFuture, GroupStatus};
+use rookery_cluster::consensus::{BoxFuture, GroupStatus, LogEnd};
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::ids::{ClusterId, GroupId, IngestId, LogIndex, NodeId};
+use rookery_cluster::ids::{CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
 use rookery_cluster::topics::NamedQueue;
@@ -20,6 +20,14 @@ pub trait Everywhere: Send + Sync + 'static {
     /// Resolves when every live node has applied the metadata up to `index` or has lost its lease. An error names the
     /// nodes that did neither in time. The change is committed in any case.
     fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>>;
+    /// The same for the nodes that serve in a home, with or without a lease of the cluster. False if that is not confirmed.
+    fn in_home(&self, _home: CellId, _index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+    /// Waits until the live nodes of a home serve the broker that was created at `index`. False if none does in time.
+    fn served_in_home(&self, _home: CellId, _index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
 }
 
 /// The cluster as this node sees it.
@@ -41,6 +49,10 @@ pub trait ClusterView: Send + Sync + 'static {
     /// What this node and each other live node do not reach; `None` for a node that does not answer.
     fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
         Box::pin(async { BTreeMap::new() })
+    }
+    /// Where the logs of a node's replicas end; `None` if it does not answer.
+    fn log_ends(&self, _node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
+        Box::pin(async { None })
     }
     /// What `nodes` say about clients, and which of the nodes did not answer in time.
     fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {

@@ -1,10 +1,11 @@
 //! Changes the metadata for a caller, together with the audit record. IDs, keys, secrets and times are chosen before a
 //! command is written, because replicas that apply it must not choose any.
 
+use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use ring::digest;
-use rookery_cluster::ids::{LogIndex, NamespaceId, RequestId};
+use rookery_cluster::ids::{CellId, LogIndex, NamespaceId, RequestId};
 use rookery_cluster::metadata::{CommandBody, Created, Level, Scope};
 
 use super::{ApiError, ApiErrorKind, ApiResult, Caller};
@@ -107,14 +108,38 @@ impl Writer {
         }
     }
 
-    /// Waits until every node respects the write at `index` (P2).
-    pub(crate) async fn everywhere(&self, index: LogIndex) -> ApiResult<()> {
+    /// Waits until every node with a lease of the cluster respects the write at `index`.
+    pub(crate) async fn in_cluster(&self, index: LogIndex) -> ApiResult<()> {
         self.everywhere.everywhere(index).await.map_err(|missing| {
             let ids: Vec<_> = missing.iter().map(ToString::to_string).collect();
             let (nodes, have) = if ids.len() == 1 { ("node", "has") } else { ("nodes", "have") };
             let message = format!("committed, but {nodes} {} {have} not confirmed", ids.join(", "));
             ApiError::new(ApiErrorKind::NotEverywhere, message)
         })
+    }
+
+    /// Waits until every node respects the write at `index` (P2).
+    pub(crate) async fn everywhere(&self, index: LogIndex) -> ApiResult<()> {
+        self.in_cluster(index).await?;
+        for home in self.homes_serving_cut_off().into_iter().filter_map(|home| self.state.home(home)) {
+            if !self.everywhere.in_home(home.id, index).await {
+                let message = format!(
+                    "committed, but the home {} has not confirmed; if it is cut off, it serves without this change until the cut ends or the cut-off limit is over",
+                    home.region
+                );
+                return Err(ApiError::new(ApiErrorKind::NotEverywhere, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// The homes that may go on serving what this call changes: the brokers that it names, or else all of its tenant.
+    fn homes_serving_cut_off(&self) -> BTreeSet<CellId> {
+        let (state, named) = (&self.state, self.call.brokers.lock().clone());
+        if !named.is_empty() || state.homes().next().is_none() {
+            return named.into_iter().filter_map(|broker| state.home_serving_cut_off(broker)).collect();
+        }
+        state.homes_serving_cut_off(self.call.trail.tenant().unwrap_or_else(|| self.within()))
     }
 
     /// The caller with a state that includes the write at `index`.

@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::Failure;
 use crate::config::{Config, Flags};
 use crate::lifecycle::recover::{Recovered, Survey};
-use crate::lifecycle::restore::{Contents, Trust};
+use crate::lifecycle::restore::{Choices, Contents};
 use crate::lifecycle::{NodeError, bootstrap, recover, restore};
 use crate::node;
 use crate::telemetry::tell;
@@ -111,12 +111,12 @@ pub(crate) fn restore(
     file: Option<&Path>,
     settings: &Flags,
     from: &Path,
-    trust: Trust,
+    choices: Choices,
 ) -> Result<(bootstrap::Founded, String, Contents), Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
-    let (founded, contents) = restore::restore(&config, &clock, &rng, from, trust).map_err(failure)?;
+    let (founded, contents) = restore::restore(&config, &clock, &rng, from, choices).map_err(failure)?;
     if contents.queued > config.limits.buffers as u64 {
         tell(&format!(
             "rookery: {} MiB are queued for clients, and this node may keep {}: raise limits.buffer_mib before you start it, or \
@@ -133,13 +133,13 @@ pub(crate) fn restore(
 pub(crate) fn recover(
     file: Option<&Path>,
     settings: &Flags,
-    trust: Trust,
+    choices: Choices,
     confirm: impl FnOnce(&Survey) -> bool,
 ) -> Result<Option<(bootstrap::Founded, String, Recovered)>, Failure> {
     rookery_cluster::pki::install_crypto();
     let config = load(file, settings)?;
     let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
-    let recovered = recover::recover(&config, &clock, &rng, trust, confirm).map_err(failure)?;
+    let recovered = recover::recover(&config, &clock, &rng, choices, confirm).map_err(failure)?;
     let at = config.cluster.advertised(config.cluster.listen);
     Ok(recovered.map(|(founded, recovered)| (founded, at, recovered)))
 }

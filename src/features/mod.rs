@@ -38,7 +38,6 @@ use self::ingest::feature::IngestFeature;
 use self::links::feature::LinksFeature;
 use self::push::feature::PushFeature;
 use crate::api::Catalog;
-use crate::listeners::Visits;
 use crate::local::Local;
 use crate::telemetry::Page;
 
@@ -85,26 +84,28 @@ impl Features {
         }
     }
 
-    /// Starts what needs the workers, once they have the sessions from this node's disk. It ends with `tasks`. Returns
-    /// what takes the connections of hubs from the listeners.
+    /// Starts push subscriptions and links, once workers have the sessions from this node's disk. They end with `tasks`.
     ///
     /// # Errors
     /// Why a feature cannot start, for the operator.
-    pub async fn start(
-        &self,
-        tasks: &mut JoinSet<()>,
-        incarnation: Incarnation,
-        local: impl Fn() -> Local,
-    ) -> Result<Visits, String> {
-        self.push.start(tasks, local())?;
+    pub fn start(&self, tasks: &mut JoinSet<()>, local: impl Fn() -> Local) -> Result<(), String> {
         self.links.start(tasks, local());
-        self.ingest.start(tasks, incarnation).await?;
-        let hooks = self.hooks.clone();
-        Ok(self.hubs.start(tasks, local(), Box::new(move |answer, message| hooks.ask(answer, vec![message]))))
+        self.push.start(tasks, local())
     }
 
-    /// Finishes what can be finished quickly, after the workers have stopped.
-    pub async fn stop(&self) {
+    /// Starts ingests and hubs, which belong to one incarnation in the cluster. They end with `tasks`.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn begin(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation, local: Local) -> Result<(), String> {
+        self.ingest.start(tasks, incarnation).await?;
+        let hooks = self.hooks.clone();
+        self.hubs.start(tasks, local, Box::new(move |answer, message| hooks.ask(answer, vec![message])));
+        Ok(())
+    }
+
+    /// Finishes what can be finished quickly, after the workers of that incarnation have stopped.
+    pub async fn end(&self) {
         self.ingest.stop().await;
         self.hubs.stop().await;
     }

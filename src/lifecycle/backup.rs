@@ -1,7 +1,7 @@
 //! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
 //! node keeps nothing between two calls, and any other node can continue the backup.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,7 @@ use rookery_cluster::backup::{Item, PART_BYTES, Retained};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::{Handover, SessionCopies};
 use rookery_cluster::feeds::{Feeds, MessagesCursor};
-use rookery_cluster::ids::{BrokerId, GroupId, NodeId};
+use rookery_cluster::ids::{BrokerId, CellId, GroupId, NodeId};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::{self, Entry, IngestEntry, Level, Metadata, State};
 use rookery_cluster::retained::Pages;
@@ -25,6 +25,7 @@ use crate::api::{BackupAsked, BackupPart};
 use crate::auth::{
     CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
 };
+use crate::homes::calls::{HomeCalls, Question};
 
 /// The most retained messages in one part.
 const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
@@ -45,31 +46,39 @@ enum Stage {
     Queues(NodeId, Vec<u8>),
     /// Instead, if shards have the queues: messages of this shard, then of the shards after it.
     Messages(GroupId, MessagesCursor),
+    /// As `Retained`, in this home, then in the homes after it.
+    RetainedInHome(CellId, BrokerId, Option<String>),
 }
 
 /// Items of a backup, and where the next part begins. `None`: this was the last part.
 type Found = (Vec<Item>, Option<Stage>);
+
+/// Retained messages, and the broker and topic after which the next ones begin.
+type RetainedPart = (Vec<Retained>, Option<(BrokerId, Option<String>)>);
 
 /// What backups are made from.
 pub struct Backups {
     pub metadata: Metadata,
     pub lease: Lease,
     pub handover: Handover,
-    pub workers: Vec<Arc<Mailbox>>,
+    pub home_calls: HomeCalls,
     pub retained: Store,
     pub consensus: SharedConsensus,
-    /// Set once this node serves, if shards have the queues.
-    pub feeds: Arc<OnceLock<Feeds>>,
     pub sealer: Sealer,
     pub rng: SharedRng,
 }
 
 impl Backups {
-    /// The part that `asked` names.
+    /// The part that `asked` names. `feeds` is set once this node serves, if shards have the queues.
     ///
     /// # Errors
     /// The part cannot be made now; the text says why, for people.
-    pub async fn part(&self, asked: &BackupAsked) -> Result<BackupPart, String> {
+    pub async fn part(
+        &self,
+        asked: &BackupAsked,
+        workers: &[Arc<Mailbox>],
+        feeds: Option<&Feeds>,
+    ) -> Result<BackupPart, String> {
         let stage = match asked.after.is_empty() {
             true => Stage::Metadata(metadata::Cursor::START),
             false => serde_json::from_slice(&asked.after)
@@ -105,11 +114,15 @@ impl Backups {
             Stage::Retained(broker, after) => {
                 let (items, next) = retained(&self.retained, broker, after);
                 let next = next.map(|(broker, after)| Stage::Retained(broker, after));
-                (items, next.or(Some(Stage::Shard(GroupId(1), sessions::Cursor::START))))
+                (
+                    items.into_iter().map(Item::Retained).collect(),
+                    next.or(Some(after_retained(&state, CellId::CLUSTER))),
+                )
             }
+            Stage::RetainedInHome(home, broker, after) => self.retained_in_home(&state, home, broker, after).await?,
             Stage::Shard(group, from) => self.shard(&state, group, from).await?,
-            Stage::Queues(node, after) => self.queues(&state, node, after).await?,
-            Stage::Messages(group, from) => self.messages(&state, group, from).await?,
+            Stage::Queues(node, after) => self.queues(&state, workers, node, after).await?,
+            Stage::Messages(group, from) => messages(&state, feeds, group, from).await?,
         };
         let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
         let live = state.live_set();
@@ -124,34 +137,44 @@ impl Backups {
         let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
         let answer = asked.map_err(|why| format!("session shard {group} does not answer: {why}"))?;
         let Part { entries, next } = Part::decode(&answer.outcome).map_err(|why| why.to_string())?;
-        let next = match next {
-            Some(from) => Stage::Shard(group, from),
-            None if group.0 < state.shards() => Stage::Shard(GroupId(group.0 + 1), sessions::Cursor::START),
-            None if state.level() >= Level::REPLICATED_QUEUES => Stage::Messages(GroupId(1), MessagesCursor::default()),
-            None => Stage::Queues(NodeId(0), Vec::new()),
+        let next = match (next, next_shard(state, group)) {
+            (Some(from), _) => Stage::Shard(group, from),
+            (None, Some(shard)) => Stage::Shard(shard, sessions::Cursor::START),
+            _ if state.level() >= Level::REPLICATED_QUEUES => Stage::Messages(GroupId(1), MessagesCursor::default()),
+            _ => Stage::Queues(NodeId(0), Vec::new()),
         };
         Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
     }
 
-    async fn messages(&self, state: &State, group: GroupId, from: MessagesCursor) -> Result<Found, String> {
-        let feeds = self.feeds.get().ok_or("this node does not serve yet: try again later, or through another node")?;
-        let (entries, next) = feeds.copy_messages(group, from).await?;
-        let next_shard =
-            (group.0 < state.shards()).then(|| Stage::Messages(GroupId(group.0 + 1), MessagesCursor::default()));
-        Ok((
-            entries.into_iter().map(Item::Session).collect(),
-            next.map(|from| Stage::Messages(group, from)).or(next_shard),
-        ))
+    async fn retained_in_home(
+        &self,
+        state: &State,
+        home: CellId,
+        broker: BrokerId,
+        after: Option<String>,
+    ) -> Result<Found, String> {
+        let region = state.home(home).map_or("", |home| &home.region);
+        let answer: Option<RetainedPart> = self.home_calls.ask_any(home, &Question::Retained(broker, after)).await;
+        let (items, next) =
+            answer.ok_or_else(|| format!("no node of the home {region} sends its retained messages"))?;
+        let next = next.map(|(broker, after)| Stage::RetainedInHome(home, broker, after));
+        Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, home)))))
     }
 
-    async fn queues(&self, state: &State, asked: NodeId, after: Vec<u8>) -> Result<Found, String> {
+    async fn queues(
+        &self,
+        state: &State,
+        workers: &[Arc<Mailbox>],
+        asked: NodeId,
+        after: Vec<u8>,
+    ) -> Result<Found, String> {
         let Some(node) = state.live_set().keys().copied().find(|node| *node >= asked) else {
             return Ok((Vec::new(), None));
         };
         // A position from one node's answer means nothing to another node.
         let after = if node == asked { Bytes::from(after) } else { Bytes::new() };
         let SessionCopies { sessions, next } = if self.lease.incarnation().is_some_and(|own| own.node == node) {
-            copied(&self.workers, &after).await.ok_or("the workers of this node do not answer: is it stopping?")?
+            copied(workers, &after).await.ok_or("the workers of this node do not answer: is it stopping?")?
         } else {
             let copies = self.handover.copy(node, after).await;
             copies.map_err(|why| format!("node {node} did not send its sessions: {why}"))?
@@ -162,6 +185,28 @@ impl Backups {
         };
         Ok((sessions.into_iter().map(Item::Queue).collect(), Some(next)))
     }
+}
+
+/// A home without brokers is left out, so that a backup does not need its nodes.
+fn next_shard(state: &State, after: GroupId) -> Option<GroupId> {
+    let cells = state.cells().filter(|cell| *cell == CellId::CLUSTER || state.has_brokers(*cell));
+    cells.flat_map(|cell| state.shards_of(cell)).find(|shard| *shard > after)
+}
+
+/// What follows the retained messages of a cell.
+fn after_retained(state: &State, cell: CellId) -> Stage {
+    let homes = state.homes().filter(|home| home.id > cell && !home.awaits_retained && state.has_brokers(home.id));
+    match homes.map(|home| home.id).min() {
+        Some(home) => Stage::RetainedInHome(home, BrokerId(0), None),
+        None => Stage::Shard(GroupId(1), sessions::Cursor::START),
+    }
+}
+
+async fn messages(state: &State, feeds: Option<&Feeds>, group: GroupId, from: MessagesCursor) -> Result<Found, String> {
+    let feeds = feeds.ok_or("this node does not serve yet: try again later, or through another node")?;
+    let (entries, next) = feeds.copy_messages(group, from).await?;
+    let next_shard = next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
+    Ok((entries.into_iter().map(Item::Session).collect(), next.map(|from| Stage::Messages(group, from)).or(next_shard)))
 }
 
 /// The cluster's certificate authority for the backup. Its key is decrypted with `from` and encrypted with `to`.
@@ -213,11 +258,7 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
 
 /// Retained messages of `broker` after the topic `after`, or of the next broker that has any. Also returns where the
 /// next ones begin, if there are more.
-pub(super) fn retained(
-    store: &Store,
-    broker: BrokerId,
-    after: Option<String>,
-) -> (Vec<Item>, Option<(BrokerId, Option<String>)>) {
+pub fn retained(store: &Store, broker: BrokerId, after: Option<String>) -> RetainedPart {
     let Some(found) = store.brokers().into_iter().filter(|id| *id >= broker).min() else {
         return (Vec::new(), None);
     };
@@ -226,7 +267,7 @@ pub(super) fn retained(
     let items = records.into_iter().filter_map(|(topic, record)| {
         let (topic, time, node) = (topic.into(), record.stamp.time.0, record.stamp.node);
         let message = record.message?;
-        Some(Item::Retained(Retained { broker: found, topic, time, node, expires: record.expires, message }))
+        Some(Retained { broker: found, topic, time, node, expires: record.expires, message })
     });
     let next = match last {
         Some(topic) => Some((found, Some(topic))),

@@ -82,6 +82,11 @@ pub enum NodeError {
         /// This process's data folder.
         data: PathBuf,
     },
+    /// The node has another region than the home that it belongs to.
+    #[error(
+        "this node belongs to the home {0:?}, so node.region must stay {0:?}; to move it, remove it from the cluster and let it join again"
+    )]
+    LeftHome(String),
     /// Certificates or keys cannot be used.
     #[error(transparent)]
     Pki(#[from] PkiError),

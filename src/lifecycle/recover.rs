@@ -22,7 +22,7 @@ use rookery_raft::replay;
 
 use super::backup::{authority_for, retained, sealed_for};
 use super::bootstrap::Founded;
-use super::restore::{Contents, Trust, restore};
+use super::restore::{Choices, Contents, restore};
 use super::{NodeError, sealing_key};
 use crate::auth::Sealer;
 use crate::config::Config;
@@ -35,7 +35,7 @@ pub(super) const BACKUP: &str = "recovery.backup";
 const ASIDE: &str = "before-recovery-";
 /// All files and folders of a node. They are moved in this order. The first one makes the folder a node's, so a
 /// half-moved folder cannot be started.
-const DATA: [&str; 14] = [
+const DATA: [&str; 15] = [
     "node.json",
     "founding.json",
     "restored",
@@ -47,6 +47,7 @@ const DATA: [&str; 14] = [
     "snapshots",
     "queues",
     "retained",
+    "homes",
     "saved-sessions",
     "pki",
     "secrets",
@@ -91,13 +92,13 @@ pub fn recover(
     config: &Config,
     clock: &SharedClock,
     rng: &SharedRng,
-    trust: Trust,
+    choices: Choices,
     confirm: impl FnOnce(&Survey) -> bool,
 ) -> Result<Option<(Founded, Recovered)>, NodeError> {
     let data = &config.node.data_dir;
     let Some(files) = NodeFiles::load(data).map_err(NodeError::Files)? else {
         return match no_member(data) {
-            NodeError::Recovering(_) => begin_anew(config, clock, rng, trust).map(Some),
+            NodeError::Recovering(_) => begin_anew(config, clock, rng, choices).map(Some),
             error => Err(error),
         };
     };
@@ -109,7 +110,7 @@ pub fn recover(
     if !written? {
         return Ok(None);
     }
-    begin_anew(config, clock, rng, trust).map(Some)
+    begin_anew(config, clock, rng, choices).map(Some)
 }
 
 /// The second half. It can be repeated after an interruption.
@@ -117,12 +118,12 @@ fn begin_anew(
     config: &Config,
     clock: &SharedClock,
     rng: &SharedRng,
-    trust: Trust,
+    choices: Choices,
 ) -> Result<(Founded, Recovered), NodeError> {
     let data = &config.node.data_dir;
     let aside = set_aside(data, clock.wall()).map_err(NodeError::Files)?;
     let backup = data.join(BACKUP);
-    let (founded, contents) = restore(config, clock, rng, &backup, trust)?;
+    let (founded, contents) = restore(config, clock, rng, &backup, choices)?;
     fs::remove_file(&backup).map_err(NodeError::Files)?;
     Ok((founded, Recovered { contents, aside }))
 }
@@ -188,8 +189,8 @@ impl Old<'_> {
             cluster: self.files.cluster,
             name: self.files.name.clone(),
             others: others.map(|node| node.name.clone()).collect(),
-            shards: state.shards(),
-            missing: state.shards().saturating_sub(here.len() as u32),
+            shards: state.shard_groups().count() as u32,
+            missing: (state.shard_groups().count() - here.len()) as u32,
         };
         if !confirm(&survey) {
             return Ok(false);
@@ -226,11 +227,14 @@ impl Old<'_> {
             }
             next = after;
         }
-        let mut next = Some((BrokerId(0), None));
-        while let Some((broker, after)) = next {
-            let (items, after) = retained(&self.stores.retained, broker, after);
-            items.iter().try_for_each(|item| writer.put(&item.encode()))?;
-            next = after;
+        let of_home = state.home_of_node(self.files.node).map(|home| self.stores.open_home(home.id));
+        for store in of_home.transpose().map_err(io::Error::other)?.iter().chain([&self.stores.retained]) {
+            let mut next = Some((BrokerId(0), None));
+            while let Some((broker, after)) = next {
+                let (messages, after) = retained(store, broker, after);
+                messages.into_iter().try_for_each(|message| writer.put(&Item::Retained(message).encode()))?;
+                next = after;
+            }
         }
         for group in here {
             let (disk, folder) = (self.stores.disk.clone(), self.data.join("queues"));

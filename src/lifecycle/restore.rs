@@ -32,7 +32,7 @@ use rookery_cluster::saved::{SavedBy, Saving};
 use rookery_cluster::sessions::{BackupEntry, Command};
 use rookery_raft::Groups;
 
-use super::backup::sealed_for;
+use super::backup::{retained, sealed_for};
 use super::bootstrap::Founded;
 use super::founding::Founding;
 use super::{NodeError, bootstrap, recover};
@@ -42,7 +42,8 @@ use crate::config::Config;
 /// The file with the entries for the metadata and the shards, until the node first serves.
 const WAITING: &str = "restored";
 /// What a node keeps in its data folder besides `node.json`. If one of these is there, the folder is not empty.
-const KEPT: [&str; 7] = ["metadata", "shards", "shards.mark", "retained", "snapshots", "saved-sessions", WAITING];
+const KEPT: [&str; 8] =
+    ["metadata", "shards", "shards.mark", "retained", "homes", "snapshots", "saved-sessions", WAITING];
 /// The request ID of the first proposal of a restore. Those of the founding are lower.
 const FIRST_REQUEST: u128 = 1000;
 /// Pause between two checks whether the disk refuses writes.
@@ -66,6 +67,8 @@ pub struct Contents {
     pub namespaces: u64,
     /// How many brokers.
     pub brokers: u64,
+    /// The regions without whose nodes some brokers are not served.
+    pub homes: BTreeSet<String>,
     /// How many retained messages.
     pub retained: u64,
     /// How many sessions.
@@ -76,14 +79,14 @@ pub struct Contents {
     pub has_authority: bool,
 }
 
-/// The certificate authority of a restored cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trust {
-    /// The old cluster's certificate authority, if the backup has it. Clients then still trust the cluster. The old
-    /// nodes cannot join: their certificates name the old cluster's ID.
-    Keep,
-    /// A new one.
-    Renew,
+/// How a restored cluster differs from the old one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Choices {
+    /// Whether it gets a new certificate authority. With the old one, clients still trust the cluster. The old nodes
+    /// cannot join either way: their certificates name the old cluster's ID.
+    pub new_authority: bool,
+    /// Whether all nodes serve the brokers that had a home.
+    pub without_homes: bool,
 }
 
 /// Refuses a folder that has data but no node. An interrupted restore leaves such a folder.
@@ -118,6 +121,7 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
         shards,
         namespaces: 0,
         brokers: 0,
+        homes: BTreeSet::new(),
         retained: 0,
         sessions: 0,
         queued: 0,
@@ -126,7 +130,10 @@ pub fn check(backup: &Path) -> Result<Contents, BackupError> {
     while let Some(item) = reader.next_item()? {
         match item {
             Item::Metadata(Entry::Namespace(_)) => contents.namespaces += 1,
-            Item::Metadata(Entry::Broker(_)) => contents.brokers += 1,
+            Item::Metadata(Entry::Broker(broker)) => {
+                contents.brokers += 1;
+                contents.homes.extend(broker.settings.home.filter(|it| !it.survives_region).map(|it| it.region));
+            }
             Item::Retained(_) => contents.retained += 1,
             Item::Session(BackupEntry::Session { .. }) => contents.sessions += 1,
             Item::Queue(session) => contents.queued += session.state.len() as u64,
@@ -161,7 +168,7 @@ pub fn restore(
     clock: &SharedClock,
     rng: &SharedRng,
     backup: &Path,
-    trust: Trust,
+    choices: Choices,
 ) -> Result<(Founded, Contents), NodeError> {
     let data = &config.node.data_dir;
     if data.join(bootstrap::FOUNDING).exists() {
@@ -169,18 +176,25 @@ pub fn restore(
     }
     let named = |error| NodeError::Backup { file: backup.to_owned(), error };
     let contents = check(backup).map_err(named)?;
-    let ca = if trust == Trust::Keep { authority(backup, rng).map_err(named)? } else { None };
+    let ca = if choices.new_authority { None } else { authority(backup, rng).map_err(named)? };
     let founded = bootstrap::restored(config, clock, rng.as_ref(), contents.shards, ca, |files| {
         let config = StoreConfig::new(clock.clone(), rng.clone());
         let store = Store::open(&data.join("retained"), Arc::new(SystemDisk), config)?;
-        let filled = fill(data, files, &store, rng, backup);
+        let filled = fill(data, files, &store, rng, backup, choices);
         store.close();
         filled
     })?;
     Ok((founded, contents))
 }
 
-fn fill(data: &Path, files: &NodeFiles, store: &Store, rng: &SharedRng, backup: &Path) -> Result<(), NodeError> {
+fn fill(
+    data: &Path,
+    files: &NodeFiles,
+    store: &Store,
+    rng: &SharedRng,
+    backup: &Path,
+    choices: Choices,
+) -> Result<(), NodeError> {
     let unread = |error| NodeError::Backup { file: backup.to_owned(), error };
     let unwritten = |error| NodeError::Backup { file: data.join(WAITING), error };
     let mut reader = open(backup).map_err(unread)?;
@@ -194,7 +208,10 @@ fn fill(data: &Path, files: &NodeFiles, store: &Store, rng: &SharedRng, backup: 
     let mut queues = Queues::begin(data, about.at).map_err(NodeError::Files)?;
     while let Some(item) = reader.next_item().map_err(unread)? {
         match item {
-            Item::Metadata(entry) => {
+            Item::Metadata(mut entry) => {
+                if let Entry::Broker(broker) = &mut entry {
+                    broker.settings.home.take_if(|_| choices.without_homes);
+                }
                 let item = sealed_for(&from, &to, rng.as_ref(), entry);
                 let item = item.map_err(|why| unread(io::Error::other(why).into()))?;
                 waiting.put(&item.encode()).map_err(unwritten)?;
@@ -291,6 +308,10 @@ pub(super) async fn complete(
                 }
             }
             Item::Session(kept) => {
+                // All metadata comes before the first session, whose shard depends on the home of its broker.
+                if sessions.is_empty() {
+                    finish_metadata(metadata, groups, RequestId(request.wrapping_add(1)), entries.rest()).await?;
+                }
                 let key = kept.key();
                 let group = metadata.view().group_of_client(key.broker, &key.client);
                 if let Some(some) = sessions.entry(group).or_default().add(kept) {
@@ -300,15 +321,47 @@ pub(super) async fn complete(
             Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
         }
     }
-    if let Some(entries) = entries.rest() {
-        restore_metadata(metadata, RequestId(request.wrapping_add(1)), entries).await?;
-    }
+    finish_metadata(metadata, groups, RequestId(request.wrapping_add(1)), entries.rest()).await?;
     for (group, mut packer) in sessions {
         if let Some(some) = packer.rest() {
             restore_sessions(groups, group, some).await?;
         }
     }
     Ok(())
+}
+
+/// Restores the last entries, and brings the shards of homes to the cluster's level.
+async fn finish_metadata(
+    metadata: &Metadata,
+    groups: &Groups,
+    request: RequestId,
+    rest: Option<Vec<Entry>>,
+) -> Result<(), NodeError> {
+    if let Some(entries) = rest {
+        restore_metadata(metadata, request, entries).await?;
+    }
+    let view = metadata.read().await.map_err(|error| NodeError::Founding(error.to_string()))?;
+    for shard in Vec::from_iter(view.homes().flat_map(|home| view.shards_of(home.id))) {
+        propose_to_shard(groups, shard, &Command::Level { to: view.level() }).await?;
+    }
+    Ok(())
+}
+
+/// Copies the retained messages of `brokers` to the store of their home. Returns whether they are on its disk.
+pub async fn copy_retained(from: &Store, to: &Store, brokers: Vec<BrokerId>) -> bool {
+    let mut messages = Messages { store: to, writes: Vec::new(), bytes: 0 };
+    for broker in brokers {
+        let mut next = Some((broker, None));
+        while let Some((_, after)) = next.filter(|(of, _)| *of == broker) {
+            let (found, rest) = retained(from, broker, after);
+            found.into_iter().filter(|it| it.broker == broker).for_each(|it| messages.take(it));
+            next = rest;
+            tokio::task::yield_now().await;
+        }
+    }
+    let (done, durable) = tokio::sync::oneshot::channel();
+    to.take(&messages.writes, Source::Copied, Some(Box::new(move || _ = done.send(()))), || {});
+    durable.await.is_ok()
 }
 
 async fn restore_metadata(metadata: &Metadata, request: RequestId, entries: Vec<Entry>) -> Result<(), NodeError> {

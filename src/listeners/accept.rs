@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::Transport;
 use rookery_broker::transport::Movable;
-use rookery_broker::{Counted, Mail, Mailbox, Seats, Source, Tally};
+use rookery_broker::{Counted, Mail, Seats, Source, Tally};
 use rookery_cluster::panics::catch_in;
 use tokio::io::unix::AsyncFd;
 use tokio::time::{sleep, timeout_at};
@@ -22,7 +22,7 @@ use super::budget::Budget;
 use super::handshake::{Arrived, Shaken, shake};
 use super::proxy::read_header;
 use super::tls::ClientTls;
-use super::{Bounds, Failure, ListenerStats, Refusal, Visits, bytes_of, setting};
+use super::{Bounds, Failure, ListenerStats, Refusal, Visits, Workers, bytes_of, setting};
 use crate::config::Network;
 
 /// Pause after an accept error. File descriptors become free when connections end.
@@ -41,7 +41,7 @@ pub(super) struct Listener {
     pub seats: Arc<Seats>,
     /// Handshakes in progress at all listeners, by source address.
     pub handshakes: Arc<Tally>,
-    pub mailboxes: Arc<[Arc<Mailbox>]>,
+    pub workers: Arc<dyn Workers>,
     pub visits: Option<Visits>,
     pub budgets: Arc<Budgets>,
     pub stats: Arc<Mutex<ListenerStats>>,
@@ -145,7 +145,7 @@ impl Listener {
                 Err(lost) => self.count(&lost, from),
             }
         }
-        mail.into_iter().for_each(|(worker, mail)| self.mailboxes[worker].post_all(mail));
+        mail.into_iter().for_each(|(worker, mail)| self.workers.post(worker, mail));
         pending
     }
 
@@ -210,7 +210,7 @@ impl Listener {
     }
 
     fn hand_over(&self, arrived: Arrived, from: SocketAddr, worker: usize, spent: Duration) {
-        self.mailboxes[worker].post_all(self.adopt(arrived, from, spent));
+        self.workers.post(worker, Vec::from_iter(self.adopt(arrived, from, spent)));
     }
 
     /// The mail with which the worker gets the connection.

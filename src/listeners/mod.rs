@@ -28,7 +28,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
 use rookery_broker::core::Transport;
-use rookery_broker::{Mailbox, Seats, Tally};
+use rookery_broker::{Mail, Mailbox, Seats, Tally};
 use rookery_cluster::limits::CONNECT_DEADLINE;
 use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
@@ -87,6 +87,24 @@ impl Bounds {
     }
 }
 
+/// The workers that get the connections.
+pub trait Workers: Send + Sync + 'static {
+    /// How many there are. This never changes.
+    fn count(&self) -> usize;
+    /// Posts mail to one of them.
+    fn post(&self, worker: usize, mail: Vec<Mail>);
+}
+
+impl Workers for Vec<Arc<Mailbox>> {
+    fn count(&self) -> usize {
+        self.len()
+    }
+
+    fn post(&self, worker: usize, mail: Vec<Mail>) {
+        self[worker].post_all(mail);
+    }
+}
+
 /// The listeners of a node. Dropping them stops accepting.
 #[derive(Debug)]
 pub struct Listeners {
@@ -139,14 +157,14 @@ impl Listeners {
         config: &ListenersConfig,
         bounds: Bounds,
         tls: Option<Arc<ClientTls>>,
-        mailboxes: Vec<Arc<Mailbox>>,
+        workers: impl Workers,
         visits: Option<Visits>,
         budgets: &Arc<Budgets>,
         threads: &Handle,
     ) -> io::Result<Self> {
-        let seats = Seats::new(mailboxes.len(), bounds.connections, bounds.per_address);
+        let seats = Seats::new(workers.count(), bounds.connections, bounds.per_address);
         let handshakes = Tally::new(bounds.handshakes_per_address);
-        let mailboxes: Arc<[Arc<Mailbox>]> = mailboxes.into();
+        let workers: Arc<dyn Workers> = Arc::new(workers);
         let proxies: Arc<[Network]> = config.proxy_from.clone().into();
         let mut stats = Counters::default();
         let _entered = threads.enter();
@@ -160,7 +178,7 @@ impl Listeners {
                 bounds,
                 seats: seats.clone(),
                 handshakes: handshakes.clone(),
-                mailboxes: mailboxes.clone(),
+                workers: workers.clone(),
                 visits: visits.clone(),
                 budgets: budgets.clone(),
                 stats: stats.0.entry(transport).or_default().clone(),

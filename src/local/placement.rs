@@ -1,18 +1,18 @@
 //! Which node runs a push subscription or a link. PURE.
 
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_cluster::metadata::State;
-use rookery_cluster::topics::mix;
+use rookery_cluster::topics::rendezvous;
 
 /// The node that runs the push subscription or link with this ID. Drained nodes are the last choice.
-pub fn runner(state: &State, id: u128) -> Option<NodeId> {
-    choose(id, state.taking_clients()).or_else(|| choose(id, state.live_set().keys().copied()))
+pub fn runner(state: &State, broker: BrokerId, id: u128) -> Option<NodeId> {
+    let cell = state.cell_of(broker);
+    choose(id, state.taking_clients(cell)).or_else(|| choose(id, state.live_in(cell)))
 }
 
-/// Nodes of all versions must choose the same one, or they would take the session from each other. When a node comes or
-/// goes, only its own sessions move (rendezvous hashing).
+/// Nodes of all versions must choose the same one, or they would take the session from each other.
 fn choose(id: u128, live: impl Iterator<Item = NodeId>) -> Option<NodeId> {
-    live.max_by_key(|node| mix(mix(node.0) ^ id as u64))
+    live.max_by_key(|node| rendezvous(node.0, id as u64))
 }
 
 #[cfg(test)]

@@ -45,11 +45,10 @@ const DROP_REASONS: [DropReason; 21] = [
 ];
 
 /// Counters of the parts that serve clients.
+#[derive(Clone)]
 pub struct ServingStats {
     pub workers: Vec<WorkerStats>,
     pub forward: Forward,
-    pub listeners: Counters,
-    pub reloads: Option<Arc<ReloadStats>>,
     pub accountant: Arc<Accountant>,
     pub retained: Store,
 }
@@ -58,10 +57,21 @@ impl ServingStats {
     pub fn metrics(&self, page: &mut Page) {
         workers(self, page);
         forward(&self.forward, page);
-        listeners(&self.listeners, page);
-        reloads(self.reloads.as_deref(), page);
         buffers(&self.accountant, page);
         retained(&self.retained, page);
+    }
+}
+
+/// Counters of the ports for clients.
+pub struct PortStats {
+    pub listeners: Counters,
+    pub reloads: Option<Arc<ReloadStats>>,
+}
+
+impl PortStats {
+    pub fn metrics(&self, page: &mut Page) {
+        listeners(&self.listeners, page);
+        reloads(self.reloads.as_deref(), page);
     }
 }
 

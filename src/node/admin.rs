@@ -6,14 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::RwLock;
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus};
+use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus, LogEnd};
 use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::distance::RoundTrip;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_cluster::ids::{CellId, GroupId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::Member;
@@ -30,13 +31,15 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::cells::Cells;
 use super::clients;
-use super::services::NodeServices;
 use crate::api::{
     self, BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
 };
 use crate::config::Config;
+use crate::features::Features;
 use crate::features::tokens::actions::warning_of_expiry;
+use crate::homes::calls::{HomeCalls, Question};
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
 use crate::lifecycle::{NodeError, note_address};
@@ -63,7 +66,9 @@ pub struct Admin {
     pub lease: Lease,
     pub meta: SharedMeta,
     pub control: SharedControl,
-    pub services: Arc<NodeServices>,
+    pub cells: Arc<Cells>,
+    pub features: Arc<Features>,
+    pub home_calls: HomeCalls,
     /// Knows whether the data folder is an older copy.
     pub(super) folder: Arc<Folder>,
     /// Knows which nodes and shards this one does not reach.
@@ -78,15 +83,28 @@ pub struct Admin {
 impl Everywhere for Admin {
     fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>> {
         Box::pin(async move {
-            let done = await_everywhere(self.node, &self.meta, &self.control, &*self.services, index).await;
+            let done = await_everywhere(self.node, &self.meta, &self.control, &*self.cells, index).await;
             done.map_err(|missing| missing.0.iter().map(|incarnation| incarnation.node).collect())
+        })
+    }
+
+    fn in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.home_calls.ask_any::<()>(home, &Question::Everywhere(index)).await.is_some() })
+    }
+
+    fn served_in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let (view, question) = (self.metadata.view(), Question::Serving(index));
+            let live = view.live_set().keys().filter(|node| view.is_in_cell(**node, home));
+            let answers = join_all(live.map(|node| self.home_calls.ask::<()>(*node, home, &question))).await;
+            answers.contains(&Some(()))
         })
     }
 }
 
 impl ClusterView for Admin {
     fn ingests(&self) -> Option<&dyn crate::api::IngestPort> {
-        Some(&*self.services.features.ingest)
+        Some(&*self.features.ingest)
     }
 
     fn me(&self) -> NodeId {
@@ -121,8 +139,12 @@ impl ClusterView for Admin {
             return Err(api::health::DRAINED.to_owned());
         }
         let unserved = self.links.shards.unserved();
-        if unserved.len() == self.metadata.view().shards() as usize || self.links.shards.is_searching(&unserved) {
+        let serves_none = self.metadata.view().shards_of(CellId::CLUSTER).all(|shard| unserved.contains(&shard));
+        if serves_none || self.links.shards.is_searching(&unserved) {
             return Err(format!("this node reaches no leader of {}", api::shards_named(&unserved)));
+        }
+        if self.links.shards.has_just_started() && self.cells.home().is_some_and(|home| !home.serves()) {
+            return Err("this node does not serve the brokers of its home yet".to_owned());
         }
         Ok(())
     }
@@ -133,8 +155,7 @@ impl ClusterView for Admin {
     }
 
     fn groups(&self) -> Vec<(GroupId, GroupStatus)> {
-        let shards = self.metadata.view().shards();
-        (0..=shards).map(|id| (GroupId(id), self.groups.status(GroupId(id)))).collect()
+        self.metadata.view().groups().map(|group| (group, self.groups.status(group))).collect()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -155,25 +176,36 @@ impl ClusterView for Admin {
     }
 
     fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
-        Box::pin(async move { clients::everywhere(&self.services, nodes, &asked).await })
+        Box::pin(async move { clients::everywhere(&self.cells.cluster(), nodes, &asked).await })
+    }
+
+    fn log_ends(&self, node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
+        Box::pin(self.home_calls.ask(node, CellId::CLUSTER, &Question::LogEnds))
     }
 
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Some(feeds) = self.services.feeds.get() else { return false };
-            feeds.set_queue(&queue, as_of).await
+            match (self.metadata.view().cell_of(queue.broker), self.cells.cluster().feeds.get()) {
+                (CellId::CLUSTER, None) => false,
+                (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(&queue, as_of).await,
+                (home, _) => self.home_calls.ask_any::<()>(home, &Question::SetQueue(queue, as_of)).await.is_some(),
+            }
         })
     }
 
     fn end_queue(&self, queue: NamedQueue) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Some(feeds) = self.services.feeds.get() else { return false };
+            let cluster = self.cells.cluster();
+            let Some(feeds) = cluster.feeds.get() else { return false };
             feeds.end_queue(&queue).await
         })
     }
 
     fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
-        Box::pin(async move { self.backups.part(&asked).await })
+        Box::pin(async move {
+            let cluster = self.cells.cluster();
+            self.backups.part(&asked, cluster.mailboxes(), cluster.feeds.get()).await
+        })
     }
 }
 

@@ -7,10 +7,11 @@ use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rookery_broker::Mail;
-use rookery_broker::core::PAST_CONNECTIONS;
+use rookery_broker::core::{PAST_CONNECTIONS, View as _};
 use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, KickedSession};
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_cluster::limits::CLAIM_TIMEOUT;
+use rookery_cluster::metadata::State;
 use tokio::sync::oneshot;
 
 use super::services::NodeServices;
@@ -38,6 +39,29 @@ fn most(asked: &ClientsAsked) -> usize {
     }
 }
 
+/// The broker that a question is about, unless it is about several.
+fn only_broker(asked: &ClientsAsked) -> Option<BrokerId> {
+    match asked {
+        ClientsAsked::List(wanted) => wanted.brokers.first().copied().filter(|_| wanted.brokers.len() == 1),
+        ClientsAsked::Trace(wanted) => Some(wanted.broker),
+        ClientsAsked::Describe((broker, _))
+        | ClientsAsked::Kick { client: (broker, _), .. }
+        | ClientsAsked::Receivers { broker, .. }
+        | ClientsAsked::Pushes(broker)
+        | ClientsAsked::Links(broker)
+        | ClientsAsked::Partitions(broker) => Some(*broker),
+        ClientsAsked::Hub(_) => None,
+    }
+}
+
+/// Nodes that may have the wanted clients although they are not live: they may be the majority of a home that is cut off.
+fn cut_off_nodes(view: &State, asked: &ClientsAsked) -> Vec<NodeId> {
+    let Some(home) = only_broker(asked).and_then(|broker| view.home_serving_cut_off(broker)) else { return Vec::new() };
+    let (live, missing): (Vec<_>, Vec<_>) =
+        view.nodes_of(home).map(|node| node.id).partition(|node| view.live_set().contains_key(node));
+    if missing.len() >= live.len() { missing } else { Vec::new() }
+}
+
 /// This node's answer. `None` if a worker does not answer in time.
 pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
     if let ClientsAsked::Pushes(broker) = asked {
@@ -48,6 +72,15 @@ pub(super) async fn here(services: &NodeServices, asked: ClientsAsked) -> Option
     }
     if let ClientsAsked::Hub(order) = asked {
         return services.features.hubs.answer(order).await;
+    }
+    let cells = Vec::from_iter(services.cells.upgrade()?.running());
+    let found = join_all(cells.iter().map(|cell| in_cell(cell, asked.clone()))).await;
+    Some(ClientsFound::join(found.into_iter().collect::<Option<Vec<_>>>()?, most(&asked), PAST_CONNECTIONS))
+}
+
+async fn in_cell(services: &NodeServices, asked: ClientsAsked) -> Option<ClientsFound> {
+    if only_broker(&asked).is_some_and(|broker| !services.is_in_cell(broker)) {
+        return Some(ClientsFound::default());
     }
     let in_shards = services.feeds.get().map(|feeds| feeds.clients(&asked)).unwrap_or_default();
     if let ClientsAsked::Kick { client, session: true } = &asked
@@ -76,10 +109,10 @@ pub(super) async fn everywhere(
     nodes: Vec<NodeId>,
     asked: &ClientsAsked,
 ) -> (ClientsFound, Vec<NodeId>) {
-    let own = services.incarnation().map(|incarnation| incarnation.node);
-    let (mut found, mut silent) = (Vec::new(), Vec::new());
+    let (mut found, mut silent) = (Vec::new(), cut_off_nodes(&services.metadata.view(), asked));
+    silent.retain(|node| !nodes.contains(node));
     let ask = async |node: NodeId| {
-        let answer = if own == Some(node) {
+        let answer = if node == services.node {
             here(services, asked.clone()).await.ok_or_else(|| "its workers do not answer".to_owned())
         } else {
             services.handover.clients(node, asked, limit(asked)).await.map_err(|why| why.to_string())

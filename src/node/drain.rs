@@ -7,7 +7,6 @@ use futures_util::future::join_all;
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::consensus::Consensus;
-use rookery_cluster::ids::GroupId;
 use rookery_cluster::join::reach::Remaining;
 use rookery_cluster::rate::Rate;
 use tokio::sync::oneshot;
@@ -18,27 +17,39 @@ use super::admin::Admin;
 const STEPS: u32 = 10;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Runs as long as the workers do.
+/// Runs as long as the node does.
 pub(super) async fn follow(admin: Arc<Admin>) {
-    let mut views = admin.metadata.watch();
+    let (mut views, mut cells) = (admin.metadata.watch(), admin.cells.watch());
     while views.wait_for(|view| view.drain_of(admin.node).is_some()).await.is_ok() {
         tracing::info!("this node is drained; it sends its clients to other nodes");
-        while_drained(&admin).await;
-        admin.services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::EndRedirect));
+        loop {
+            tokio::select! {
+                () = while_drained(&admin) => break,
+                // It has other workers now.
+                _ = cells.changed() => {}
+            }
+        }
+        mailboxes(&admin).iter().for_each(|mailbox| mailbox.post(Mail::EndRedirect));
         admin.links.set_remaining(None);
         tracing::info!("this node takes clients again");
     }
 }
 
+/// The mailboxes of all workers, and that of the proxy.
+fn mailboxes(admin: &Admin) -> Vec<Arc<Mailbox>> {
+    let workers = admin.cells.running().flat_map(|services| services.mailboxes().to_vec());
+    workers.chain([admin.cells.proxy.mailbox.clone()]).collect()
+}
+
 async fn while_drained(admin: &Admin) {
-    let (mailboxes, mut views) = (admin.services.mailboxes(), admin.metadata.watch());
+    let (mailboxes, mut views) = (mailboxes(admin), admin.metadata.watch());
     let (mut pace, mut clients) = (Pace::default(), vec![0; mailboxes.len()]);
     loop {
         let view = views.borrow_and_update().clone();
         let Some(drain) = view.drain_of(admin.node) else { return };
-        let shares = pace.shares(admin.services.clock.now(), drain.rate, &clients);
+        let shares = pace.shares(admin.links.clock.now(), drain.rate, &clients);
         clients = join_all(mailboxes.iter().zip(shares).map(|(mailbox, most)| redirect(mailbox, most))).await;
-        let leads = (0..=view.shards()).filter(|group| admin.groups.status(GroupId(*group)).leads).count() as u32;
+        let leads = view.groups().filter(|group| admin.groups.status(*group).leads).count() as u32;
         let remaining = Remaining { clients: clients.iter().sum::<usize>() as u64, leads };
         admin.links.set_remaining(Some(remaining));
         let pause = if remaining == Remaining::default() { SECOND } else { SECOND / STEPS };

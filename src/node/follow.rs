@@ -8,13 +8,13 @@ use std::time::Duration;
 use rookery_broker::Mail;
 use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::forward::Forward;
-use rookery_cluster::ids::{BrokerId, GroupId, IncarnationNumber, NodeId};
+use rookery_cluster::ids::{BrokerId, CellId, GroupId, IncarnationNumber, NodeId};
 use rookery_cluster::join::NodeFiles;
 use rookery_cluster::metadata::{Broker, Change, Lease, Level, State};
 use rookery_cluster::names;
 use rookery_cluster::net::TlsPeerChannels;
 use rookery_cluster::retained::store::Store;
-use rookery_cluster::topics::mix;
+use rookery_cluster::topics::rendezvous;
 use rookery_raft::Groups;
 use tokio::sync::watch;
 
@@ -89,49 +89,36 @@ pub async fn whereabouts(
 }
 
 /// Tells forwarding which nodes are live, and workers what has changed. Starts with `view`, a linearized read.
-pub async fn workers(
-    own: NodeId,
-    mut view: Arc<State>,
-    mut views: watch::Receiver<Arc<State>>,
-    forward: Forward,
-    services: Arc<NodeServices>,
-    retained: Store,
-) {
-    let mut members = members_of(&view);
-    forward.set_members(members.clone());
-    let mut live = live_peers(own, &view);
-    forward.set_live(live.clone());
-    forward.set_gateways(gateways(own, &view));
-    view.brokers().for_each(|broker| bound_retained(&retained, &view, broker));
-    services.told(view.applied());
+pub async fn workers(mut view: Arc<State>, forward: Forward, services: Arc<NodeServices>) {
+    let (own, cell, retained) = (services.node, services.cell, &services.store);
+    let (mut views, mut members, mut live) = (services.metadata.watch(), None, None);
+    view.brokers().for_each(|broker| bound_retained(retained, &view, broker));
+    drop_retained_of_homes(&services, &view);
     loop {
+        let next = views.borrow_and_update().clone();
+        let (now_members, now_live) = (members_of(&next, cell), live_peers(own, next.leases(cell)));
+        if members.replace(now_members.clone()).as_ref() != Some(&now_members) {
+            forward.set_members(now_members);
+        }
+        if live.replace(now_live.clone()).as_ref() != Some(&now_live) {
+            forward.set_live(now_live);
+        }
+        if cell == CellId::CLUSTER {
+            forward.set_gateways(gateways(own, &next));
+        }
+        tell(&services, retained, &next, &view);
+        view = next;
         if views.changed().await.is_err() {
             return;
         }
-        let next = views.borrow_and_update().clone();
-        if next.applied() <= view.applied() {
-            continue;
-        }
-        let now_members = members_of(&next);
-        if now_members != members {
-            members = now_members;
-            forward.set_members(members.clone());
-        }
-        let now_live = live_peers(own, &next);
-        if now_live != live {
-            live = now_live;
-            forward.set_live(live.clone());
-        }
-        forward.set_gateways(gateways(own, &next));
-        tell(&services, &retained, &next, &view);
-        view = next;
     }
 }
 
-/// The nodes that have served. A node that joined and never started stores nothing, so it must not count towards the
-/// majority that stores a message (P9).
-fn members_of(view: &State) -> BTreeSet<NodeId> {
-    view.nodes().filter(|node| node.lease != Lease::Never).map(|node| node.id).collect()
+/// The nodes that have served in a cell. A node that joined and never started stores nothing, so it must not count
+/// towards the majority that stores a message (P9).
+fn members_of(view: &State, cell: CellId) -> BTreeSet<NodeId> {
+    let served = view.leases(cell).nodes().filter(|node| node.lease != Lease::Never);
+    served.map(|node| node.id).filter(|node| !view.was_removed(*node)).collect()
 }
 
 fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> {
@@ -141,12 +128,19 @@ fn live_peers(own: NodeId, view: &State) -> BTreeMap<NodeId, IncarnationNumber> 
 /// See [`Forward::set_gateways`]. Each node prefers other gateways, so they share the work.
 fn gateways(own: NodeId, view: &State) -> BTreeMap<NodeId, NodeId> {
     let region = |node: NodeId| view.node(node).map(|it| &it.card.region);
-    let gateway = |peer| {
-        view.taking_clients().filter(|node| region(*node) == region(peer)).max_by_key(|node| mix(mix(own.0) ^ node.0))
+    let mut ranked = Vec::from_iter(view.taking_clients(CellId::CLUSTER).filter(|node| region(*node) != region(own)));
+    ranked.sort_by_key(|node| rendezvous(node.0, own.0));
+    let by_region = BTreeMap::from_iter(ranked.into_iter().map(|node| (region(node), node)));
+    let peers = view.live_set().keys().filter(|_| view.level() >= Level::GATEWAYS);
+    peers.filter_map(|peer| Some((*peer, *by_region.get(&region(*peer))?))).collect()
+}
+
+/// After a restore, the cluster's store has the retained messages of homes until these have copied them.
+fn drop_retained_of_homes(services: &NodeServices, view: &State) {
+    let is_elsewhere = |it: &BrokerId| {
+        view.home(view.cell_of(*it)).is_some_and(|home| home.id != services.cell && !home.awaits_retained)
     };
-    let distant =
-        view.live_set().keys().filter(|peer| view.level() >= Level::GATEWAYS && region(**peer) != region(own));
-    distant.filter_map(|peer| Some((*peer, gateway(*peer)?))).collect()
+    view.brokers().map(|it| it.id).filter(is_elsewhere).for_each(|broker| services.store.remove(broker));
 }
 
 /// Tells workers and the store of retained messages what has changed since `seen`.
@@ -170,6 +164,7 @@ fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
                 recheck(services, Some(*id));
                 retained.remove(*id);
             }
+            Change::Placement => drop_retained_of_homes(services, view),
             _ => {}
         }),
         None => {
@@ -177,6 +172,7 @@ fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
             recheck(services, None);
             let gone = seen.brokers().map(|broker| broker.id).filter(|id| view.broker(*id).is_none());
             gone.for_each(|id| retained.remove(id));
+            drop_retained_of_homes(services, view);
         }
     }
     services.told(view.applied());

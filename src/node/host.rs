@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use rookery_broker::{Worker, WorkerConfig};
+use rookery_broker::{Mailbox, Worker, WorkerConfig};
 use rookery_cluster::clock::{SharedClock, SystemClock};
 use rookery_cluster::control::SharedControl;
 use rookery_cluster::log::LogOpenError;
@@ -31,6 +31,11 @@ pub trait Host: Send + Sync + 'static {
     /// # Errors
     /// The system's error.
     fn threads(&self, name: &'static str, count: usize) -> io::Result<Threads>;
+
+    /// As [`Host::threads`], for threads that start when they are first used.
+    fn threads_on_demand(&self, name: &'static str, count: usize) -> Threads {
+        Threads::on_demand(name, count)
+    }
 
     /// Starts a worker.
     ///
@@ -73,8 +78,8 @@ pub struct Administration {
     pub service: Service,
     /// Readiness and metrics.
     pub health: Arc<dyn Health>,
-    /// Whether the ports for clients are open.
-    pub accepts_clients: Arc<dyn Fn() -> bool + Send + Sync>,
+    /// The workers that get new connections; none while the ports for clients are closed.
+    pub accepting: Arc<dyn Fn() -> Vec<Arc<Mailbox>> + Send + Sync>,
     /// The Raft groups.
     pub groups: Groups,
     /// The metadata.

@@ -1,7 +1,6 @@
-//! Serves clients under one incarnation: starts the workers, the features and the ports for clients.
+//! Serves the clients of one cell, under one incarnation after another.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -10,20 +9,16 @@ use rookery_broker::{Accountant, Mail, Worker, WorkerConfig};
 use rookery_cluster::feeds::FeedsConfig;
 use rookery_cluster::forward::{Forward, ForwardConfig};
 use rookery_cluster::handle::SharedWorkerPort;
-use rookery_cluster::ids::{Incarnation, WorkerId};
+use rookery_cluster::ids::{CellId, Incarnation, WorkerId};
 use rookery_cluster::leases::driver::LeaseStatus;
 use rookery_cluster::metadata::{Lease, State};
-use rookery_cluster::net::SharedPeers;
-use rookery_cluster::retained::store::Store;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
 use super::queues::{QueueHost, Queues};
-use super::{End, Node, drain, follow, switch};
-use crate::client_tls::ClientCertificates;
-use crate::config::Config;
+use super::services::{NodeServices, Parts};
+use super::{Node, follow, local, recovery, switch};
 use crate::lifecycle::NodeError;
-use crate::listeners::{Bounds, Listeners};
 use crate::metrics::ServingStats;
 use crate::peers::{card, datagrams};
 
@@ -32,170 +27,183 @@ const READ_PAUSE: Duration = Duration::from_millis(100);
 
 /// The parts that serve clients during one incarnation.
 pub(super) struct Running {
+    pub services: Arc<NodeServices>,
     pub workers: Vec<Worker>,
     pub forward: Forward,
     pub accountant: Arc<Accountant>,
-    pub listeners: Option<Listeners>,
-    pub members: Members,
-    pub swim: JoinHandle<()>,
+    /// Only the cell of the cluster has a failure detector.
+    pub swim: Option<(Members, JoinHandle<()>)>,
     pub tasks: JoinSet<()>,
 }
 
 impl Node {
-    /// Serves clients once the node has an incarnation and a lease, until that incarnation ends.
-    pub(super) async fn serve(&mut self) -> Result<End, NodeError> {
-        let mut status = self.lease.status();
-        let begun = |status: &LeaseStatus| status.incarnation.is_some() && status.held || status.superseded.is_some();
-        let found = status.wait_for(begun).await.map(|status| *status).unwrap_or_default();
-        check_alone(&self.config, &found)?;
-        let incarnation = found.incarnation;
-        let Some(incarnation) = incarnation else { return Ok(End::IncarnationOver) };
+    /// Returns when the node stops, or the cell is a home that was dissolved. The caller ends what is `running` then.
+    pub(super) async fn serve_cell(&self, cell: CellId, running: &mut Option<Running>) -> Result<(), NodeError> {
+        let [mut views, mut recoveries] = [(); 2].map(|()| self.metadata.watch());
+        while let Some(services) = self.cells.get(cell) {
+            tokio::select! {
+                biased;
+                () = self.stopping() => break,
+                () = async { _ = views.wait_for(|view| view.was_dissolved(cell)).await } => break,
+                () = async { _ = recoveries.wait_for(|view| recovery::waits_for(&services, view)).await } => {}
+                ended = self.serve_incarnation(&services, running) => ended?,
+            }
+            self.end_incarnation(&services, running.take()).await;
+            services.lease.abandon();
+            tokio::select! {
+                biased;
+                () = recovery::report_end(&services) => {}
+                () = self.stopping() => break,
+            }
+            tracing::warn!(group = %cell.lease_group(), "this node starts again with a new lease");
+            services.store.begin_again();
+            self.cells.renew(Parts::clone(&services));
+        }
+        Ok(())
+    }
+
+    /// Registers an incarnation, and serves clients until it ends.
+    async fn serve_incarnation(
+        &self,
+        services: &Arc<NodeServices>,
+        running: &mut Option<Running>,
+    ) -> Result<(), NodeError> {
+        if services.cell != CellId::CLUSTER {
+            self.prepare_home(services).await;
+        }
+        services.lease.begin();
+        let mut status = services.lease.status();
+        let ended = async { status.wait_for(|status| !status.has_begun).await.map(|it| *it).unwrap_or_default() };
+        let LeaseStatus { superseded, .. } = tokio::select! {
+            // Opening takes long, and cannot succeed once the incarnation has ended.
+            Err(error) = self.open(services, running) => return Err(error),
+            status = ended => status,
+        };
+        // Otherwise the two processes would take the lease from each other in turn.
+        superseded.map_or(Ok(()), |other| Err(NodeError::Superseded { other, data: self.config.node.data_dir.clone() }))
+    }
+
+    /// Waits for the lease, starts the workers, and lets clients in.
+    async fn open(&self, services: &Arc<NodeServices>, running: &mut Option<Running>) -> Result<(), NodeError> {
+        let held = services.lease.status().wait_for(|status| status.held).await.ok().and_then(|it| it.incarnation);
+        let Some(incarnation) = held else { return Ok(()) };
+        if services.cell != CellId::CLUSTER {
+            self.enter_home(services).await;
+        }
         // R11 relies on this read: it includes every node whose lease was granted before this node's.
         let view = loop {
-            match self.metadata.read().await {
+            match self.metadata.leases(services.cell).read().await {
                 Ok(view) => break view,
                 Err(error) => tracing::warn!(%error, "waiting for the metadata"),
             }
             tokio::time::sleep(READ_PAUSE).await;
         };
-        let level = view.level();
-        let running = self.begin(incarnation, view).await?;
-        self.serving = Some(running);
-        // An error means that the lease's driver has ended, and then nothing renews the lease.
-        let mut ended = pin!(async {
-            let over = status.wait_for(|status| status.incarnation != Some(incarnation)).await;
-            over.map(|status| *status).unwrap_or_default()
+        let running = running.insert(self.start_workers(services, incarnation, view.clone())?);
+        self.cells.notify();
+        let queues = self.queues(running, incarnation);
+        if services.cell == CellId::CLUSTER {
+            self.enter_cluster(running, incarnation, view, queues).await?;
+        } else {
+            queues.start(services, &mut running.tasks);
+            switch::accept_publishes(services);
+        }
+        *services.stats.lock() = Some(ServingStats {
+            workers: running.workers.iter().map(Worker::stats).collect(),
+            forward: running.forward.clone(),
+            accountant: running.accountant.clone(),
+            retained: services.store.clone(),
         });
-        // Loading sessions takes long, and cannot succeed once the incarnation has ended.
-        let over = tokio::select! {
-            over = &mut ended => over,
-            () = switch::may_open(&self.services, level) => {
-                self.open(incarnation).await?;
-                ended.await
-            }
-        };
-        check_alone(&self.config, &over)?;
-        Ok(End::IncarnationOver)
+        self.client_ports.get_or_try_init(async || self.open_ports()).await?;
+        self.admin.links.ports_open.store(self.cells.cluster().is_open(), Ordering::Relaxed);
+        self.cells.notify();
+        tracing::info!(%incarnation, group = %services.cell.lease_group(), "serving");
+        Ok(())
     }
 
     /// Starts the workers, and what connects them to other nodes.
-    async fn begin(&self, incarnation: Incarnation, view: Arc<State>) -> Result<Running, NodeError> {
-        let mailboxes = self.services.mailboxes().to_vec();
-        let ports: Vec<SharedWorkerPort> = mailboxes.iter().map(|m| m.clone() as SharedWorkerPort).collect();
-        for (id, port) in ports.iter().enumerate() {
-            self.sessions.attach(WorkerId(id as u16), port.clone());
+    fn start_workers(
+        &self,
+        services: &Arc<NodeServices>,
+        incarnation: Incarnation,
+        view: Arc<State>,
+    ) -> Result<Running, NodeError> {
+        for (id, port) in ports_of(services).into_iter().enumerate() {
+            services.sessions.attach(WorkerId(id as u16), port);
         }
-        let peers: SharedPeers = self.peers.clone();
-        let forward = Forward::start_behind(
-            ForwardConfig {
-                own: incarnation,
-                workers: ports.clone(),
-                peers,
-                clock: self.clock.clone(),
-                data: self.data_threads.handle(),
-                control: tokio::runtime::Handle::current(),
-                retained: Some(self.retained(&view)),
-            },
-            &self.forwarding,
-        );
-        self.services.begin(incarnation, forward.clone());
-        let mut tasks = JoinSet::new();
-        let (level, queues) = (view.level(), self.queues(incarnation, &view, ports, forward.clone()));
-        let seed = self.rng.u64();
-        let accountant = Arc::new(Accountant::new(self.config.limits.buffers));
+        let (store, mailboxes) = (&services.store, services.mailboxes());
+        store.brokers().into_iter().filter(|it| view.broker(*it).is_none()).for_each(|deleted| store.remove(deleted));
+        let config = ForwardConfig {
+            own: incarnation,
+            workers: ports_of(services),
+            peers: services.peers.clone(),
+            clock: self.clock.clone(),
+            data: self.data_threads.handle(),
+            control: tokio::runtime::Handle::current(),
+            retained: Some(store.clone()),
+        };
+        let forward = Forward::start_behind(config, &services.forwarding);
+        services.begin(incarnation, forward.clone());
+        let (seed, accountant) = (self.rng.u64(), Arc::new(self.accountant.sibling()));
         mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
         let workers = (0..mailboxes.len() as u16).map(|id| {
             self.host.worker(WorkerConfig {
                 id: WorkerId(id),
                 incarnation,
-                services: self.services.clone(),
-                mailboxes: mailboxes.clone(),
+                services: services.clone(),
+                mailboxes: mailboxes.to_vec(),
                 clock: self.clock.clone(),
                 seed,
                 accountant: accountant.clone(),
-                progress: self.lease.worker_progress(WorkerId(id)),
+                progress: services.lease.worker_progress(WorkerId(id)),
             })
         });
         let workers = workers.collect::<io::Result<Vec<_>>>().map_err(NodeError::Threads)?;
-        tasks.spawn(follow::whereabouts(
-            view.clone(),
-            self.metadata.watch(),
-            self.files.clone(),
-            self.config.node.data_dir.clone(),
-            self.peers.clone(),
-        ));
-        tasks.spawn(follow::workers(
-            self.files.node,
-            view,
-            self.metadata.watch(),
-            forward.clone(),
-            self.services.clone(),
-            self.stores.retained.clone(),
-        ));
-        tasks.spawn(drain::follow(self.admin.clone()));
-        let (members, swim) = self.membership(incarnation, &mut tasks).await?;
-        tasks.spawn(switch::run(self.services.clone(), level, queues));
-        tasks.spawn(switch::raise_levels(self.services.clone(), Arc::new(self.groups.clone())));
-        Ok(Running { workers, forward, accountant, listeners: None, members, swim, tasks })
+        let mut tasks = JoinSet::new();
+        tasks.spawn(follow::workers(view, forward.clone(), services.clone()));
+        Ok(Running { services: services.clone(), workers, forward, accountant, swim: None, tasks })
     }
 
-    fn queues(&self, own: Incarnation, view: &State, workers: Vec<SharedWorkerPort>, forward: Forward) -> Queues {
+    fn queues(&self, Running { services, forward, .. }: &Running, own: Incarnation) -> Queues {
         let host = QueueHost {
             metadata: self.metadata.clone(),
-            retained: self.stores.retained.clone(),
-            services: Arc::downgrade(&self.services),
+            retained: services.store.clone(),
+            services: Arc::downgrade(services),
             disk: self.stores.disk.clone(),
             data: self.config.node.data_dir.clone(),
         };
         let config = FeedsConfig {
             own,
-            shards: view.shard_groups().collect(),
-            workers,
-            consensus: Arc::new(self.groups.clone()),
-            meta: self.services.meta.clone(),
-            peers: self.peers.clone(),
+            shards: self.metadata.view().shards_of(services.cell).collect(),
+            workers: ports_of(services),
+            consensus: services.consensus.clone(),
+            meta: services.meta.clone(),
+            peers: services.peers.clone(),
             clock: self.clock.clone(),
-            sources: self.sessions.sources(),
+            sources: services.shards.sources(),
             host: Box::new(host),
         };
         let folder = (self.stores.disk.clone(), self.config.node.data_dir.clone());
-        Queues { config, forward, threads: self.shard_threads.handle(), folder }
+        Queues { config, forward: forward.clone(), threads: self.shard_threads.handle(), folder }
     }
 
-    /// Starts the features, and opens the ports for clients.
-    async fn open(&mut self, incarnation: Incarnation) -> Result<(), NodeError> {
-        let Self { serving: Some(running), services, config, .. } = self else { return Ok(()) };
-        let local = || services.local(&self.rng);
-        let visits =
-            services.features.start(&mut running.tasks, incarnation, local).await.map_err(NodeError::Feature)?;
-        let certificates = ClientCertificates::load(config, &self.metadata, &self.authority, &self.clock, &self.rng)?;
-        let (tls, reloads) = (certificates.tls.clone(), certificates.stats());
-        let (bounds, threads) = (Bounds::of(&config.limits), self.handshake_threads.handle());
-        let (ports, budgets, mailboxes) = (&config.listeners, &services.budgets, services.mailboxes().to_vec());
-        let listeners = Listeners::start_with(ports, bounds, Some(tls), mailboxes, Some(visits), budgets, &threads)
-            .map_err(NodeError::Listen)?;
-        running.tasks.spawn(certificates.keep());
-        *self.admin.members.write() = Some(running.members.clone());
-        *self.health.serving.write() = Some(ServingStats {
-            workers: running.workers.iter().map(Worker::stats).collect(),
-            forward: running.forward.clone(),
-            listeners: listeners.counters(),
-            reloads,
-            accountant: running.accountant.clone(),
-            retained: self.stores.retained.clone(),
-        });
-        running.listeners = Some(listeners);
-        self.admin.links.ports_open.store(true, Ordering::Relaxed);
-        tracing::info!(%incarnation, "serving");
+    /// Starts what only the cell of the cluster has. Returns when the workers may take clients.
+    async fn enter_cluster(
+        &self,
+        Running { services, tasks, swim, .. }: &mut Running,
+        incarnation: Incarnation,
+        view: Arc<State>,
+        queues: Queues,
+    ) -> Result<(), NodeError> {
+        let (level, data) = (view.level(), self.config.node.data_dir.clone());
+        tasks.spawn(follow::whereabouts(view, self.metadata.watch(), self.files.clone(), data, self.peers.clone()));
+        let (members, _) = swim.insert(self.membership(incarnation, tasks).await?);
+        tasks.spawn(switch::run(services.clone(), level, queues));
+        tasks.spawn(switch::raise_levels(services.clone(), services.consensus.clone()));
+        switch::may_open(services, level).await;
+        let local = local::new(&self.cells, &self.rng);
+        services.features.begin(tasks, incarnation, local).await.map_err(NodeError::Feature)?;
+        *self.admin.members.write() = Some(members.clone());
         Ok(())
-    }
-
-    /// The store of retained messages, without those of deleted brokers.
-    fn retained(&self, view: &State) -> Store {
-        let store = &self.stores.retained;
-        let gone = store.brokers().into_iter().filter(|broker| view.broker(*broker).is_none());
-        gone.for_each(|broker| store.remove(broker));
-        store.clone()
     }
 
     async fn membership(
@@ -226,11 +234,6 @@ impl Node {
     }
 }
 
-/// Ends this process if another one is registered as the same node. Otherwise both would take the lease from each other
-/// in turn.
-fn check_alone(config: &Config, status: &LeaseStatus) -> Result<(), NodeError> {
-    match status.superseded {
-        Some(other) => Err(NodeError::Superseded { other, data: config.node.data_dir.clone() }),
-        None => Ok(()),
-    }
+fn ports_of(services: &NodeServices) -> Vec<SharedWorkerPort> {
+    services.mailboxes().iter().map(|mailbox| mailbox.clone() as SharedWorkerPort).collect()
 }

@@ -9,21 +9,25 @@
 //!  data plane: forward (publishes) ◄─ send ─────────────────────┘
 //! ```
 //!
-//! When the cluster ends the node's incarnation (R3), the same process shuts every part down, and starts again under a
-//! new one.
+//! Leases, claims, forwarding and workers make a *cell*. A node has the cell of the cluster, and may have that of a home.
+//! When its incarnation in a cell ends (R3), the node starts that cell again. All other parts keep running.
 
 mod admin;
+mod cells;
 mod clients;
 mod drain;
 mod follow;
 mod handover;
+mod home_cell;
 mod homes;
 mod host;
 mod incarnation;
 mod local;
 mod monitoring;
 mod peer_port;
+mod ports;
 mod queues;
+mod recovery;
 mod services;
 mod start;
 mod stop;
@@ -31,12 +35,11 @@ mod switch;
 
 use std::sync::Arc;
 
-use rookery_cluster::claims::Claims;
+use rookery_broker::Accountant;
 use rookery_cluster::clock::SharedClock;
-use rookery_cluster::forward::ForwardService;
+use rookery_cluster::ids::CellId;
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::leases::driver::Lease;
-use rookery_cluster::metadata::Metadata;
+use rookery_cluster::metadata::{Metadata, Views};
 use rookery_cluster::net::{SharedNet, TlsPeerChannels};
 use rookery_cluster::pki::CaHash;
 use rookery_cluster::placement::driver::Placement;
@@ -44,15 +47,16 @@ use rookery_cluster::queues::MessageStores;
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::threads::Threads;
 use rookery_raft::Groups;
+use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
 use self::admin::{Admin, ApiPorts};
+use self::cells::Cells;
 use self::host::ThisMachine;
 pub use self::host::{Administration, Host};
-use self::incarnation::Running;
 use self::monitoring::NodeHealth;
 use self::peer_port::Serving;
-use self::services::NodeServices;
+use self::ports::ClientPorts;
 use crate::config::{Config, fit_cgroup};
 use crate::lifecycle::NodeError;
 use crate::lifecycle::authority::Authority;
@@ -60,11 +64,11 @@ use crate::lifecycle::removal::Removal;
 use crate::peers::card;
 pub use crate::replicas::stores::Stores;
 
-/// Why a run ended.
+/// Why an incarnation ends.
 enum End {
     /// `stop` resolved.
     Stopped,
-    /// The cluster ended this node's incarnation. The node begins a new one.
+    /// The other nodes have ended it, or its home was dissolved.
     IncarnationOver,
 }
 
@@ -83,27 +87,31 @@ pub async fn serve(config: Config, net: SharedNet, stop: impl Future<Output = ()
 pub async fn serve_on(host: Arc<dyn Host>, config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
     rookery_cluster::pki::install_crypto();
     tokio::pin!(stop);
-    loop {
-        let mut node = tokio::select! {
-            () = &mut stop => return Ok(()),
-            node = Box::pin(start::when_disk_has_space(&host, &config)) => node?,
-        };
-        let removed = node.removal();
-        let end = tokio::select! {
-            () = &mut stop => Ok(End::Stopped),
+    let node = tokio::select! {
+        () = &mut stop => return Ok(()),
+        node = Box::pin(start::when_disk_has_space(&host, &config)) => node?,
+    };
+    let removed = node.removal();
+    let reason_to_stop = async {
+        tokio::select! {
+            () = stop => Ok(()),
+            () = node.stopping() => Ok(()),
             gone = removed.happened() => Err(gone),
-            end = node.serve() => end,
-        };
-        // Stop properly after an error too: running parts must not simply be dropped.
-        node.stop(&end).await;
-        if let End::Stopped = end? {
-            return Ok(());
         }
-        tracing::warn!("this node starts again with a new lease");
-    }
+    };
+    let (mut in_cluster, mut at_home) = (None, None);
+    let ends = tokio::join!(
+        node.stop_after(reason_to_stop),
+        node.stop_after(Box::pin(node.serve_cell(CellId::CLUSTER, &mut in_cluster))),
+        node.stop_after(Box::pin(node.serve_home(&mut at_home))),
+    );
+    let end = ends.0.and(ends.1).and(ends.2).map(|()| End::Stopped);
+    // Stop properly after an error too: running parts must not simply be dropped.
+    Box::pin(node.stop([in_cluster, at_home], &end)).await;
+    end.map(drop)
 }
 
-/// The parts that run before the node has an incarnation.
+/// The parts that outlive incarnations.
 struct Node {
     host: Arc<dyn Host>,
     config: Config,
@@ -114,26 +122,41 @@ struct Node {
     stores: Arc<Stores>,
     messages: Arc<MessageStores>,
     groups: Groups,
+    views: Views,
     metadata: Metadata,
     peers: Arc<TlsPeerChannels>,
-    lease: Lease,
-    sessions: Claims,
-    services: Arc<NodeServices>,
+    cells: Arc<Cells>,
+    accountant: Accountant,
     authority: Arc<Authority>,
-    forwarding: ForwardService,
     admin: Arc<Admin>,
     health: Arc<NodeHealth>,
     api: Option<ApiPorts>,
     port: Option<Serving>,
+    /// Opened when the first cell serves.
+    client_ports: OnceCell<ClientPorts>,
     data_threads: Threads,
     shard_threads: Threads,
     handshake_threads: Threads,
+    _proxy_threads: Threads,
     placement: Option<Placement>,
+    proxy: JoinSet<()>,
     tasks: JoinSet<()>,
-    serving: Option<Running>,
+    stops: watch::Sender<bool>,
 }
 
 impl Node {
+    /// Tells the cells to stop once `part` has ended. They are not cancelled, because one may be ending an incarnation.
+    async fn stop_after<T>(&self, part: impl Future<Output = T>) -> T {
+        let ended = part.await;
+        self.stops.send_replace(true);
+        ended
+    }
+
+    async fn stopping(&self) {
+        // The sender is part of `self`.
+        let _ = self.stops.subscribe().wait_for(|stops| *stops).await;
+    }
+
     fn removal(&self) -> Removal {
         Removal {
             files: self.files.clone(),
@@ -142,7 +165,7 @@ impl Node {
             ca: self.ca,
             net: self.host.net(),
             clock: self.clock.clone(),
-            lease: self.lease.clone(),
+            lease: self.admin.lease.clone(),
             metadata: self.metadata.clone(),
         }
     }

@@ -3,11 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use rookery_cluster::claims::Claims;
 use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::control::{ControlService, NodeMetadata};
+use rookery_cluster::control::NodeMetadata;
 use rookery_cluster::feeds;
-use rookery_cluster::forward::ForwardService;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::reach::ReachService;
 use rookery_cluster::join::{AddressExchange, JoinAuthority, address_service, join_service};
@@ -21,9 +19,10 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
 
-use super::services::NodeServices;
+use super::cells::Cells;
 use crate::config::ClusterConfig;
 use crate::features::ingest;
+use crate::homes::{self, calls::HomeCalls};
 use crate::peers::links::Links;
 
 /// The parts that answer calls to the peer port.
@@ -34,14 +33,15 @@ pub struct PeerPort {
     pub groups: Groups,
     pub metadata: Metadata,
     pub lease: Lease,
-    pub sessions: Claims,
     pub meta: Arc<NodeMetadata>,
     pub links: Arc<Links>,
     /// This node's name.
     pub name: String,
-    pub services: Arc<NodeServices>,
+    pub cells: Arc<Cells>,
     pub authority: Arc<dyn JoinAuthority>,
-    pub forwarding: ForwardService,
+    pub home_calls: HomeCalls,
+    /// What takes the clients that other nodes pass on, and how many it may take.
+    pub tunnels: (Arc<homes::Parts>, usize),
     pub messages: Arc<MessageStores>,
     pub threads: PeerThreads,
     pub channels: Arc<TlsPeerChannels>,
@@ -76,26 +76,23 @@ impl PeerPort {
         let introducing = async move { links.introduce(introduced, lease, &meta, more).await };
         let report = Box::new(move || self.links.report());
         let reach = ReachService { name: self.name, net: self.net.clone(), tls: self.tls.clone(), report };
-        let sources = self.sessions.sources();
-        let sessions = Arc::new(self.sessions);
-        let (applied, kept, subscribers) = (self.services.clone(), self.services.clone(), self.services.clone());
-        let control = ControlService::new(self.lease, sessions, self.meta, applied, kept, subscribers);
+        let cluster = self.cells.cluster();
         let mut peers = Routes::builder();
         self.groups.add_service_to(&mut peers);
-        control.add_to(&mut peers);
-        self.forwarding.add_to(&mut peers);
+        self.home_calls.add_to(&mut peers);
+        homes::add_service_to(&mut peers, self.tunnels.0, self.tunnels.1);
         self.messages.add_service_to(&mut peers);
-        feeds::add_service_to(&mut peers, sources, Arc::new(self.groups.clone()));
+        feeds::add_service_to(&mut peers, cluster.shards.sources(), Arc::new(self.groups.clone()));
         peers.add_service(address_service(exchange));
         peers.add_service(reach.server());
-        peers.add_service(ingest::peer_service(self.services.features.ingest.clone()));
+        peers.add_service(ingest::peer_service(cluster.features.ingest.clone()));
         let mut joins = Routes::builder();
         joins.add_service(join_service(self.authority));
         let server = PeerServer {
             listener,
             tls: self.tls,
             gate: gate.clone(),
-            peers: peers.routes(),
+            peers: self.cells.routes.clone().behind(peers.routes()),
             threads: self.threads,
             joins: Some(joins.routes()),
             relay: Some(Relay::new(self.channels, gate)),

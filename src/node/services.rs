@@ -2,132 +2,171 @@
 
 mod view;
 
+use std::ops::Deref;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Quota, View};
+use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, View};
+use rookery_broker::transport::Incoming;
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
-use rookery_cluster::claims::Claims;
+use rookery_cluster::claims::{Claims, LocalShards};
 use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::BoxFuture;
+use rookery_cluster::consensus::{BoxFuture, SharedConsensus};
 use rookery_cluster::control::{
-    AppliedPort, Handover, SharedControl, SharedMeta, SubscribersPort, subscribers_elsewhere,
+    AppliedPort, ControlService, Handover, SharedControl, SharedMeta, SubscribersPort, subscribers_elsewhere,
 };
 use rookery_cluster::feeds::Feeds;
-use rookery_cluster::forward::Forward;
+use rookery_cluster::forward::{Forward, ForwardService};
 use rookery_cluster::handle::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Incarnation, IngestId, LogIndex, NodeId, Nonce, WorkerId};
+use rookery_cluster::ids::{
+    BrokerId, CellId, ClientId, Epoch, Incarnation, IngestId, LogIndex, NodeId, Nonce, WorkerId,
+};
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::limits::SUBACK_BARRIER;
 use rookery_cluster::metadata::Metadata;
+use rookery_cluster::net::SharedPeers;
 use rookery_cluster::retained::Time;
 use rookery_cluster::retained::store::Store;
-use rookery_cluster::rng::SharedRng;
 use rookery_cluster::sessions::Progress;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot, watch};
+use tonic::service::Routes;
 
+use super::cells::Cells;
 use super::handover;
-use super::local::LocalNode;
+use super::home_cell::Contact;
 use super::switch::Stage;
 use crate::admission::Admission;
 use crate::features::Features;
-use crate::local::Local;
+use crate::homes::Workers as _;
+use crate::metrics::ServingStats;
 use crate::metrics::sys_topics::NodeFigures;
 
 /// SUBSCRIBEs that may count subscribers on other nodes at one time. Each waits for a dead peer, so the limit also
 /// bounds the open calls to that peer (R18).
 const COUNTS_AT_ONCE: usize = 64;
 
-/// The rest of the node, as its workers see it.
+/// The rest of the node, as the workers of one incarnation see it. It derefs to the [`Parts`] of their cell.
 pub struct NodeServices {
+    parts: Parts,
     pub(super) me: Weak<Self>,
-    /// The node is stopping, so it accepts no more sessions.
+    pub(super) cells: Weak<Cells>,
+    /// The incarnation is ending, so it accepts no more sessions.
     pub(super) stops: AtomicBool,
+    /// Set once the workers take clients.
+    pub(super) stats: Mutex<Option<ServingStats>>,
     /// Whether the workers keep sessions, and have those that were saved on disk. Until then, the node saves none, which
     /// would replace that file. So it takes none over either.
     pub(super) is_home: AtomicBool,
     pub(super) stage: watch::Sender<Stage>,
-    pub lease: Lease,
-    pub metadata: Metadata,
     pub sessions: Claims,
-    pub handover: Handover,
-    pub meta: SharedMeta,
-    pub calls: SharedControl,
-    pub clock: SharedClock,
     pub control: Handle,
-    pub admission: Arc<Admission>,
-    pub features: Features,
     quota: SharedQuota,
-    pub(super) budgets: Arc<Budgets>,
     /// Permits to count subscribers on other nodes.
     counts: Semaphore,
+    /// The figures below `$SYS`; `None` if they are off.
     figures: Option<NodeFigures>,
     pub(super) drains: handover::Drains,
     mailboxes: Vec<Arc<Mailbox>>,
-    pub(super) store: Store,
+    pub(super) forwarding: ForwardService,
     forward: OnceLock<Forward>,
     /// Set if shards have the queues of sessions.
-    pub(super) feeds: Arc<OnceLock<Feeds>>,
+    pub(super) feeds: OnceLock<Feeds>,
     /// The incarnation under which the workers serve.
     incarnation: OnceLock<Incarnation>,
     /// The metadata index up to which the workers know of changes.
     told: watch::Sender<LogIndex>,
 }
 
-/// The parts that [`NodeServices`] is made of.
+/// What the incarnations of one cell have in common.
+#[derive(Clone)]
 pub struct Parts {
+    pub cell: CellId,
     pub lease: Lease,
-    pub metadata: Metadata,
-    pub sessions: Claims,
-    pub handover: Handover,
     pub meta: SharedMeta,
+    pub peers: SharedPeers,
     pub calls: SharedControl,
-    pub clock: SharedClock,
-    pub admission: Arc<Admission>,
-    pub features: Features,
-    pub mailboxes: Vec<Arc<Mailbox>>,
+    pub shards: LocalShards,
     pub store: Store,
+    // The same for all cells.
+    pub node: NodeId,
+    pub workers: usize,
+    pub sys_interval: Option<Duration>,
+    pub clock: SharedClock,
+    pub consensus: SharedConsensus,
+    pub shard_threads: Handle,
+    pub metadata: Metadata,
+    pub contact: Arc<Contact>,
+    pub handover: Handover,
+    pub admission: Arc<Admission>,
+    pub(crate) features: Arc<Features>,
     pub budgets: Arc<Budgets>,
-    /// The figures below `$SYS`; `None` if they are off.
-    pub figures: Option<NodeFigures>,
+}
+
+impl Deref for NodeServices {
+    type Target = Parts;
+
+    fn deref(&self) -> &Parts {
+        &self.parts
+    }
 }
 
 impl NodeServices {
-    pub fn new(parts: Parts) -> Arc<Self> {
-        let Parts { lease, metadata, sessions, handover, meta, calls, clock, admission, features, .. } = parts;
-        let Parts { mailboxes, store, figures, budgets, .. } = parts;
+    /// To be called on the control plane.
+    pub fn new(parts: Parts, cells: Weak<Cells>) -> Arc<Self> {
+        let Parts { node, workers, clock, consensus, metadata, meta, calls, lease, shards, store, .. } = parts.clone();
+        let sessions = {
+            let _threads = parts.shard_threads.enter();
+            Claims::start(node, clock.clone(), consensus, meta, calls, lease, shards)
+        };
+        let (since, watched) = (clock.now(), Arc::default());
+        let figures = |interval| NodeFigures { interval, workers, node, clock, since, metadata, store, watched };
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
+            cells,
             stops: AtomicBool::new(false),
+            stats: Mutex::default(),
             is_home: AtomicBool::new(false),
             stage: watch::Sender::default(),
-            lease,
-            metadata,
             sessions,
-            handover,
-            meta,
-            calls,
-            clock,
-            budgets,
             control: Handle::current(),
-            admission,
-            features,
             quota: SharedQuota::default(),
             counts: Semaphore::new(COUNTS_AT_ONCE),
-            figures,
+            figures: parts.sys_interval.map(figures),
             drains: handover::Drains::default(),
-            mailboxes,
-            store,
+            mailboxes: (0..workers).map(|_| Arc::default()).collect(),
+            forwarding: ForwardService::default(),
             forward: OnceLock::new(),
-            feeds: Arc::default(),
+            feeds: OnceLock::new(),
             incarnation: OnceLock::new(),
             told: watch::Sender::new(LogIndex(0)),
+            parts,
         })
+    }
+
+    /// The gRPC services for the other nodes of the cell.
+    pub fn routes(self: Arc<Self>) -> Routes {
+        let (mut routes, claims) = (Routes::builder(), Arc::new(self.sessions.clone()));
+        self.forwarding.clone().add_to(&mut routes);
+        ControlService::new(self.lease.clone(), claims, self.meta.clone(), self.clone(), self.clone(), self)
+            .add_to(&mut routes);
+        routes.routes()
+    }
+
+    /// Whether the workers take connections.
+    pub fn is_open(&self) -> bool {
+        self.stats.lock().is_some()
+    }
+
+    /// Whether they do, and the lease is held.
+    pub fn serves(&self) -> bool {
+        self.is_open() && self.clock.now() < self.serving_until()
     }
 
     /// The incarnation under which the workers serve, once it has begun.
@@ -141,11 +180,6 @@ impl NodeServices {
         let _ = self.forward.set(forward);
     }
 
-    /// Publishes and subscribes through a client inside this node.
-    pub fn local(self: &Arc<Self>, rng: &SharedRng) -> Local {
-        Local::new(Arc::new(LocalNode::new(self.clone())), self.clock.clone(), rng.clone())
-    }
-
     pub fn mailboxes(&self) -> &[Arc<Mailbox>] {
         &self.mailboxes
     }
@@ -153,6 +187,20 @@ impl NodeServices {
     /// The workers know of all changes up to `index`.
     pub fn told(&self, index: LogIndex) {
         self.told.send_replace(index);
+    }
+
+    /// Waits until the workers respect the metadata of `index`. Never returns if they end before.
+    pub async fn sync(&self, index: LogIndex) {
+        // The sender is part of `self`.
+        let _ = self.told.subscribe().wait_for(|told| *told >= index).await;
+        // A worker reaches this mail only after all earlier mail.
+        for mailbox in &self.mailboxes {
+            let (done, seen) = oneshot::channel();
+            mailbox.post(Mail::Sync(Box::new(move || _ = done.send(()))));
+            if seen.await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 }
 
@@ -187,6 +235,12 @@ impl Services for NodeServices {
 
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest) {
         self.admission.clone().check_later(answer, conn, request, false);
+    }
+
+    fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>) {
+        let Some(cells) = self.cells.upgrade() else { return };
+        let own = cells.worker(passed.admitted.broker, &passed.admitted.client);
+        own.as_ref().unwrap_or(&cells.proxy.mailbox).post(Mail::AdoptPassed { incoming, passed });
     }
 
     fn claim(&self, request: ClaimRequest) {
@@ -311,19 +365,9 @@ impl SubscribersPort for NodeServices {
 impl AppliedPort for NodeServices {
     fn workers_applied(&self, index: LogIndex) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let mut told = self.told.subscribe();
-            if told.wait_for(|told| *told >= index).await.is_err() {
-                return std::future::pending().await;
-            }
-            // A worker reaches this mail only after all earlier mail.
-            for mailbox in &self.mailboxes {
-                let (done, seen) = oneshot::channel();
-                mailbox.post(Mail::Sync(Box::new(move || {
-                    let _ = done.send(());
-                })));
-                if seen.await.is_err() {
-                    return std::future::pending().await;
-                }
+            match self.cells.upgrade() {
+                Some(cells) => cells.workers_applied(index).await,
+                None => std::future::pending().await,
             }
         })
     }

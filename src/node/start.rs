@@ -1,45 +1,45 @@
 //! Starts the parts of a node that run before it serves clients.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rookery_broker::Mailbox;
+use rookery_broker::Accountant;
 use rookery_broker::budgets::Budgets;
-use rookery_cluster::claims::{Claims, LocalShards};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::{GrpcControl, Handover, NodeMetadata, SharedControl, SharedMeta};
-use rookery_cluster::forward::ForwardService;
-use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::ids::{CellId, GroupId, NodeId};
 use rookery_cluster::join::{NodeFiles, keep_renewed};
 use rookery_cluster::leases::driver::Lease;
-use rookery_cluster::metadata::{self, Metadata};
+use rookery_cluster::metadata::{Metadata, Views};
 use rookery_cluster::net::{PeerThreads, SharedPeers, TlsPeerChannels};
 use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement::driver::Placement;
-use rookery_cluster::retained::store::Store;
 use rookery_cluster::rng::{SharedRng, SystemRng};
+use rookery_cluster::threads::Threads;
 use rookery_raft::{GroupConfig, Groups, Settings};
+use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
 use super::admin::{Admin, ApiPorts};
+use super::cells::Cells;
+use super::home_cell::{Contact, HomeAnswers};
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
-use super::services::{NodeServices, Parts};
-use super::{Administration, Host, Node, follow};
+use super::services::Parts;
+use super::{Administration, Host, Node, drain, follow, local, recovery};
 use crate::admission::Admission;
 use crate::api::{BrokerEndpoint, Service, Tools};
 use crate::config::Config;
 use crate::features::{Context, Features};
+use crate::homes::{self, calls::HomeCalls};
 use crate::housekeeping::{expired_passwords, retired_keys};
 use crate::lifecycle::authority::{Authority, renewal};
 use crate::lifecycle::backup::Backups;
 use crate::lifecycle::stale_copy::Folder;
 use crate::lifecycle::{NodeError, bootstrap, recover, sealing_key};
-use crate::metrics::sys_topics::NodeFigures;
 use crate::outbound::{Outbound, SystemNames};
 use crate::peers::links::Links;
 use crate::peers::{card, latency_warning};
@@ -93,12 +93,13 @@ impl Node {
             clock: clock.clone(),
             rng: rng.clone(),
         });
-        let (machine, views) = metadata::machine();
+        let views = Views::default();
+        let machine = views.machine(CellId::CLUSTER);
         groups.withhold_votes();
         groups.set_route(GroupId::METADATA, files.peers.keys().copied().collect());
         groups.add_group(host.replica(GroupConfig::metadata(stores.metadata.clone(), Box::new(machine)))).await?;
         let consensus: SharedConsensus = Arc::new(groups.clone());
-        let metadata = Metadata::new(consensus.clone(), views, clock.clone(), rng.clone());
+        let metadata = Metadata::new(consensus.clone(), views.subscribe(), clock.clone(), rng.clone());
         let control: SharedControl = host.control(Arc::new(GrpcControl::new(shared_peers)));
         let folder =
             Folder::open(data, &files, (host.net(), tls.ca_hash()), &clock, &groups, &metadata, &stores.retained);
@@ -108,27 +109,20 @@ impl Node {
         let own_metadata =
             Arc::new(NodeMetadata::new(metadata.clone(), files.node, card::card(config, host.level()), begin));
         let meta: SharedMeta = own_metadata.clone();
-        let local_shards = LocalShards::default();
         let mut tasks = JoinSet::new();
         tasks.spawn(folder.clone().check());
         tasks.spawn(follow::addresses(files.node, metadata.watch(), peers.clone(), groups.clone()));
         let of_host = host.clone();
         let adapt = Box::new(move |config| of_host.replica(config));
         let messages = Arc::new(stores.messages(files.node, &metadata, peers.clone(), &clock));
-        let shards = Shards::new(files.node, &clock, &metadata, &groups, &local_shards, (&stores, &messages), adapt);
+        let shards = Shards::new(files.node, &clock, &metadata, &groups, &views, (&stores, &messages), adapt);
         tasks.spawn(shards.clone().run());
         tasks.spawn(shards.clone().watch_disk());
-        let links = links(files.node, &clock, &metadata, &peers, shards);
+        let links = links(files.node, &clock, &metadata, &peers, shards.clone());
         bootstrap::complete(data, &files, host.level(), &groups, &metadata).await?;
         let lease = Lease::start(files.node, clock.clone(), consensus.clone(), meta.clone(), control.clone());
         let retained = stores.retained.clone();
         lease.watch_disk(Box::new(move || retained.disk_wait()));
-        let sessions = {
-            let _threads = threads.shards.enter();
-            let (meta, control) = (meta.clone(), control.clone());
-            Claims::start(files.node, clock.clone(), consensus.clone(), meta, control, lease.clone(), local_shards)
-        };
-        let mailboxes: Vec<Arc<Mailbox>> = (0..config.node.workers).map(|_| Arc::default()).collect();
         let sealer = sealing_key::find_sealer(config, &files).await?;
         let (outbound, budgets, handover) =
             (outbound(config)?, budgets(config, &metadata), Handover::new(peers.clone()));
@@ -147,21 +141,28 @@ impl Node {
             peers: peers.clone(),
             handover: handover.clone(),
         });
-        let services = NodeServices::new(Parts {
-            budgets,
+        let cells = Cells::new(Parts {
+            cell: CellId::CLUSTER,
             lease: lease.clone(),
-            metadata: metadata.clone(),
-            sessions: sessions.clone(),
-            handover: handover.clone(),
             meta: meta.clone(),
+            peers: peers.clone(),
             calls: control.clone(),
-            clock: clock.clone(),
-            admission: Arc::new(admission),
-            features,
-            mailboxes: mailboxes.clone(),
+            shards: shards.of(CellId::CLUSTER),
             store: stores.retained.clone(),
-            figures: figures(config, files.node, &clock, &metadata, &stores.retained),
+            node: files.node,
+            workers: config.node.workers,
+            sys_interval: config.limits.sys_interval,
+            clock: clock.clone(),
+            consensus: consensus.clone(),
+            shard_threads: shard_threads.handle(),
+            metadata: metadata.clone(),
+            contact: Arc::new(Contact::new(lease.clone())),
+            handover: handover.clone(),
+            admission: Arc::new(admission),
+            features: Arc::new(features),
+            budgets,
         });
+        let services = cells.cluster();
         let authority = Arc::new(Authority {
             metadata: metadata.clone(),
             files: files.clone(),
@@ -171,7 +172,11 @@ impl Node {
             rng: rng.clone(),
             lease: lease.clone(),
         });
-        let forwarding = ForwardService::default();
+        let own = Arc::new(HomeAnswers { cells: cells.clone(), shards, groups: groups.clone() });
+        let home_calls = HomeCalls { node: files.node, metadata: metadata.clone(), peers: peers.clone(), own };
+        let proxy_threads = host.threads_on_demand("proxy", config.node.workers);
+        let (tunnels, mut proxy) = (tunnels(&cells, &proxy_threads), JoinSet::new());
+        proxy.spawn(cells.proxy.clone().run(tunnels.clone()));
         let port = PeerPort {
             config: config.cluster.clone(),
             net: host.net(),
@@ -179,13 +184,13 @@ impl Node {
             groups: groups.clone(),
             metadata: metadata.clone(),
             lease: lease.clone(),
-            sessions: sessions.clone(),
             meta: own_metadata,
             links: links.clone(),
             name: files.name.clone(),
-            services: services.clone(),
+            cells: cells.clone(),
             authority: authority.clone(),
-            forwarding: forwarding.clone(),
+            home_calls: home_calls.clone(),
+            tunnels: (tunnels, config.limits.connections),
             messages: messages.clone(),
             threads,
             channels: peers.clone(),
@@ -203,7 +208,9 @@ impl Node {
             lease: lease.clone(),
             meta: meta.clone(),
             control: control.clone(),
-            services: services.clone(),
+            cells: cells.clone(),
+            features: services.features.clone(),
+            home_calls: home_calls.clone(),
             folder,
             links,
             members: RwLock::default(),
@@ -212,21 +219,14 @@ impl Node {
                 metadata: metadata.clone(),
                 lease: lease.clone(),
                 handover,
-                workers: mailboxes,
+                home_calls,
                 retained: stores.retained.clone(),
-                feeds: services.feeds.clone(),
                 consensus: consensus.clone(),
                 sealer: sealer.clone(),
                 rng: rng.clone(),
             },
         });
-        let health = Arc::new(NodeHealth {
-            admin: admin.clone(),
-            lease: lease.clone(),
-            sessions: sessions.clone(),
-            peers: peers.clone(),
-            serving: RwLock::default(),
-        });
+        let health = Arc::new(NodeHealth { admin: admin.clone(), peers: peers.clone(), ports: OnceLock::new() });
         let tools = Tools {
             sealer,
             clock: clock.clone(),
@@ -234,7 +234,7 @@ impl Node {
             everywhere: admin.clone(),
             cluster: admin.clone(),
             endpoint: endpoint(config),
-            messages: services.local(&rng),
+            messages: local::new(&cells, &rng),
             outbound,
         };
         let ca = tls.ca_hash();
@@ -245,6 +245,8 @@ impl Node {
                 Some(ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?)
             }
         };
+        tasks.spawn(drain::follow(admin.clone()));
+        tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
         keep_keys(&mut tasks, &authority, &consensus);
@@ -263,11 +265,10 @@ impl Node {
             groups,
             metadata,
             peers,
-            lease,
-            sessions,
-            services,
+            views,
+            cells,
+            accountant: Accountant::new(config.limits.buffers),
             authority,
-            forwarding,
             admin,
             health,
             api,
@@ -277,7 +278,10 @@ impl Node {
             handshake_threads,
             placement: Some(placement),
             tasks,
-            serving: None,
+            proxy,
+            _proxy_threads: proxy_threads,
+            client_ports: OnceCell::new(),
+            stops: watch::Sender::new(false),
         })
     }
 }
@@ -294,22 +298,23 @@ fn administration(service: &Service, health: &Arc<NodeHealth>) -> Administration
         health: health.clone(),
         groups: admin.groups.clone(),
         metadata: admin.metadata.clone(),
-        accepts_clients: Arc::new(move || admin.links.ports_open.load(Ordering::Relaxed)),
+        accepting: Arc::new(move || admin.cells.front().map(|it| it.mailboxes().to_vec()).unwrap_or_default()),
     }
 }
 
-/// The figures that workers publish below `$SYS`; `None` if that is off.
-fn figures(
-    config: &Config,
-    node: NodeId,
-    clock: &SharedClock,
-    metadata: &Metadata,
-    store: &Store,
-) -> Option<NodeFigures> {
-    let (clock, metadata, store) = (clock.clone(), metadata.clone(), store.clone());
-    let (workers, since, watched) = (config.node.workers, clock.now(), Arc::default());
-    let interval = config.limits.sys_interval?;
-    Some(NodeFigures { interval, workers, node, clock, since, metadata, store, watched })
+/// What the tunnels to and from homes need.
+fn tunnels(cells: &Arc<Cells>, threads: &Threads) -> Arc<homes::Parts> {
+    let Parts { node, clock, metadata, lease, peers, budgets, .. } = Parts::clone(&cells.cluster());
+    Arc::new(homes::Parts {
+        node,
+        clock,
+        metadata,
+        lease,
+        peers,
+        budgets,
+        workers: cells.clone(),
+        threads: threads.lazy_handle(),
+    })
 }
 
 /// Removes retired signing keys in time, and tells the cluster which keys for stored secrets this node has.

@@ -106,7 +106,7 @@ pub(super) async fn may_open(services: &NodeServices, level: Level) {
     }
 }
 
-fn accept_publishes(services: &NodeServices) {
+pub(super) fn accept_publishes(services: &NodeServices) {
     services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(false)));
 }
 

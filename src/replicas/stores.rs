@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::{SharedDisk, SystemDisk};
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::ids::{CellId, NodeId};
 use rookery_cluster::limits::RECENT_MESSAGE_BYTES;
 use rookery_cluster::log::{FatalHook, LogOpenError, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
 use rookery_cluster::metadata::Metadata;
@@ -23,8 +24,12 @@ pub struct Stores {
     pub metadata: Arc<SledLog>,
     /// The log that all session shards share.
     pub shards: SegmentLog,
-    /// Retained messages.
+    /// The retained messages of the cluster's cell.
     pub retained: Store,
+    /// Those of the node's home, after [`Stores::open_home`].
+    pub home_retained: Mutex<Option<Store>>,
+    /// The folder that has a store for each home, and their settings.
+    pub homes: (PathBuf, StoreConfig),
     /// The disk of all these, of the snapshots, and of the saved sessions.
     pub disk: SharedDisk,
     /// The folder of the snapshots.
@@ -53,15 +58,29 @@ impl Stores {
             SegmentLogConfig { fatal, ..SegmentLogConfig::default() },
         )?;
         let config = StoreConfig { memory: retained_bytes, ..StoreConfig::new(clock, rng) };
-        let retained = Store::open(&data.join("retained"), disk.clone(), config)?;
+        let retained = Store::open(&data.join("retained"), disk.clone(), config.clone())?;
         Ok(Self {
             metadata: Arc::new(metadata),
             shards,
             retained,
+            home_retained: Mutex::default(),
+            homes: (data.join("homes"), config),
             disk,
             snapshots: data.join("snapshots"),
             queues: data.join("queues"),
         })
+    }
+
+    /// Opens the retained messages of a home, and closes those of an earlier one.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn open_home(&self, home: CellId) -> Result<Store, LogOpenError> {
+        let (folder, config) = &self.homes;
+        let store = Store::open(&folder.join(home.to_string()), self.disk.clone(), config.clone())?;
+        let earlier = self.home_retained.lock().replace(store.clone());
+        earlier.iter().for_each(Store::close);
+        Ok(store)
     }
 
     /// The stores of the queued messages of the node `own`. None is open yet.
@@ -89,5 +108,6 @@ impl Stores {
         self.metadata.close();
         self.shards.close();
         self.retained.close();
+        self.home_retained.lock().iter().for_each(Store::close);
     }
 }

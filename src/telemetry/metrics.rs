@@ -5,9 +5,21 @@ use std::time::Duration;
 
 /// A page of metrics.
 #[derive(Debug, Default)]
-pub struct Page(String);
+pub struct Page {
+    /// The name of each family, and its lines.
+    families: Vec<(String, String)>,
+    /// See [`Page::labelled`].
+    label: Option<(&'static str, String)>,
+}
 
 impl Page {
+    /// Gives the counters and gauges that `write` adds one more label. Their families may be on the page already.
+    pub fn labelled(&mut self, label: (&'static str, String), write: impl FnOnce(&mut Self)) {
+        self.label = Some(label);
+        write(self);
+        self.label = None;
+    }
+
     /// A family of counters. Their values only rise while the process runs.
     pub fn counters<L: AsRef<[(&'static str, String)]>>(
         &mut self,
@@ -40,12 +52,12 @@ impl Page {
 
     /// A histogram of durations. `buckets`: their upper ends in seconds, each with the number of values up to it.
     pub fn histogram(&mut self, name: &str, help: &str, buckets: &[(f64, u64)], count: u64, sum: Duration) {
-        let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} histogram\n");
+        let lines = self.lines_of(name, help, "histogram");
         for (end, values) in buckets {
-            let _ = writeln!(self.0, "{name}_bucket{{le=\"{end}\"}} {values}");
+            let _ = writeln!(lines, "{name}_bucket{{le=\"{end}\"}} {values}");
         }
-        let _ = writeln!(self.0, "{name}_bucket{{le=\"+Inf\"}} {count}");
-        let _ = write!(self.0, "{name}_sum {}\n{name}_count {count}\n", sum.as_secs_f64());
+        let _ = writeln!(lines, "{name}_bucket{{le=\"+Inf\"}} {count}");
+        let _ = write!(lines, "{name}_sum {}\n{name}_count {count}\n", sum.as_secs_f64());
     }
 
     fn family<L: AsRef<[(&'static str, String)]>, V: Display>(
@@ -55,21 +67,33 @@ impl Page {
         kind: &str,
         values: impl IntoIterator<Item = (L, V)>,
     ) {
-        // Writing to a String does not fail.
-        let _ = write!(self.0, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+        let (common, lines) = (self.label.clone(), self.lines_of(name, help, kind));
         for (labels, value) in values {
-            let labels: Vec<String> =
-                labels.as_ref().iter().map(|(key, value)| format!("{key}=\"{}\"", escaped(value))).collect();
+            let labels: Vec<String> = labels
+                .as_ref()
+                .iter()
+                .chain(&common)
+                .map(|(key, value)| format!("{key}=\"{}\"", escaped(value)))
+                .collect();
+            // Writing to a String does not fail.
             let _ = match labels.is_empty() {
-                true => writeln!(self.0, "{name} {value}"),
-                false => writeln!(self.0, "{name}{{{}}} {value}", labels.join(",")),
+                true => writeln!(lines, "{name} {value}"),
+                false => writeln!(lines, "{name}{{{}}} {value}", labels.join(",")),
             };
         }
     }
 
+    fn lines_of(&mut self, name: &str, help: &str, kind: &str) -> &mut String {
+        let at = self.families.iter().position(|(known, _)| known == name).unwrap_or_else(|| {
+            self.families.push((name.to_owned(), format!("# HELP {name} {help}\n# TYPE {name} {kind}\n")));
+            self.families.len() - 1
+        });
+        &mut self.families[at].1
+    }
+
     /// The text of the page.
     pub fn into_text(self) -> String {
-        self.0
+        self.families.into_iter().map(|(_, lines)| lines).collect()
     }
 }
 
@@ -80,6 +104,18 @@ fn escaped(value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_family_that_is_added_again_with_a_label_stays_together() {
+        let mut page = Page::default();
+        page.gauge("a", "A.", 1);
+        page.gauge("b", "B.", 2);
+        page.labelled(("home", "eu".to_owned()), |page| page.gauge("a", "A.", 3));
+        assert_eq!(
+            page.into_text(),
+            "# HELP a A.\n# TYPE a gauge\na 1\na{home=\"eu\"} 3\n# HELP b B.\n# TYPE b gauge\nb 2\n"
+        );
+    }
 
     #[test]
     fn a_page_has_help_type_labels_and_escapes() {

@@ -84,7 +84,7 @@ pub struct Connection {
     unparsed: BytesMut,
     subscribing: BTreeMap<PacketId, String>,
     socket: Option<DuplexStream>,
-    /// The node's incarnation that has the connection.
+    /// The node's incarnation that has the connection, unless the node passes it on.
     services: Option<Arc<dyn Services>>,
     waiters: Vec<Waker>,
 }
@@ -174,7 +174,7 @@ impl World {
             connect.will = Some(Will { qos: QoS::AtLeastOnce, retain: true, topic, payload, delay, properties });
             message
         });
-        let (socket, services) = self.dial(node, terms.worker).unzip();
+        let (socket, services) = (self.dial(node, terms.worker), self.serving_at(node));
         let (session_present, told, subacks, got, is_mute, is_deaf) = Default::default();
         let (unsent, unparsed, subscribing, waiters) = Default::default();
         let (client, phase, is_refused) = (client.to_owned(), Phase::Connecting, socket.is_none());
@@ -217,10 +217,11 @@ impl World {
     }
 
     /// Hands a new connection to a worker, as a listener does.
-    fn dial(&self, node: Node, worker: Option<usize>) -> Option<(DuplexStream, Arc<dyn Services>)> {
+    fn dial(&self, node: Node, worker: Option<usize>) -> Option<DuplexStream> {
         let machine = self.machine(node);
-        machine.administration().filter(|it| (it.accepts_clients)())?;
-        let workers = machine.workers();
+        let accepting = Some((machine.administration()?.accepting)()).filter(|all| !all.is_empty())?;
+        let mut workers = machine.workers();
+        workers.retain(|worker| accepting.iter().any(|it| Arc::ptr_eq(it, &worker.mailbox)));
         let worker = worker.map_or_else(|| self.rng().pick(&workers), |worker| workers[worker].clone());
         let (own, served) = tokio::io::duplex(SOCKET_BYTES);
         let (incoming, from) = (Box::new(Incoming::Local(served)), ([192, 0, 2, 1], 1).into());
@@ -231,7 +232,7 @@ impl World {
             transport: Transport::Tcp,
             spent: Duration::ZERO,
         });
-        Some((own, worker.services))
+        Some(own)
     }
 
     pub fn subscribe(&self, conn: Conn, filter: &str, qos: QoS) {

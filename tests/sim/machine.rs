@@ -48,7 +48,9 @@ impl Writer {
         match self {
             Writer::Metadata => stores.metadata.turn(),
             Writer::Shards => stores.shards.turn(),
-            Writer::Retained => stores.retained.turn(),
+            Writer::Retained => {
+                stores.retained.turn() | stores.home_retained.lock().as_ref().is_some_and(|it| it.turn())
+            }
         }
     }
 }

@@ -56,9 +56,9 @@ fn random_runs() {
     let (test, one) = (this_test(), number("SIM_SEED"));
     let first = one.or(number("SIM_FIRST")).unwrap_or(0);
     let seeds = if one.is_some() { 1 } else { number("SIM_SEEDS").unwrap_or(SEEDS) };
-    let next = AtomicU64::new(first);
+    let (next, step) = (AtomicU64::new(first), number("SIM_STEP").unwrap_or(1));
     let play_next = || {
-        let seed = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + seeds)?;
+        let seed = Some(next.fetch_add(step, Ordering::Relaxed)).filter(|seed| *seed < first + seeds * step)?;
         let (summary, printed) = play(&test, seed, &[]);
         if one.is_some() || !summary.failures.is_empty() {
             eprintln!("seed {seed}: {printed}  {}", summary.failures.join("\n  "));
@@ -82,7 +82,7 @@ fn random_runs() {
         "seeds {failed:?} failed; again: SIM_SEED={} SIM_TRACE=info cargo test --test sim random_runs",
         failed[0]
     );
-    if seeds >= SEEDS {
+    if seeds >= SEEDS && step == 1 {
         let promises = "P1 P2 P3 P4 P5 P6 P7 P8 P9 P10 P14 Shared Availability Health";
         let events = ["snapshots installed", "fault members-grow", "fault power-one", "fault upgrade"];
         for what in promises.split(' ').map(|promise| format!("checked {promise}")).chain(events.map(str::to_owned)) {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rookery_check::bearable;
 use rookery_check::history::{Effect, Event, Node};
-use rookery_cluster::ids::GroupId;
+use rookery_cluster::ids::{CellId, GroupId};
 
 pub use self::faults::FAULTS;
 use crate::world::World;
@@ -78,12 +78,16 @@ impl Nemesis {
 
     /// The nodes that a fault with this name hits. A single one leads a group more often than not.
     fn victims(&self, fault: &str, among: Vec<Node>) -> Vec<Node> {
+        if fault == "partition-region" {
+            return among.into_iter().filter(|node| self.shape.region(*node) == self.shape.region(1)).collect();
+        }
         let count = match fault.rsplit('-').next() {
             Some("all") => among.len(),
             Some("minority" | "halves") => bearable(self.members().len()).max(1),
             _ => 1,
         };
-        let group = GroupId(self.rng().pick(&[0, 0, 1, 2]));
+        let cell = CellId((self.shape.is_at_home(1) && self.rng().percent(70)).into());
+        let group = cell.group(GroupId(self.rng().pick(&[0, 0, 1, 2])));
         let leader = self.leader(group).filter(|_| self.rng().percent(50));
         let mut ranked: Vec<_> =
             among.into_iter().map(|node| (Some(node) != leader, self.rng().next(), node)).collect();

@@ -34,7 +34,7 @@ use crate::machine::clock::MachineClock;
 use crate::machine::host::SimulatedHost;
 use crate::net::address;
 use crate::time::ms;
-use crate::world::World;
+use crate::world::{Home, World};
 
 pub const NAMESPACE: &str = "sim";
 pub const BROKER: &str = "broker";
@@ -79,8 +79,13 @@ impl World {
         let request = CreateNamespaceRequest { name: NAMESPACE.into(), ..Default::default() };
         self.call(1, request, async |api, request| NamespacesClient::new(api).create(request).await).await?;
         let limits = limits.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let request =
+        let mut request =
             CreateBrokerRequest { namespace: NAMESPACE.into(), name: BROKER.into(), limits, ..Default::default() };
+        if let Some(home) = self.shape.home {
+            request.home = self.shape.region(1);
+            request.survive = if home == Home::SurvivesRegion { "region" } else { "zone" }.into();
+            request.cut_off = if home == Home::ServesCutOff { "serve" } else { "stop" }.into();
+        }
         self.call(1, request, async |api, request| BrokersClient::new(api).create(request).await).await?;
         self.issue(1, client_ids).await
     }
@@ -125,12 +130,12 @@ impl World {
     /// Sets up another machine, with an empty disk.
     pub fn add_machine(&self) -> Node {
         let node = self.machines.borrow().len() as Node + 1;
-        let region = |node: Node| if self.shape.distance.is_zero() { 0 } else { node % 3 };
+        let region = |node| self.shape.region(node);
         let settings = [
             ("NODE_NAME", format!("node-{node}")),
             ("NODE_DATA_DIR", format!("node-{node}")),
             ("NODE_WORKERS", self.shape.workers.to_string()),
-            ("NODE_REGION", format!("region-{}", region(node))),
+            ("NODE_REGION", region(node)),
             ("CLUSTER_LISTEN", address(node).to_string()),
             ("CLUSTER_SHARDS", self.shape.shards.to_string()),
             ("LISTENERS_MQTTS", "off".to_owned()),
@@ -254,7 +259,9 @@ impl World {
     }
 
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (0..=self.shape.shards).map(GroupId)
+        let view =
+            self.members().into_iter().find_map(|node| Some(self.machine(node).administration()?.metadata.view()));
+        Vec::from_iter(view.iter().flat_map(|view| view.groups())).into_iter()
     }
 
     /// Of the nodes that think that they lead a group, the one with the newest term.

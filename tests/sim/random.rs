@@ -11,7 +11,7 @@ use crate::operator::SETTLES;
 use crate::rng::Rng;
 use crate::time::ms;
 use crate::workloads::{PROBES, Stage, WORKLOADS, Workload};
-use crate::world::{Shape, World};
+use crate::world::{Home, Shape, World};
 
 /// What a seed has chosen.
 #[derive(Debug)]
@@ -43,6 +43,7 @@ impl Plan {
             sync_time: ms(dice.pick(&[1, 4, 20])),
             level: if upgrades { Level::BEFORE_QUEUES } else { Level::LATEST },
             distance: ms(dice.pick(&[0, 0, 0, 5, 40])),
+            home: None,
         };
         let mut workloads: Vec<_> =
             (0..2).map(|_| WORKLOADS[dice.below(WORKLOADS.len() as u64) as usize].name).collect();
@@ -52,7 +53,7 @@ impl Plan {
         // Half of the upgrades meet no fault, so they may lose nothing.
         faults.retain(|_| seed % 8 != 3);
         let (faults_at_once, changes_members) = (dice.range(1, 2), dice.percent(30) && !upgrades);
-        Self {
+        let plan = Self {
             shape,
             workloads,
             faults,
@@ -60,7 +61,20 @@ impl Plan {
             changes_members,
             millis: dice.range(8000, 16_000),
             grows_first: dice.percent(70),
+        };
+        if seed % 4 == 1 { plan.with_home(&mut dice) } else { plan }
+    }
+
+    /// Gives the broker a home: the whole cluster, or one region of three.
+    fn with_home(mut self, dice: &mut Rng) -> Self {
+        let home = dice.pick(&[Home::StopsCutOff, Home::ServesCutOff, Home::ServesCutOff, Home::SurvivesRegion]);
+        (self.shape.home, self.shape.nodes) = (Some(home), self.shape.nodes.max(3));
+        if home == Home::SurvivesRegion || !self.shape.distance.is_zero() || dice.percent(50) {
+            self.shape.distance = ms(dice.pick(&[5, 40]));
+            self.shape.nodes = if home == Home::SurvivesRegion { self.shape.nodes } else { 7 };
+            self.faults.push("partition-region");
         }
+        self
     }
 
     /// Plays the plan in a world of its shape.

@@ -54,6 +54,12 @@ impl Replicas {
         self.0.lock()
     }
 
+    /// A group is recovered from a replica that has applied this index. Other entries may take the places of the later ones.
+    pub fn forget_after(&self, group: GroupId, LogIndex(index): LogIndex) {
+        let Seen { entries, states, .. } = &mut *self.lock();
+        [entries, states].into_iter().for_each(|hashes| hashes.retain(|(of, at), _| *of != group || *at <= index));
+    }
+
     /// Wraps a replica's log and state machine.
     pub fn watch(&self, node: Node, config: GroupConfig) -> GroupConfig {
         let (group, seen) = (config.group, self.clone());

@@ -24,6 +24,9 @@ use crate::trace;
 /// How often a condition is looked at.
 const LOOK_EVERY: Duration = ms(5);
 
+/// No run sets up more.
+const MOST_MACHINES: Node = 64;
+
 /// A panic that has not been recorded yet. tokio would catch it, and the node would go on without the task.
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
@@ -40,6 +43,26 @@ pub struct Shape {
     pub sync_time: Duration,
     /// The machines are in three regions, with this delay between them. Zero: they are in one.
     pub distance: Duration,
+    pub home: Option<Home>,
+}
+
+/// How the broker uses the region of the first node as its home.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Home {
+    StopsCutOff,
+    ServesCutOff,
+    SurvivesRegion,
+}
+
+impl Shape {
+    pub fn region(&self, node: Node) -> String {
+        format!("region-{}", if self.distance.is_zero() { 0 } else { node % 3 })
+    }
+
+    /// Whether only the nodes of the home serve the broker, and this is one of them.
+    pub fn is_at_home(&self, node: Node) -> bool {
+        self.home.is_some_and(|home| home != Home::SurvivesRegion) && self.region(node) == self.region(1)
+    }
 }
 
 /// Clones are the same world.
@@ -101,7 +124,9 @@ impl World {
             PANIC.lock().get_or_insert(panic.to_string());
             print(panic);
         }));
-        world.record(Event::Begin(Box::new(Setup { memory_mib: u64::MAX, ..Setup::default() })));
+        let home = (1..=MOST_MACHINES).filter(|node| world.shape.is_at_home(*node)).collect();
+        let serves_cut_off = world.shape.home == Some(Home::ServesCutOff);
+        world.record(Event::Begin(Box::new(Setup { memory_mib: u64::MAX, home, serves_cut_off, ..Setup::default() })));
         world
     }
 

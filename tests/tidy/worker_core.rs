@@ -31,6 +31,7 @@ const HANDLERS: &[&str] = &[
     "from_shard",
     "roster",
     "connect",
+    "home",
     "ingest",
     "publish",
     "will",

@@ -6,6 +6,7 @@ use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill,
 use rookery_cluster::ids::{Epoch, Nonce};
 
 use super::clients::{Client, Clients, Credentials, Durable, Importing};
+use super::home::CUT_OFF;
 use super::read::Fault;
 use super::switch::SWITCHING;
 use super::tenants::{of_session, of_will};
@@ -162,6 +163,8 @@ impl Core {
         // and not always valid in CONNACK, so it is not used here.
         let refusal = if view.admits(admitted).is_err() {
             Some(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token is not valid any more"))
+        } else if self.is_cut_off && !view.serves_cut_off(admitted.broker) {
+            Some(CUT_OFF)
         } else if self.switch.is_on() && grant.is_some() {
             Some(SWITCHING)
         } else if !self.tenants.may_keep(admitted.broker, more) {

@@ -268,12 +268,21 @@ impl Core {
         self.redeliver_waiting(self.clock);
     }
 
-    /// The node stops serving: ends all connections. `greeting`: including those that have sent no CONNECT. If `reason`
-    /// is "use another server", clients get the addresses of other nodes.
+    /// The node stops serving: ends all connections. `greeting`: including those that have sent no CONNECT.
     pub(super) fn stop_serving(&mut self, greeting: bool, reason: ReasonCode, view: &dyn View, out: &mut Vec<Effect>) {
         let ending = Ending::with(reason, "the node stops serving");
         let all: Vec<_> = self.clients.to_end(greeting).into_iter().map(|key| (key, ending)).collect();
-        if reason == ReasonCode::USE_ANOTHER_SERVER && !all.is_empty() {
+        self.end_all_naming_others(all, view, out);
+    }
+
+    /// As [`Core::end_all`]. Clients that are told to use another server get the addresses of other nodes.
+    pub(super) fn end_all_naming_others(
+        &mut self,
+        all: Vec<(ConnKey, Ending)>,
+        view: &dyn View,
+        out: &mut Vec<Effect>,
+    ) {
+        if all.iter().any(|(_, ending)| ending.reason == ReasonCode::USE_ANOTHER_SERVER) {
             self.elsewhere = references(view);
         }
         self.end_all(all, out);

@@ -30,6 +30,7 @@ mod feed;
 mod from_shard;
 mod handshake;
 mod history;
+mod home;
 mod hook;
 mod ingest;
 mod inputs;
@@ -95,7 +96,7 @@ pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
 pub use self::tenants::{Counts, Figures, Limited, MemoryBudget, MemoryLimit, Quota, Tally, Usage};
 use self::trace::Traces;
-pub use self::view::{Admitted, AuthRequest, Certificate, Principal, Transport, Unkept, View};
+pub use self::view::{Admitted, AuthRequest, Certificate, Passed, Principal, Transport, Unkept, View};
 use self::will::Wills;
 pub use crate::mqtt::codec::QoS;
 use crate::mqtt::codec::ReasonCode;
@@ -133,6 +134,8 @@ pub struct Core {
     elsewhere: BTreeMap<Transport, String>,
     /// Set while the node is drained.
     redirection: Option<Redirection>,
+    /// See [`Core::take_passed`].
+    passed: BTreeMap<ConnKey, Box<Passed>>,
     /// The last number in a deduplication key, see `mqtt::session::DedupKey`.
     last_dedup_number: u16,
     /// Whether clients may publish. Requires `interest_known`, and that `awaits_homes` is false.
@@ -143,6 +146,8 @@ pub struct Core {
     awaits_homes: bool,
     /// Whether this node's lease is over (R1), as of this step.
     lapsed: bool,
+    /// See [`View::is_cut_off`].
+    is_cut_off: bool,
     /// The time of this step.
     clock: Moment,
     calendar: Calendar,
@@ -183,6 +188,8 @@ impl Core {
             interest_known: false,
             awaits_homes: false,
             lapsed: false,
+            is_cut_off: false,
+            passed: BTreeMap::new(),
             clock: Moment::default(),
             calendar: Calendar::default(),
             next_tick: Moment::default(),
@@ -208,6 +215,13 @@ impl Core {
         self.clients.open(now, from, server_name, transport)
     }
 
+    /// Takes over a connection of another worker. The driver then gives it what was read.
+    pub fn open_passed(&mut self, now: Moment, Passed { admitted, from, transport, is_local, .. }: Passed) -> ConnKey {
+        let key = self.open(now, from, None, transport);
+        self.clients.set_admitted(key, Box::new(admitted), is_local);
+        key
+    }
+
     /// Takes over a connection from inside the node, whose client is `admitted` already.
     pub fn open_local(
         &mut self,
@@ -217,7 +231,7 @@ impl Core {
         admitted: Box<Admitted>,
     ) -> ConnKey {
         let key = self.open(now, from, None, transport);
-        self.clients.set_local(key, admitted);
+        self.clients.set_admitted(key, admitted, true);
         key
     }
 
@@ -238,10 +252,14 @@ impl Core {
         if self.lapsed && !self.held.is_empty() {
             self.drop_all_held(now, out);
         }
+        self.check_cut_off(matches!(input, Input::Tick), view, out);
         match input {
             Input::Read { conn, bytes } => self.on_read(now, conn, bytes, out),
             Input::Closed { conn } => self.on_closed(conn, out),
             Input::NoMemory { conn } => self.on_no_memory(conn, out),
+            Input::Authenticated { conn, result: Ok(admitted) } if !view.is_in_cell(admitted.broker) => {
+                self.pass_on(conn, admitted, out);
+            }
             Input::Authenticated { conn, result } => self.on_authenticated(now, conn, result, out),
             Input::Claim(event) => self.on_claim(now, event, view, out),
             Input::Forwarded { origin, via, runs } => self.on_forwarded(now, origin, via, runs),

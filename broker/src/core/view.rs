@@ -8,13 +8,14 @@ use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
 use rookery_cluster::retained::RetainedFull;
 use rookery_cluster::topics::Acl;
+use serde::{Deserialize, Serialize};
 
 use super::stats::DropReason;
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::{Ending, Settings};
 
 /// How a client is connected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Transport {
     /// MQTT over TCP.
     Tcp,
@@ -54,6 +55,18 @@ pub trait View {
     fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode>;
     /// The settings of a broker; `None` if it does not exist.
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>>;
+    /// Whether the cell of this worker serves the broker.
+    fn is_in_cell(&self, _broker: BrokerId) -> bool {
+        true
+    }
+    /// Whether this worker belongs to a home, and its node has no lease of the cluster.
+    fn is_cut_off(&self, _now: Moment) -> bool {
+        false
+    }
+    /// Whether the broker may be served nevertheless.
+    fn serves_cut_off(&self, _broker: BrokerId) -> bool {
+        false
+    }
     /// Whether `node` is in another region than this node.
     fn is_in_other_region(&self, _node: NodeId) -> bool {
         false
@@ -113,6 +126,21 @@ pub struct Admitted {
     pub certificate: Option<Arc<Certificate>>,
 }
 
+/// An admitted client on its way to the cell that serves its broker.
+#[derive(Clone, Debug)]
+pub struct Passed {
+    /// Who it is.
+    pub admitted: Admitted,
+    /// Its address.
+    pub from: SocketAddr,
+    /// How it is connected.
+    pub transport: Transport,
+    /// Whether it is a client inside a node.
+    pub is_local: bool,
+    /// What it has sent so far, without its password.
+    pub read: Bytes,
+}
+
 impl Admitted {
     /// A client that may use all topics, and has no credential that expires or can be revoked by its ID.
     pub fn new(broker: BrokerId, client: ClientId, principal: Principal, settings: Arc<Settings>) -> Self {
@@ -126,9 +154,9 @@ impl Admitted {
     }
 }
 
-/// What a client was admitted with. Its connection ends when that is gone (P2). It is neither stored nor sent to other
-/// nodes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// What a client was admitted with. Its connection ends when that is gone (P2). It is sent to the nodes of a home, so new
+/// variants come last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Principal {
     /// A token that the broker's key with this ID has signed.
     Token(Arc<str>),
@@ -158,7 +186,7 @@ pub enum Principal {
 }
 
 /// What must stay true about the certificate of a client.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// The ID by which it can be revoked.
     pub id: Arc<str>,

@@ -10,7 +10,7 @@ use rookery_cluster::ids::WorkerId;
 
 use super::loops::SAVE_BYTES;
 use super::{Shared, spawn};
-use crate::core::{Input, Via, origin};
+use crate::core::{Input, Passed, Via, origin};
 use crate::mailbox::{Mail, Stop};
 use crate::serve;
 use crate::transport::Incoming;
@@ -40,6 +40,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
                 let key = shared.core.borrow_mut().open_local(shared.config.clock.now(), from, transport, admitted);
                 spawn(serve::serve(shared.clone(), key, Box::new(Incoming::Local(stream))));
             }
+            Mail::AdoptPassed { incoming, passed } => adopt_passed(shared, incoming, *passed),
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
             Mail::Local(batch) => {
                 let origin = origin(shared.config.incarnation, batch.from);
@@ -98,6 +99,16 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
         shared.config.mailboxes[usize::from(to.0)].post(mail);
     }
     stop
+}
+
+fn adopt_passed(shared: &Rc<Shared>, mut incoming: Box<Incoming>, passed: Passed) {
+    if let Err(error) = incoming.attach() {
+        return tracing::warn!(%error, "a new connection cannot be served");
+    }
+    let read = passed.read.clone();
+    let conn = shared.core.borrow_mut().open_passed(shared.config.clock.now(), passed);
+    shared.step(Input::Read { conn, bytes: &read });
+    spawn(serve::serve(shared.clone(), conn, incoming));
 }
 
 fn on_cluster(shared: &Shared, event: ClusterEvent) {

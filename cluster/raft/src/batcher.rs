@@ -41,7 +41,7 @@ const GIVEN_UP: u8 = 2;
 
 /// The largest command that `group` takes, bytes.
 pub(crate) fn largest_command(group: GroupId) -> usize {
-    if group == GroupId::METADATA { MAX_COMMAND_BYTES } else { MAX_SHARD_COMMAND_BYTES }
+    if group.keeps_leases() { MAX_COMMAND_BYTES } else { MAX_SHARD_COMMAND_BYTES }
 }
 
 struct Proposal {
@@ -115,7 +115,7 @@ enum Handed {
 
 impl Way {
     async fn run(self: Arc<Self>, mut waiting: mpsc::Receiver<Proposal>) {
-        let paced = if self.group == GroupId::METADATA { 0 } else { PACED };
+        let paced = if self.group.keeps_leases() { 0 } else { PACED };
         let (prompt, paced) = (Arc::new(Semaphore::new(IN_FLIGHT)), Arc::new(Semaphore::new(paced)));
         let mut spare = None;
         loop {
@@ -163,7 +163,7 @@ impl Way {
             None => self.route.next(None),
         };
         let Some(leader) = leader else { return Handed::Nowhere };
-        let purpose = if self.group == GroupId::METADATA { Purpose::Control } else { Purpose::Shards };
+        let purpose = if self.group.keeps_leases() { Purpose::Control } else { Purpose::Shards };
         let link = self.peers.link(leader, purpose);
         Handed::There(leader, link.call(self.group, CallKind::Propose, wire::propose_to_bytes(&commands), false))
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError};
+use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, LogEnd, ProposeError};
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TIMEOUT, PROPOSE_TOGETHER_BYTES};
@@ -215,11 +215,24 @@ impl Groups {
         self.0.replica(group).is_some()
     }
 
-    /// Makes `members` the voters of a group that has never had any; to be called on one of them, once.
+    /// Makes `members` the voters of a group that has never had any; several of them may call this, with the same `members`.
     pub async fn initialize(&self, group: GroupId, members: &[NodeId]) -> Result<(), InitError> {
         match self.0.replica(group) {
             Some(replica) => replica.initialize(members).await,
             None => Err(InitError::NoReplica(group)),
+        }
+    }
+
+    /// Where the log of this node's replica ends. `None` unless it runs and has entries.
+    pub fn log_end(&self, group: GroupId) -> Option<LogEnd> {
+        self.0.replica(group)?.log_end()
+    }
+
+    /// Makes this node's replica the only voter, without a majority. Committed entries that it lacks are lost. The other
+    /// voters must never have a majority again. [`Groups::log_end`] shows whether it has worked.
+    pub async fn become_only_voter(&self, group: GroupId) {
+        if let Some(replica) = self.0.replica(group) {
+            Box::pin(replica.become_only_voter()).await;
         }
     }
 

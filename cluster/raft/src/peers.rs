@@ -26,7 +26,7 @@ impl Peers {
 
     /// The threads on which a group runs.
     pub(crate) fn threads(&self, group: GroupId) -> &Handle {
-        if group == GroupId::METADATA { &self.control } else { &self.shards }
+        if group.keeps_leases() { &self.control } else { &self.shards }
     }
 
     pub(crate) fn channels(&self) -> &SharedPeers {

@@ -1,6 +1,7 @@
 //! One group's replica on this node: what openraft is asked, in the words of [`rookery_cluster::consensus`].
 
 mod members;
+mod recovery;
 mod votes;
 
 use std::collections::BTreeMap;

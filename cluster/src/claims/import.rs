@@ -37,7 +37,7 @@ impl Claims {
     /// Makes the sessions of these shards members of their shared queues. This node must have replicas of the shards.
     pub async fn join_shared_queues(&self, incarnation: Incarnation, shards: Vec<GroupId>) {
         self.catch_up(shards.clone()).await;
-        let (sources, by) = (self.sources(), Claimant { incarnation, nonce: Nonce(0) });
+        let (sources, by) = (self.0.shards.sources(), Claimant { incarnation, nonce: Nonce(0) });
         let of_shard = |shard: GroupId| sources.read(shard, |state| state.memberships(shard)).unwrap_or_default();
         let all = Vec::from_iter(shards.into_iter().flat_map(of_shard));
         let joined = stream::iter(all).for_each_concurrent(JOINS_AT_ONCE, |(key, membership)| async move {

@@ -166,7 +166,7 @@ impl Claims {
         if it.consensus.confirm_leadership(group).await.is_err() {
             return;
         }
-        let result = match it.consensus.status(GroupId::METADATA).leader {
+        let result = match it.consensus.status(it.meta.cell().lease_group()).leader {
             Some(leader) if leader == it.node => {
                 it.lease.stuck(incarnation, it.node);
                 Ok(())

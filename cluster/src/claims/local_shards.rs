@@ -24,6 +24,11 @@ struct Shared {
 }
 
 impl LocalShards {
+    /// An empty set for the shards of another cell. Both have the same [`LocalShards::sources`].
+    pub fn sibling(&self) -> Self {
+        Self(Arc::new(Shared { sources: self.sources(), ..Shared::default() }))
+    }
+
     /// Creates an empty replica of `group`, to be run by Raft. See [`Sources::add`] for `seed`.
     pub fn new_replica(&self, group: GroupId, messages: Arc<MessageStore>, seed: u64) -> Replica {
         // The sources keep the replica, so it must not keep them.
@@ -39,7 +44,7 @@ impl LocalShards {
     }
 
     /// The replicas, as sources of filters and messages.
-    pub(super) fn sources(&self) -> Sources {
+    pub fn sources(&self) -> Sources {
         self.0.sources.clone()
     }
 

@@ -41,7 +41,7 @@ use self::streams::Streams;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::SharedConsensus;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
-use crate::feeds::{Feeds, Sources};
+use crate::feeds::Feeds;
 use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, Report, SharedWorkerPort};
 use crate::ids::{BrokerId, ClientId, Epoch, GroupId, NodeId, Nonce, SessionId, WorkerId};
 use crate::leases::driver::Lease;
@@ -152,11 +152,6 @@ impl Claims {
     /// Lets stored subscriptions wait until all nodes have their filters.
     pub fn attach_feeds(&self, feeds: Feeds) {
         let _ = self.0.feeds.set(feeds);
-    }
-
-    /// This node's replicas, as sources of filters and messages.
-    pub fn sources(&self) -> Sources {
-        self.0.shards.sources()
     }
 
     /// Reports what a connection has done with its session's queue. Answered by [`ClaimEvent::Progressed`].

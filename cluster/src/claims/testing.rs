@@ -419,6 +419,7 @@ impl Node {
         let control: Arc<dyn ControlClient> = Arc::new(Network(world.clone(), id));
         let clock = world.clock.clone();
         let lease = Lease::start(id, clock.clone(), consensus.clone(), meta.clone(), control.clone());
+        lease.begin();
         let sessions = Claims::start(id, clock, consensus, meta.clone(), control.clone(), lease.clone(), shards);
         let (port, events) = mpsc::channel(65_536);
         sessions.attach(WorkerId(0), Arc::new(Mailbox(port)));

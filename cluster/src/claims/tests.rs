@@ -135,6 +135,8 @@ async fn a_partitioned_node_stops_before_its_claims_are_free_and_returns_in_a_ne
     assert_eq!(one.sessions.counts(), (0, 1), "the lease lapses before another node gets the claim");
     one.granted().await;
     world.heal(NodeId(2));
+    two.lease.status().wait_for(|s| !s.has_begun).await.unwrap();
+    two.lease.begin();
     two.lease.status().wait_for(|s| s.held && s.incarnation > Some(incarnation)).await.unwrap();
     assert_eq!(two.sessions.counts(), (0, 0));
     two.claim("d", 2);
@@ -407,6 +409,7 @@ async fn a_process_that_another_one_replaced_does_not_register_again() {
     let other = two.meta.register().await.unwrap();
     let ended = *status.wait_for(|s| s.superseded.is_some()).await.unwrap();
     assert_eq!((ended.superseded, ended.incarnation, ended.held), (Some(other), None, false));
+    two.lease.begin();
     tokio::time::sleep(4 * LEASE).await;
     assert_eq!(two.meta.newest(NodeId(2)), Some(other), "it does not register again");
     assert!(!two.lease.may_serve());

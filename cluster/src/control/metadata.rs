@@ -10,14 +10,17 @@ use tokio::sync::watch;
 use super::MetaPort;
 use crate::blocking::spawn_blocking;
 use crate::consensus::{BoxFuture, ProposeError};
-use crate::ids::{BrokerId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
+use crate::ids::{BrokerId, CellId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
 use crate::level::Level;
-use crate::metadata::{CommandBody, Metadata, NodeCard, Outcome, State};
+use crate::metadata::{CommandBody, HomeChange, Metadata, NodeCard, Outcome, State};
 use crate::sessions::ShardLimits;
 
 /// Implements [`MetaPort`] with the real metadata, for one node.
 pub struct NodeMetadata {
+    cell: CellId,
     metadata: Metadata,
+    /// See [`Metadata::leases`].
+    leases: Metadata,
     node: NodeId,
     card: NodeCard,
     begin: Begin,
@@ -65,7 +68,19 @@ impl Offers {
 impl NodeMetadata {
     /// The port of `node`, which registers with `card` after it has called `begin`.
     pub fn new(metadata: Metadata, node: NodeId, card: NodeCard, begin: Begin) -> Self {
-        Self { metadata, node, card, begin, offers: Mutex::default(), early: watch::Sender::new(false) }
+        let (cell, leases, early) = (CellId::CLUSTER, metadata.clone(), watch::Sender::new(false));
+        Self { cell, metadata, leases, node, card, begin, offers: Mutex::default(), early }
+    }
+
+    /// The port of `node` in its home.
+    pub fn of_home(metadata: Metadata, node: NodeId, cell: CellId) -> Self {
+        let leases = metadata.leases(cell);
+        Self { cell, leases, ..Self::new(metadata, node, NodeCard::default(), Arc::new(|_, _| Ok(()))) }
+    }
+
+    fn applied_in(&self, view: &State) -> LogIndex {
+        let of_home = if self.cell == CellId::CLUSTER { 0 } else { view.leases(self.cell).applied().0 };
+        LogIndex(view.applied().0 + of_home)
     }
 
     /// Whether this node may register before it has the metadata. A leader of release 0.1.0 or earlier sends the metadata
@@ -80,7 +95,7 @@ impl NodeMetadata {
         let mut early = self.early.subscribe();
         tokio::select! {
             biased;
-            read = self.metadata.read() => read,
+            read = self.leases.read() => read,
             _ = early.wait_for(|early| *early) => Ok(self.metadata.view()),
         }
     }
@@ -100,7 +115,7 @@ impl NodeMetadata {
     }
 
     async fn propose(&self, body: CommandBody) -> Result<(), ProposeError> {
-        match self.metadata.propose(body).await? {
+        match self.leases.propose(body).await? {
             (_, Outcome::Refused(refused)) => {
                 tracing::info!(%refused, "the metadata group refused");
                 Err(ProposeError::Unavailable)
@@ -111,6 +126,10 @@ impl NodeMetadata {
 }
 
 impl MetaPort for NodeMetadata {
+    fn cell(&self) -> CellId {
+        self.cell
+    }
+
     fn group_of(&self, broker: BrokerId, client: &str) -> GroupId {
         self.metadata.view().group_of_client(broker, client)
     }
@@ -118,7 +137,7 @@ impl MetaPort for NodeMetadata {
     fn shard_limits(&self, broker: BrokerId) -> Option<ShardLimits> {
         let view = self.metadata.view();
         let limits = &view.broker(broker)?.settings.limits;
-        Some(ShardLimits::share(limits.sessions, limits.session_filter_bytes, view.shards()))
+        Some(ShardLimits::share(limits.sessions, limits.session_filter_bytes, view.shards_of_broker(broker)))
     }
 
     fn deleted(&self, brokers: Vec<BrokerId>) -> BoxFuture<'_, Result<Vec<BrokerId>, ProposeError>> {
@@ -135,7 +154,11 @@ impl MetaPort for NodeMetadata {
 
     fn live(&self) -> Vec<Incarnation> {
         let view = self.metadata.view();
-        view.live_set().iter().map(|(node, incarnation)| Incarnation { node: *node, number: *incarnation }).collect()
+        view.leases(self.cell)
+            .live_set()
+            .iter()
+            .map(|(node, incarnation)| Incarnation { node: *node, number: *incarnation })
+            .collect()
     }
 
     fn replicas(&self, group: GroupId) -> Vec<NodeId> {
@@ -143,11 +166,15 @@ impl MetaPort for NodeMetadata {
     }
 
     fn has_ended(&self, incarnation: Incarnation) -> bool {
-        self.metadata.view().is_expired(incarnation)
+        let view = self.metadata.view();
+        let leases = view.leases(self.cell);
+        // A recovered lease group may not know the last incarnation of a lost node.
+        leases.is_expired(incarnation)
+            || view.was_removed(incarnation.node) && !leases.live_set().contains_key(&incarnation.node)
     }
 
     fn newest(&self, node: NodeId) -> Option<Incarnation> {
-        self.metadata.view().node(node).map(|record| record.incarnation())
+        self.metadata.view().leases(self.cell).node(node).map(|record| record.incarnation())
     }
 
     fn has_left_groups(&self, node: NodeId) -> bool {
@@ -155,13 +182,13 @@ impl MetaPort for NodeMetadata {
     }
 
     fn applied(&self) -> LogIndex {
-        self.metadata.view().applied()
+        self.applied_in(&self.metadata.view())
     }
 
     fn changed(&self, seen: LogIndex) -> BoxFuture<'_, ()> {
         let mut watch = self.metadata.watch();
         async move {
-            if watch.wait_for(|state| state.applied() > seen).await.is_err() {
+            if watch.wait_for(|state| self.applied_in(state) > seen).await.is_err() {
                 // The state machine is gone, so nothing will change any more.
                 std::future::pending().await
             }
@@ -172,12 +199,16 @@ impl MetaPort for NodeMetadata {
     fn register(&self) -> BoxFuture<'_, Result<Incarnation, ProposeError>> {
         async move {
             let view = self.caught_up().await?;
-            let last = view.node(self.node).map_or(IncarnationNumber(0), |record| record.incarnation);
+            let known = view.leases(self.cell).node(self.node);
+            if known.is_none() && self.cell != CellId::CLUSTER {
+                self.propose(CommandBody::Home(HomeChange::Enrol(self.node))).await?;
+            }
+            let last = known.map_or(IncarnationNumber(0), |record| record.incarnation);
             let incarnation = self.offers.lock().next(last);
             self.begin(last, incarnation).await?;
             let card = self.card.clone();
             let body = CommandBody::RegisterIncarnation { node: self.node, incarnation, card };
-            match self.metadata.propose(body).await {
+            match self.leases.propose(body).await {
                 Ok((_, Outcome::Refused(refused))) => {
                     self.offers.lock().answered(false);
                     tracing::info!(%refused, "the cluster refused this node's incarnation number; the node tries a higher one");

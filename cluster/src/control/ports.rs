@@ -8,14 +8,18 @@ use bytes::Bytes;
 use super::SessionCopies;
 use crate::consensus::{BoxFuture, ProposeError};
 use crate::handle::{ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription};
-use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
+use crate::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
 use crate::leases::{Renewal, Verdict};
 use crate::level::Level;
 use crate::sessions::{ClaimKey, Claimant, Refusal, ShardLimits};
 
 /// What leases, claims and placement need of the metadata. Except for `deleted`, reads use the state that this node has
-/// applied.
+/// applied. In the cell of a home, "group 0" stands for its lease group.
 pub trait MetaPort: Send + Sync + 'static {
+    /// The cell whose leases this is about.
+    fn cell(&self) -> CellId {
+        CellId::CLUSTER
+    }
     /// The shard that a client belongs to (R6).
     fn group_of(&self, broker: BrokerId, client: &str) -> GroupId;
     /// What a broker may have in one shard. `None` if this node does not know the broker.
@@ -34,7 +38,7 @@ pub trait MetaPort: Send + Sync + 'static {
     fn newest(&self, node: NodeId) -> Option<Incarnation>;
     /// Whether this node is being removed and no group needs it any more. Then its lease is not renewed.
     fn has_left_groups(&self, node: NodeId) -> bool;
-    /// The last log index of group 0 that this node has applied.
+    /// The last log index of the metadata that this node has applied. A home adds that of its lease group.
     fn applied(&self) -> LogIndex;
     /// Waits until this node has applied an index after `seen`.
     fn changed(&self, seen: LogIndex) -> BoxFuture<'_, ()>;

@@ -12,7 +12,6 @@ use tokio::time::{Sleep, sleep};
 use super::FeedsConfig;
 use super::lending::MemberKey;
 use super::replica::Replica;
-use crate::consensus::BoxFuture;
 use crate::handle::FeedEvent;
 use crate::ids::{GroupId, WorkerId};
 use crate::sessions::{ClaimKey, Command, Settlement};
@@ -25,7 +24,10 @@ const UNREAD_REPORTS: usize = 16;
 /// Runs for ever.
 pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
     let (woken, unread) = (config.sources.waker(shard), Arc::new(()));
-    let (mut timer, mut proposal): (Option<Pin<Box<Sleep>>>, Option<BoxFuture<'static, bool>>) = (None, None);
+    let propose = |all: Vec<Settlement>| (!all.is_empty()).then(|| settle(config.clone(), shard, all).boxed());
+    let mut proposal = config.sources.replica(shard).and_then(|replica| propose(replica.source.lend(|it| it.resume())));
+    let mut timer: Option<Pin<Box<Sleep>>> = None;
+    woken.notify_one();
     loop {
         let (mut timed, mut committed) = (false, None);
         tokio::select! {
@@ -43,8 +45,7 @@ pub(super) async fn run(config: Arc<FeedsConfig>, shard: GroupId) {
             replay(&replica, member).await;
         }
         if proposal.is_none() {
-            let settlements = replica.source.lend(|it| it.take_settlements(timed));
-            proposal = (!settlements.is_empty()).then(|| settle(config.clone(), shard, settlements).boxed());
+            proposal = propose(replica.source.lend(|it| it.take_settlements(timed)));
         }
         let has_more = report(&config, shard, &replica, &unread);
         if timer.is_none() && (has_more || replica.source.lend(|it| it.has_unsettled())) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::lending::{Lending, MemberKey};
 use super::replays::Replays;
 use super::wire::LinkId;
-use crate::handle::{BorrowOrder, Loan};
+use crate::handle::{BorrowOrder, Loan, LoanCredit};
 use crate::ids::QueueId;
 use crate::queues::{Amount, Key, Message};
 use crate::sessions::{ClaimKey, Queue, Settlement, ShardState};
@@ -24,7 +24,7 @@ pub(super) struct Lendings {
     stalled: BTreeSet<ClaimKey>,
     /// Those with something for the shard, and those whose settlements are in flight.
     unsettled: BTreeSet<ClaimKey>,
-    proposed: Vec<ClaimKey>,
+    proposed: Vec<(ClaimKey, Settlement)>,
     pub(super) replays: Replays,
 }
 
@@ -151,15 +151,22 @@ impl Lendings {
             let lending = self.by_share.get_mut(&share).filter(|lending| lending.has_unsettled());
             let Some(settlement) = lending.and_then(Lending::take_settlement) else { continue };
             items += 1 + settlement.finished.len() + settlement.withdrawn.len() + settlement.assigned.len();
-            settlements.push(settlement);
-            self.proposed.push(share);
+            settlements.push(settlement.clone());
+            self.proposed.push((share, settlement));
         }
         settlements
     }
 
+    /// A lender begins. That of the node's last incarnation may have ended at any step. Returns its open settlements.
+    pub(super) fn resume(&mut self) -> Vec<Settlement> {
+        self.due.extend(self.by_share.keys().cloned());
+        Vec::from_iter(self.replays.members()).into_iter().for_each(|it| self.replays.give(it, LoanCredit::default()));
+        self.proposed.iter().map(|(_, settlement)| settlement.clone()).collect()
+    }
+
     /// The settlements are committed, or were given up.
     pub(super) fn settled(&mut self, are_committed: bool) {
-        for share in std::mem::take(&mut self.proposed) {
+        for (share, _) in std::mem::take(&mut self.proposed) {
             let lending = self.watch(share);
             let queue = lending.queue();
             if are_committed {

@@ -1,4 +1,5 @@
-//! Driver of leases. Every node renews its own, and the metadata leader ends those that have expired.
+//! Driver of leases. Every node renews its own, and the metadata leader ends those that have expired. The nodes of a
+//! home run a second one, in which the home's lease group takes the place of the metadata group.
 
 mod leading;
 
@@ -39,6 +40,8 @@ pub struct LeaseStatus {
     pub held: bool,
     /// A later incarnation that another process registered for this node. This process renews no lease any more.
     pub superseded: Option<Incarnation>,
+    /// Set by [`Lease::begin`], until that incarnation has ended.
+    pub has_begun: bool,
 }
 
 /// Counts since the start.
@@ -65,12 +68,16 @@ pub type DiskWait = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 
 struct Inner {
     node: NodeId,
+    /// The group that keeps the leases.
+    group: GroupId,
     clock: SharedClock,
     consensus: SharedConsensus,
     meta: SharedMeta,
     control: SharedControl,
     /// The [`Moment`] before which this node may serve, nanoseconds. 0 if it may not.
     until: AtomicU64,
+    /// The last value of `until` that was not 0.
+    held_until: AtomicU64,
     status: watch::Sender<LeaseStatus>,
     workers: Mutex<Vec<Arc<AtomicU64>>>,
     disk: OnceLock<DiskWait>,
@@ -86,7 +93,7 @@ struct Inner {
 }
 
 impl Lease {
-    /// Starts tasks on the current tokio runtime. They register an incarnation of `node`, renew its lease, and end
+    /// Starts tasks on the current tokio runtime. They renew the lease of `node` after [`Lease::begin`], and end
     /// expired leases while this node leads group 0.
     pub fn start(
         node: NodeId,
@@ -97,6 +104,8 @@ impl Lease {
     ) -> Self {
         let inner = Inner {
             node,
+            group: meta.cell().lease_group(),
+            held_until: AtomicU64::new(0),
             clock,
             consensus,
             meta,
@@ -119,6 +128,18 @@ impl Lease {
         tasks.spawn(lease.clone().lead());
         drop(tasks);
         lease
+    }
+
+    /// Registers an incarnation. All nodes wait for it from then on, so the workers of the last one must have ended.
+    pub fn begin(&self) {
+        self.0.workers.lock().clear();
+        self.0.status.send_modify(|status| status.has_begun = true);
+    }
+
+    /// The end of the latest lease that this process has held, under any incarnation.
+    pub fn held_until(&self) -> Option<Moment> {
+        let nanos = self.0.held_until.load(Ordering::Acquire);
+        (nanos > 0).then(|| Moment(Duration::from_nanos(nanos)))
     }
 
     /// This node may serve strictly before this moment of its own clock. One atomic read.
@@ -162,7 +183,7 @@ impl Lease {
 
     /// From now on, requests for renewal say whether this node's disk hangs. Then other nodes need not wait for it.
     pub fn watch_disk(&self, wait: DiskWait) {
-        // Called once, because a node has one store of retained messages.
+        // Called once, because a cell has one store of retained messages.
         let _ = self.0.disk.set(wait);
     }
 
@@ -179,16 +200,29 @@ impl Lease {
     /// Stops renewing the lease, and ends this incarnation in group 0, so that no node has to wait until the lease
     /// expires. Call this after all connections were closed.
     pub async fn end(&self) {
-        if let Some(holder) = self.0.holder.lock().take() {
-            holder.abort();
-        }
-        self.0.until.store(0, Ordering::Release);
-        let status = self.0.status.send_replace(LeaseStatus::default());
-        if let Some(incarnation) = status.incarnation
+        if let Some(incarnation) = self.stop_holding()
             && let Err(why) = self.0.meta.expire(incarnation, None).await
         {
             warn!(%incarnation, %why, "this node's lease could not be ended; it runs out by itself");
         }
+    }
+
+    /// Stops renewing the lease, and waits for [`Lease::begin`]. Call this after all connections were closed.
+    pub fn abandon(&self) {
+        if !self.0.status.borrow().has_begun {
+            return;
+        }
+        self.stop_holding();
+        let holder = self.0.tasks.lock().spawn(self.clone().hold());
+        *self.0.holder.lock() = Some(holder);
+    }
+
+    fn stop_holding(&self) -> Option<Incarnation> {
+        if let Some(holder) = self.0.holder.lock().take() {
+            holder.abort();
+        }
+        self.0.until.store(0, Ordering::Release);
+        self.0.status.send_replace(LeaseStatus::default()).incarnation
     }
 
     /// Stops all tasks, as a crash would.
@@ -198,12 +232,14 @@ impl Lease {
 
     async fn hold(self) {
         loop {
+            // The sender is part of `self`.
+            let _ = self.status().wait_for(|status| status.has_begun).await;
             let incarnation = self.register().await;
-            info!(%incarnation, "registered");
-            self.0.status.send_replace(LeaseStatus { incarnation: Some(incarnation), ..LeaseStatus::default() });
+            info!(%incarnation, group = %self.0.group, "registered");
+            self.0.status.send_modify(|status| status.incarnation = Some(incarnation));
             self.keep(incarnation).await;
             self.0.until.store(0, Ordering::Release);
-            // The next incarnation opens the stores again, which must wait until the disk works.
+            // All nodes would wait for the disk of the next incarnation.
             while self.check_disk() {
                 tokio::time::sleep(RETRY).await;
             }
@@ -213,12 +249,7 @@ impl Lease {
                 error!(%incarnation, %other, "another process runs as this node; this one serves no more");
                 return;
             }
-            warn!(%incarnation, "the cluster ended this node's lease");
-            // Workers belong to one incarnation. The node ends them, and then starts another `Lease`. An incarnation that
-            // was registered before that would make all nodes wait for it in vain.
-            if !self.0.workers.lock().is_empty() {
-                return;
-            }
+            warn!(%incarnation, group = %self.0.group, "the cluster ended this node's lease");
         }
     }
 
@@ -271,7 +302,7 @@ impl Lease {
     async fn keep(&self, incarnation: Incarnation) {
         let mut holder = Holder::new(incarnation);
         let mut asks = FuturesUnordered::new();
-        let mut leader = self.0.consensus.status(GroupId::METADATA).leader;
+        let mut leader = self.0.consensus.status(self.0.group).leader;
         loop {
             holder.measured(leader.map_or(Duration::ZERO, |leader| self.0.control.round_trip(leader)));
             let now = self.0.clock.now();
@@ -300,11 +331,11 @@ impl Lease {
 
     /// Waits until another node than `known` leads group 0.
     async fn next_leader(&self, known: Option<NodeId>) -> NodeId {
-        let mut status = self.0.consensus.status(GroupId::METADATA);
+        let mut status = self.0.consensus.status(self.0.group);
         loop {
             match status.leader {
                 Some(leader) if Some(leader) != known => return leader,
-                _ => status = self.0.consensus.changed(GroupId::METADATA, status).await,
+                _ => status = self.0.consensus.changed(self.0.group, status).await,
             }
         }
     }
@@ -357,13 +388,13 @@ impl Lease {
 
     async fn ask(&self, incarnation: Incarnation) -> Verdict {
         let disk_hangs = self.check_disk();
-        let Some(leader) = self.0.consensus.status(GroupId::METADATA).leader else { return Verdict::NotLeader };
+        let Some(leader) = self.0.consensus.status(self.0.group).leader else { return Verdict::NotLeader };
         let renewal = Renewal { incarnation, disk_hangs, follows: None };
         if leader == self.0.node {
             let answer = tokio::time::timeout(LEASE_ANSWER, self.renew_for(renewal)).await;
             return answer.unwrap_or(Verdict::NotLeader);
         }
-        let follows = self.0.consensus.follows(GroupId::METADATA, leader).await;
+        let follows = self.0.consensus.follows(self.0.group, leader).await;
         match self.0.control.renew(leader, Renewal { follows, ..renewal }).await {
             Ok(verdict) => verdict,
             Err(why) => {
@@ -374,7 +405,9 @@ impl Lease {
     }
 
     fn granted(&self, until: Moment) {
-        self.0.until.store(u64::try_from(until.0.as_nanos()).unwrap_or(u64::MAX), Ordering::Release);
+        let nanos = u64::try_from(until.0.as_nanos()).unwrap_or(u64::MAX);
+        self.0.until.store(nanos, Ordering::Release);
+        self.0.held_until.store(nanos, Ordering::Release);
         let held = self.0.clock.now() < until;
         self.0.status.send_if_modified(|s| std::mem::replace(&mut s.held, held) != held);
     }
@@ -400,7 +433,7 @@ impl Lease {
         let lapsed = self.0.status.send_if_modified(|s| !self.may_serve() && std::mem::take(&mut s.held));
         if lapsed {
             self.0.stats.lapsed.fetch_add(1, Ordering::Relaxed);
-            warn!("the lease expired; this node serves no clients until it is renewed");
+            warn!(group = %self.0.group, "the lease expired; the clients that depend on it are not served until it is renewed");
         }
     }
 }

@@ -319,6 +319,7 @@ fn take_broker(state: &mut State, cx: Cx, broker: &Broker) {
         return;
     }
     let id = broker.id;
+    broker.settings.home.iter().for_each(|home| super::homes::restore(state, cx, home));
     state.index.brokers.insert(place, id);
     for key in &broker.keys {
         state.index.kids.insert(key.kid.clone(), id);

@@ -14,6 +14,7 @@ use self::hook::HookRules;
 use self::login::Login;
 use super::apply::{Answer, Cx, time_of_change};
 use super::former_names;
+use super::homes::{self, BrokerHome};
 use super::journal::Change;
 use super::keys::{self, Key, KeyState, NewKey};
 use super::limits::{BrokerLimits, Preset};
@@ -32,16 +33,6 @@ pub const MAX_URL_BYTES: usize = 2048;
 /// Longest validity of a broker's credentials, seconds (100 years). Keeps every `exp` far from overflow.
 const MAX_EXPIRATION_S: u64 = 100 * 366 * 24 * 3600;
 
-/// What happens to client IDs during a network partition (P3).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ClaimMode {
-    /// A client ID never has two connections. The minority side refuses new ones.
-    #[default]
-    Strict,
-    /// Meant to let both sides serve, but not implemented: no command sets this mode, and it has no effect (R7).
-    Available,
-}
-
 /// The settings of a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerSettings {
@@ -57,12 +48,14 @@ pub struct BrokerSettings {
     pub preset: Preset,
     /// What clients may do.
     pub limits: BrokerLimits,
-    /// What happens to client IDs during a network partition.
-    pub claim_mode: ClaimMode,
+    /// Has no meaning. Stored records have a number at this place.
+    pub reserved: u32,
     /// For which messages the hook is asked, and what happens when it fails.
     pub hook: HookRules,
     /// Where clients can log in besides the cluster.
     pub login: Option<Arc<Login>>,
+    /// Its home region, if it has one.
+    pub home: Option<BrokerHome>,
 }
 
 /// Changes of a broker. Fields that are `None` stay as they are.
@@ -80,8 +73,10 @@ pub struct BrokerPatch {
     pub preset: Option<Preset>,
     /// See [`BrokerSettings::limits`].
     pub limits: Option<BrokerLimits>,
-    /// See [`BrokerSettings::claim_mode`].
-    pub claim_mode: Option<ClaimMode>,
+    /// See [`BrokerSettings::reserved`].
+    pub reserved: Option<u32>,
+    /// See [`BrokerHome::cut_off_s`].
+    pub cut_off_s: Option<u64>,
 }
 
 /// A broker.
@@ -142,17 +137,18 @@ pub(super) fn create(
     settings.hook.check()?;
     settings.client_auth.iter().try_for_each(|auth| auth.check())?;
     settings.login.iter().try_for_each(|login| login.rules.check())?;
-    let home = namespaces::existing(state, namespace)?;
+    let parent = namespaces::existing(state, namespace)?;
     let place = (namespace, name.clone());
     if state.brokers.contains_key(&id) || state.index.brokers.contains_key(&place) {
-        return Err(Refused::exists(format!("broker {name} already exists in namespace {}", home.name)));
+        return Err(Refused::exists(format!("broker {name} already exists in namespace {}", parent.name)));
     }
     former_names::check_broker(state, &place, None)?;
-    if state.brokers_of(namespace).count() >= home.max_brokers as usize {
-        let max = home.max_brokers;
-        return Err(Refused::limit(format!("namespace {} has {max} brokers, the most it may hold", home.name)));
+    if state.brokers_of(namespace).count() >= parent.max_brokers as usize {
+        let max = parent.max_brokers;
+        return Err(Refused::limit(format!("namespace {} has {max} brokers, the most it may hold", parent.name)));
     }
     let keys = keys::first(state, cx, keys)?;
+    settings.home.iter().try_for_each(|home| homes::prepare(state, cx, home))?;
     for key in &keys {
         state.index.kids.insert(key.kid.clone(), id);
     }
@@ -168,14 +164,14 @@ pub(super) fn create(
 
 pub(super) fn update(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatch) -> Answer {
     let mut broker = existing(state, id)?.as_ref().clone();
-    patch.clone().apply_to(&mut broker);
+    patch.clone().apply_to(&mut broker)?;
     replace(state, cx, broker)
 }
 
 /// See `CommandBody::ChangeBroker`.
 pub(super) fn change(state: &mut State, cx: Cx, id: BrokerId, patch: &BrokerPatch, limits: &[(String, u64)]) -> Answer {
     let mut broker = existing(state, id)?.as_ref().clone();
-    patch.clone().apply_to(&mut broker);
+    patch.clone().apply_to(&mut broker)?;
     if let Some(preset) = patch.preset {
         broker.settings.limits = BrokerLimits::of(preset);
     }
@@ -196,8 +192,7 @@ fn replace(state: &mut State, cx: Cx, mut broker: Broker) -> Answer {
         former_names::check_rename(state, id, &to)?;
     }
     let (was, is) = (&old.settings, &broker.settings);
-    let restricts =
-        from != to || (&was.limits, &was.on_publish, was.claim_mode) != (&is.limits, &is.on_publish, is.claim_mode);
+    let restricts = from != to || (&was.limits, &was.on_publish, &was.home) != (&is.limits, &is.on_publish, &is.home);
     if state.level >= Level::ACCESS_CONTROL && was.expiration != is.expiration {
         broker.past_lifetime = Some(old.longest_lifetime());
     }
@@ -224,6 +219,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     state.queues.remove(&id);
     super::ingests::forget(state, id);
     state.hubs.forget(id);
+    homes::forget(state, &broker);
     state.brokers.remove(&id);
     state.note(cx.index, Change::BrokerDeleted(id));
     Ok(Outcome::Done)
@@ -237,11 +233,11 @@ impl BrokerPatch {
 
     /// Whether the patch may forbid what was allowed (P2). It may also set what is set already.
     pub fn may_restrict(&self) -> bool {
-        let Self { name, on_publish, limits, claim_mode, description: _, expiration: _, preset: _ } = self;
-        name.is_some() || on_publish.is_some() || limits.is_some() || claim_mode.is_some()
+        let Self { name, on_publish, limits, cut_off_s, reserved: _, description: _, expiration: _, preset: _ } = self;
+        name.is_some() || on_publish.is_some() || limits.is_some() || cut_off_s.is_some()
     }
 
-    fn apply_to(self, broker: &mut Broker) {
+    fn apply_to(self, broker: &mut Broker) -> Result<(), Refused> {
         fn set<T>(field: &mut T, value: Option<T>) {
             if let Some(value) = value {
                 *field = value;
@@ -254,7 +250,14 @@ impl BrokerPatch {
         set(&mut settings.on_publish, self.on_publish);
         set(&mut settings.preset, self.preset);
         set(&mut settings.limits, self.limits);
-        set(&mut settings.claim_mode, self.claim_mode);
+        set(&mut settings.reserved, self.reserved);
+        if let Some(seconds) = self.cut_off_s {
+            let homeless =
+                || Refused::precondition("only a broker that was created with a home can be served during a cut");
+            let home = settings.home.as_mut().ok_or_else(homeless)?;
+            (home.served_cut_off, home.cut_off_s) = (home.may_serve_cut_off(), seconds);
+        }
+        Ok(())
     }
 }
 
@@ -281,6 +284,7 @@ pub(super) fn existing(state: &State, id: BrokerId) -> Result<&Arc<Broker>, Refu
 fn check(settings: &BrokerSettings) -> Result<(), Refused> {
     check_description(&settings.description)?;
     settings.limits.check()?;
+    settings.home.iter().try_for_each(BrokerHome::check)?;
     if settings.expiration.is_some_and(|s| s == 0 || s > MAX_EXPIRATION_S) {
         return Err(Refused::invalid(format!("a broker's expiration is from 1 to {MAX_EXPIRATION_S} seconds")));
     }

@@ -9,6 +9,7 @@ use super::brokers::rules::RulesChange;
 use super::brokers::{BrokerPatch, BrokerSettings};
 use super::encoding::{self, Release, decode_record};
 use super::former_names::NameChange;
+use super::homes::HomeChange;
 use super::hubs::HubChange;
 use super::ingests::IngestChange;
 use super::keys::{Kid, NewKey};
@@ -238,6 +239,8 @@ pub enum CommandBody {
     Maintenance(Maintenance),
     /// Creates, changes or deletes a link.
     Link(Box<LinkChange>),
+    /// Proposed only once a home exists, so every node knows it.
+    Home(HomeChange),
 }
 
 impl CommandBody {

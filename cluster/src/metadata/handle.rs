@@ -14,7 +14,7 @@ use super::replicated::MetadataMachine;
 use super::state::State;
 use crate::clock::SharedClock;
 use crate::consensus::{Applied, ProposeError, SharedConsensus};
-use crate::ids::{GroupId, LogIndex, RequestId};
+use crate::ids::{CellId, GroupId, LogIndex, RequestId};
 use crate::limits::{MAX_COMMAND_BYTES, PROPOSE_TIMEOUT};
 use crate::rng::SharedRng;
 
@@ -24,6 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The cluster's metadata, as this node sees and writes it. Cheap to clone.
 #[derive(Clone)]
 pub struct Metadata {
+    group: GroupId,
     consensus: SharedConsensus,
     view: watch::Receiver<Arc<State>>,
     clock: SharedClock,
@@ -34,11 +35,44 @@ pub struct Metadata {
 
 /// A state machine for the metadata group, and a receiver that gets each new state.
 pub fn machine() -> (MetadataMachine, watch::Receiver<Arc<State>>) {
-    let (sender, receiver) = watch::channel(Arc::new(State::default()));
-    let machine = MetadataMachine::new(Box::new(move |state, _| {
-        sender.send_replace(state);
-    }));
-    (machine, receiver)
+    let views = Views::default();
+    (views.machine(CellId::CLUSTER), views.subscribe())
+}
+
+/// Makes a node's view from the states of the metadata group and of the lease groups of homes. Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Views(watch::Sender<Arc<State>>);
+
+impl Views {
+    /// A state machine for the group that keeps the leases of `cell`.
+    pub fn machine(&self, cell: CellId) -> MetadataMachine {
+        let views = self.clone();
+        MetadataMachine::new(Box::new(move |state, _| match cell {
+            CellId::CLUSTER => views.advance(Arc::unwrap_or_clone(state)),
+            home => views.0.send_modify(|view| _ = Arc::make_mut(view).home_leases.insert(home, state)),
+        }))
+    }
+
+    /// This node has no replica of that group any more.
+    pub fn forget(&self, home: CellId) {
+        self.0.send_modify(|view| _ = Arc::make_mut(view).home_leases.remove(&home));
+    }
+
+    /// Shows a committed state of the metadata group, unless the view is newer. It may come from another node.
+    pub fn advance(&self, state: State) {
+        self.0.send_if_modified(|view| {
+            let is_current = state.applied() >= view.applied();
+            if is_current {
+                *view = Arc::new(State { home_leases: view.home_leases.clone(), ..state });
+            }
+            is_current
+        });
+    }
+
+    /// A receiver that gets each new view.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<State>> {
+        self.0.subscribe()
+    }
 }
 
 impl Metadata {
@@ -49,7 +83,20 @@ impl Metadata {
         clock: SharedClock,
         rng: SharedRng,
     ) -> Self {
-        Self { consensus, view, clock, rng, timeout: PROPOSE_TIMEOUT, retry_pause: RETRY_PAUSE }
+        Self {
+            group: GroupId::METADATA,
+            consensus,
+            view,
+            clock,
+            rng,
+            timeout: PROPOSE_TIMEOUT,
+            retry_pause: RETRY_PAUSE,
+        }
+    }
+
+    /// A handle with the same view, whose proposals and reads go to the group that keeps the leases of `cell`.
+    pub fn leases(&self, cell: CellId) -> Self {
+        Self { group: cell.lease_group(), ..self.clone() }
     }
 
     /// Uses short timeouts, for tests.
@@ -112,7 +159,7 @@ impl Metadata {
     async fn send(&self, command: Bytes, failure: &mut ProposeError) -> Result<Applied, ProposeError> {
         loop {
             let before = std::mem::replace(failure, ProposeError::Unknown);
-            match self.consensus.propose(GroupId::METADATA, command.clone()).await {
+            match self.consensus.propose(self.group, command.clone()).await {
                 Err(ProposeError::Unavailable) => *failure = before,
                 Err(ProposeError::Unknown) => {}
                 Err(ProposeError::Stopped(_)) if before == ProposeError::Unknown => return Err(before),
@@ -126,7 +173,7 @@ impl Metadata {
     pub async fn read(&self) -> Result<Arc<State>, ProposeError> {
         let read = async {
             loop {
-                match self.consensus.linearize(GroupId::METADATA).await {
+                match self.consensus.linearize(self.group).await {
                     Ok(_) => return Ok(self.view()),
                     Err(ProposeError::Unavailable | ProposeError::Unknown) => {
                         tokio::time::sleep(self.retry_pause).await;

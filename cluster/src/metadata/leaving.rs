@@ -10,7 +10,7 @@ use super::journal::Change;
 use super::nodes::{Lease, existing};
 use super::outcome::{Outcome, Refused};
 use super::state::State;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{CellId, GroupId, NodeId};
 
 impl State {
     /// Nodes that are being removed, each with the groups that have not reported yet.
@@ -46,11 +46,14 @@ fn leave(state: &mut State, cx: Cx, node: NodeId) -> Answer {
     if state.is_leaving(node) {
         return Ok(Outcome::Done);
     }
-    for (group, nodes) in state.all_replicas().iter() {
+    let (used, unused): (Vec<_>, Vec<_>) = state.homes_with(node).partition(|home| state.has_brokers(home.id));
+    // All groups of its cells, not only those that the placement gives to the node: a group may still be moving.
+    let cells = used.iter().map(|home| home.id).chain([CellId::CLUSTER]);
+    let groups = BTreeSet::from_iter(cells.flat_map(|cell| state.groups_in(cell)));
+    for (group, nodes) in state.all_replicas().iter().filter(|(group, _)| groups.contains(group)) {
         can_spare(state, *group, nodes, node)?;
     }
-    // All groups, not only those that the placement gives to the node: a group may still be moving.
-    let groups = std::iter::once(GroupId::METADATA).chain(state.shard_groups()).collect();
+    unused.iter().for_each(|home| super::homes::dissolve(state, cx, home));
     state.leaving.insert(node, groups);
     state.note(cx.index, Change::Node(node));
     Ok(Outcome::Done)
@@ -70,7 +73,7 @@ fn can_spare(state: &State, group: GroupId, nodes: &[NodeId], node: NodeId) -> R
     }
     let stays = |n: NodeId| n != node && !state.is_leaving(n);
     let mut rest: Vec<NodeId> = nodes.iter().copied().filter(|n| stays(*n)).collect();
-    let others = state.nodes().filter(|n| stays(n.id) && state.is_live(n.id) && !nodes.contains(&n.id));
+    let others = state.nodes_of(group.cell()).filter(|n| stays(n.id) && state.is_live(n.id) && !nodes.contains(&n.id));
     let others = others.filter(|n| group != GroupId::METADATA || n.voter_eligible).map(|n| n.id);
     rest.extend(others.take(nodes.len() - rest.len()));
     if rest.is_empty() {

@@ -139,6 +139,11 @@ impl Link {
         self.id.client_id(self.name.as_str())
     }
 
+    /// Whether both use the same client ID at the same URL.
+    pub fn has_remote_session_of(&self, other: &Link) -> bool {
+        self.server().zip(other.server()).is_some_and(|(a, b)| (&a.url, &a.client_id) == (&b.url, &b.client_id))
+    }
+
     /// Its server, unless it leads to a broker of this cluster.
     pub fn server(&self) -> Option<&RemoteServer> {
         if let Remote::Server(server) = &self.remote { Some(server) } else { None }
@@ -287,8 +292,7 @@ fn check_remote(state: &State, link: &Link) -> Result<(), Refused> {
             "direction: with MQTT 3.1.1 a link would get its own messages back; make two links with different topics",
         ));
     }
-    let is_same = |other: &RemoteServer| (&other.url, &other.client_id) == (&server.url, &server.client_id);
-    match state.links_of(link.broker).find(|other| other.id != link.id && other.server().is_some_and(is_same)) {
+    match state.links_of(link.broker).find(|other| other.id != link.id && other.has_remote_session_of(link)) {
         Some(other) => Err(Refused::exists(format!("the link {} has the same client ID at that server", other.name))),
         None => Ok(()),
     }

@@ -9,8 +9,9 @@ use super::apply::{Answer, Cx};
 use super::journal::Change;
 use super::nodes::{Lease, existing, store};
 use super::outcome::{Outcome, Refused};
+use super::recovery::{self, RecoveryStep};
 use super::state::State;
-use crate::ids::{GroupId, Incarnation, NodeId};
+use crate::ids::{CellId, GroupId, Incarnation, NodeId};
 use crate::limits::{MOST_SHARD_REPLICAS, SHARD_REPLICAS};
 
 /// Clients a second that a drained node may be told to disconnect.
@@ -77,6 +78,8 @@ pub enum Maintenance {
     DeclareDead(Incarnation),
     /// Changes the settings that it names.
     Replication(Replication),
+    /// A step in the recovery of groups.
+    Recovery(RecoveryStep),
 }
 
 impl State {
@@ -92,13 +95,13 @@ impl State {
 
     /// A group of this node whose other replicas are all drained or missing.
     pub fn group_without_successor(&self, node: NodeId) -> Option<GroupId> {
-        let others: Vec<NodeId> = self.taking_clients().filter(|other| *other != node).collect();
+        let others: Vec<NodeId> = self.taking_clients(CellId::CLUSTER).filter(|other| *other != node).collect();
         self.groups_of(node).find(|group| !self.replicas(*group).iter().any(|it| others.contains(it)))
     }
 
-    /// The live nodes that are not drained.
-    pub fn taking_clients(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.live_set().keys().copied().filter(|node| self.drain_of(*node).is_none())
+    /// The live nodes of a cell that are not drained.
+    pub fn taking_clients(&self, cell: CellId) -> impl Iterator<Item = NodeId> + '_ {
+        self.live_in(cell).filter(|node| self.drain_of(*node).is_none())
     }
 }
 
@@ -112,6 +115,7 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Maintenance) -> Answer {
         }
         Maintenance::Undrain(node) => set_drain(state, cx, node, None),
         Maintenance::DeclareDead(incarnation) => declare_dead(state, cx, incarnation),
+        Maintenance::Recovery(ref step) => recovery::run(state, cx, step),
         Maintenance::Replication(change) => set_replication(state, cx, change),
     }
 }

@@ -20,6 +20,7 @@ mod command;
 mod encoding;
 mod former_names;
 pub mod handle;
+mod homes;
 mod hubs;
 mod ingests;
 mod journal;
@@ -36,6 +37,7 @@ mod outcome;
 mod placement;
 mod pushes;
 mod queues;
+mod recovery;
 mod released;
 mod replicated;
 mod requests;
@@ -60,12 +62,13 @@ pub use brokers::client_auth::{AuthType, ClientAuth, ClientAuthPatch, ClientAuth
 pub use brokers::hook::{HookRules, MAX_HOOK_TOPICS};
 pub use brokers::login::{Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_LOGIN_KEYS, TokenRules};
 pub use brokers::rules::{RulesChange, RulesEntry};
-pub use brokers::{Broker, BrokerPatch, BrokerSettings, ClaimMode, MAX_DESCRIPTION_BYTES, MAX_URL_BYTES};
+pub use brokers::{Broker, BrokerPatch, BrokerSettings, MAX_DESCRIPTION_BYTES, MAX_URL_BYTES};
 pub use cluster::{Cluster, JoinToken, MAX_JOIN_TOKENS};
 pub use command::{Command, CommandBody};
 pub use encoding::{RELEASED_RECORD, decode_record, encode_record};
 pub use former_names::{FormerNamesOf, MAX_FORMER_NAMES, NameChange};
-pub use handle::{Metadata, machine};
+pub use handle::{Metadata, Views, machine};
+pub use homes::{BrokerHome, CUT_OFF_LIMITS, HomeCell, HomeChange};
 pub use hubs::{AccessKey, Hub, HubChange, HubHandler, MAX_HUB_HANDLERS};
 pub use ingests::{
     Bucket, BucketAccess, Destination, Ingest, IngestChange, IngestEntry, IngestPatch, IngestSettings, IngestView,
@@ -88,6 +91,7 @@ pub use pushes::{
     is_push_client_id,
 };
 pub use queues::{PARTITION_BYTES, QueueChange};
+pub use recovery::RecoveryStep;
 pub use replicated::MetadataMachine;
 pub use revocations::MAX_JTI_BYTES;
 pub use roles::{Role, TokenGrant};

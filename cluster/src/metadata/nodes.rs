@@ -190,11 +190,24 @@ fn add(
     }
     let id = NodeId(state.nodes.last.0 + 1);
     state.nodes.last = id;
-    let record = NodeRecord {
+    let record = NodeRecord { name: name.to_owned(), key_hash, voter_eligible, ..unregistered(state, cx, id) };
+    store(state, cx, record);
+    Ok(Outcome::Created(Created::Node(id)))
+}
+
+/// See [`HomeChange::Enrol`](super::HomeChange::Enrol).
+pub(super) fn enrol(state: &mut State, cx: Cx, id: NodeId) {
+    if state.node(id).is_none() {
+        store(state, cx, unregistered(state, cx, id));
+    }
+}
+
+fn unregistered(state: &State, cx: Cx, id: NodeId) -> NodeRecord {
+    NodeRecord {
         id,
-        name: name.to_owned(),
-        key_hash,
-        voter_eligible,
+        name: id.to_string(),
+        key_hash: [0; 32],
+        voter_eligible: true,
         joined_at: cx.at,
         incarnation: IncarnationNumber(0),
         started_at: UnixMillis(0),
@@ -202,9 +215,7 @@ fn add(
         card: NodeCard { level: state.level, ..NodeCard::default() },
         drain: None,
         is_dead: false,
-    };
-    store(state, cx, record);
-    Ok(Outcome::Created(Created::Node(id)))
+    }
 }
 
 fn set_key(state: &mut State, cx: Cx, node: NodeId, key_hash: [u8; 32]) -> Answer {
@@ -238,6 +249,9 @@ pub(super) fn register(
         return Err(Refused::precondition(format!(
             "this version of Rookery supports level {highest} at most, but the cluster is at level {level}; install a newer one"
         )));
+    }
+    if let Some(home) = state.home_of_node(node).filter(|home| home.region != card.region) {
+        return Err(Refused::precondition(format!("node {} belongs to the home {}", record.name, home.region)));
     }
     let older = record.incarnation();
     let was_live = record.lease == Lease::Live;
@@ -296,11 +310,15 @@ fn remove(state: &mut State, cx: Cx, node: NodeId) -> Answer {
         return Err(Refused::precondition(format!("node {name} still holds a replica of group {group}")));
     }
     leaving::may_go(state, node)?;
+    forget(state, cx, node);
+    Ok(Outcome::Done)
+}
+
+pub(super) fn forget(state: &mut State, cx: Cx, node: NodeId) {
     state.leaving.remove(&node);
     state.nodes.records.remove(&node);
     state.refresh_live();
     state.note(cx.index, Change::Node(node));
-    Ok(Outcome::Done)
 }
 
 pub(super) fn store(state: &mut State, cx: Cx, record: NodeRecord) {

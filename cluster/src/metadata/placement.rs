@@ -1,21 +1,22 @@
 //! Assigns client IDs to session shards (R6), and the replicas of each Raft group to nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
+use super::homes::HomeShards;
 use super::journal::Change;
 use super::nodes;
 use super::outcome::{Outcome, Refused};
 use super::state::State;
-use crate::ids::{BrokerId, GroupId, NodeId, Slot};
+use crate::ids::{BrokerId, CellId, GroupId, NodeId, Slot};
 use crate::limits::{DEFAULT_SHARDS, MAX_VOTERS, SLOTS};
 
 /// Most session shards of a cluster. Each costs heartbeats and memory on every node that holds it.
 pub const MAX_SHARDS: u32 = 1024;
-const _: () = assert!(MAX_SHARDS <= SLOTS as u32 && DEFAULT_SHARDS <= MAX_SHARDS);
+const _: () = assert!(MAX_SHARDS <= SLOTS as u32 && DEFAULT_SHARDS <= MAX_SHARDS && MAX_SHARDS < CellId::GROUPS);
 const _: () = assert!(SLOTS == 1 << SLOT_BITS);
 
 const SLOT_BITS: u32 = 12;
@@ -37,7 +38,7 @@ pub fn slot_of(broker: BrokerId, client: &str) -> Slot {
     Slot((hash >> (64 - SLOT_BITS)) as u16)
 }
 
-/// The default placement, which spans the whole cluster.
+/// The shard of each slot, and the nodes of each group.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Placement {
     shards: u32,
@@ -57,17 +58,41 @@ impl Placement {
         let groups = (0..u32::from(SLOTS)).map(|slot| GroupId(1 + slot % shards)).collect();
         Self { shards, groups: Arc::new(groups), replicas: Arc::default() }
     }
+
+    pub(super) fn replicas_mut(&mut self) -> &mut BTreeMap<GroupId, Vec<NodeId>> {
+        Arc::make_mut(&mut self.replicas)
+    }
 }
 
 impl State {
-    /// Number of session shards. Their groups are 1 to this number.
+    /// Number of session shards in each cell.
     pub fn shards(&self) -> u32 {
         self.placement.shards
     }
 
-    /// The groups of the session shards.
-    pub fn shard_groups(&self) -> impl Iterator<Item = GroupId> + use<> {
-        (1..=self.placement.shards).map(GroupId)
+    /// The session shards of a cell.
+    pub fn shards_of(&self, cell: CellId) -> impl Iterator<Item = GroupId> + use<> {
+        self.groups_in(cell).skip(1)
+    }
+
+    /// The lease group of a cell, and its shards.
+    pub fn groups_in(&self, cell: CellId) -> impl Iterator<Item = GroupId> + use<> {
+        (0..=self.placement.shards).map(move |group| cell.group(GroupId(group)))
+    }
+
+    /// The cluster's cell, and those of the homes, sorted.
+    pub fn cells(&self) -> impl Iterator<Item = CellId> + use<> {
+        BTreeSet::from_iter(self.homes().map(|home| home.id).chain([CellId::CLUSTER])).into_iter()
+    }
+
+    /// The groups of all cells, sorted.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.cells().flat_map(|cell| self.groups_in(cell))
+    }
+
+    /// The session shards of all cells, sorted.
+    pub fn shard_groups(&self) -> impl Iterator<Item = GroupId> + '_ {
+        self.groups().filter(|group| !group.keeps_leases())
     }
 
     /// The group that owns a slot.
@@ -78,7 +103,20 @@ impl State {
 
     /// The group that owns a client ID.
     pub fn group_of_client(&self, broker: BrokerId, client: &str) -> GroupId {
-        self.group_of(slot_of(broker, client))
+        let slot = slot_of(broker, client);
+        match self.home_shards(broker) {
+            None => self.group_of(slot),
+            Some(HomeShards::Cell(cell)) => cell.group(self.group_of(slot)),
+            Some(HomeShards::Led(shards)) => shards[usize::from(slot.0) % shards.len()],
+        }
+    }
+
+    /// The number of shards that have sessions of this broker.
+    pub fn shards_of_broker(&self, broker: BrokerId) -> u32 {
+        match self.home_shards(broker) {
+            Some(HomeShards::Led(shards)) => shards.len() as u32,
+            Some(HomeShards::Cell(_)) | None => self.shards(),
+        }
     }
 
     /// The nodes that should hold a group; empty before it is placed. For group 0, the intended voters.
@@ -100,10 +138,10 @@ impl State {
 
 pub(super) fn set_replicas(state: &mut State, cx: Cx, groups: &[(GroupId, Vec<NodeId>)]) -> Answer {
     for (group, replicas) in groups {
-        if group.0 > state.placement.shards {
+        if group.0 > state.placement.shards && state.replicas(*group).is_empty() {
             return Err(Refused::not_found(format!("there is no group {group}")));
         }
-        let distinct: std::collections::BTreeSet<_> = replicas.iter().collect();
+        let distinct: BTreeSet<_> = replicas.iter().collect();
         if replicas.is_empty() || replicas.len() > MAX_VOTERS || distinct.len() != replicas.len() {
             return Err(Refused::invalid(format!("group {group} needs 1 to {MAX_VOTERS} different nodes")));
         }
@@ -116,7 +154,7 @@ pub(super) fn set_replicas(state: &mut State, cx: Cx, groups: &[(GroupId, Vec<No
             }
         }
     }
-    Arc::make_mut(&mut state.placement.replicas).extend(groups.iter().cloned());
+    state.placement.replicas_mut().extend(groups.iter().cloned());
     state.note(cx.index, Change::Placement);
     Ok(Outcome::Done)
 }

@@ -11,6 +11,7 @@ use super::audit::AuditLog;
 use super::brokers::Broker;
 use super::cluster::{Cluster, JoinToken};
 use super::former_names::FormerNames;
+use super::homes::Homes;
 use super::hubs::Hubs;
 use super::ingests::Ingest;
 use super::journal::{Change, Journal};
@@ -24,13 +25,14 @@ use super::nodes::{NodeRecord, Nodes};
 use super::outcome::Outcome;
 use super::placement::Placement;
 use super::pushes::Push;
+use super::recovery::Recovery;
 use super::requests::Requests;
 use super::stored::Stored;
 use super::tokens::ApiToken;
 use super::trust::{Retiring, SealingKeyId};
 use crate::clock::UnixMillis;
 use crate::ids::{
-    AccountId, BrokerId, GroupId, IncarnationNumber, IngestId, LinkId, LogIndex, NamespaceId, NodeId, PushId,
+    AccountId, BrokerId, CellId, GroupId, IncarnationNumber, IngestId, LinkId, LogIndex, NamespaceId, NodeId, PushId,
     RequestId, TokenId,
 };
 use crate::level::Level;
@@ -70,6 +72,11 @@ pub struct State {
     pub(super) queues: OrdMap<BrokerId, Arc<Vec<NamedQueue>>>,
     pub(super) replication: Replication,
     pub(super) links: OrdMap<(BrokerId, LinkId), Arc<Link>>,
+    pub(super) homes: Homes,
+    pub(super) recovery: Recovery,
+    /// Only in a node's view: what the lease groups of homes have applied on that node.
+    #[serde(skip)]
+    pub(super) home_leases: OrdMap<CellId, Arc<State>>,
     #[serde(skip)]
     pub(super) index: Index,
     #[serde(skip)]
@@ -92,6 +99,11 @@ impl State {
     /// This view contains everything up to this log index.
     pub fn applied(&self) -> LogIndex {
         self.applied
+    }
+
+    /// The index of the last command in this view.
+    pub fn last_command(&self) -> LogIndex {
+        self.last_command
     }
 
     /// The committed level (R17).

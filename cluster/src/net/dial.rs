@@ -175,8 +175,8 @@ impl Dialer {
 
     async fn handshake(&self, peer: NodeId, purpose: Purpose) -> io::Result<TlsStream<BoxStream>> {
         let config = match purpose {
-            Purpose::Raft | Purpose::Control => self.tls.client_config(),
-            Purpose::Data | Purpose::Copies => self.tls.data_client_config(),
+            Purpose::Raft | Purpose::Control | Purpose::HomeControl => self.tls.client_config(),
+            Purpose::Data | Purpose::HomeData | Purpose::Copies | Purpose::Clients => self.tls.data_client_config(),
             Purpose::Shards => self.tls.shards_client_config(),
         };
         let name = self.tls.server_name(peer).map_err(io::Error::other)?;

@@ -170,8 +170,8 @@ impl PeerChannels for TlsPeerChannels {
         }
         self.dialer.address(peer)?;
         let _runtime = match purpose {
-            Purpose::Raft | Purpose::Control => self.runtime.enter(),
-            Purpose::Data | Purpose::Copies => self.threads.data.enter(),
+            Purpose::Raft | Purpose::Control | Purpose::HomeControl => self.runtime.enter(),
+            Purpose::Data | Purpose::HomeData | Purpose::Copies | Purpose::Clients => self.threads.data.enter(),
             Purpose::Shards => self.threads.shards.enter(),
         };
         let connection = Connection::default();
@@ -217,7 +217,8 @@ fn lazy_channel(
     connection: Weak<Mutex<Option<Cut>>>,
 ) -> Option<Channel> {
     // The name is for the `:authority` header only: the connector below decides where to dial.
-    let endpoint = Endpoint::from_shared(format!("http://{}", dialer.tls.server_name(peer).ok()?.to_str()))
+    let cell = super::cells::host_prefix(purpose);
+    let endpoint = Endpoint::from_shared(format!("http://{cell}{}", dialer.tls.server_name(peer).ok()?.to_str()))
         .ok()?
         .connect_timeout(CONNECT_TIMEOUT);
     let endpoint = tune_endpoint(endpoint);

@@ -11,7 +11,7 @@ use super::{dead, leaving, level};
 use crate::backoff::Backoff;
 use crate::clock::{Moment, SharedClock};
 use crate::consensus::{GroupStatus, ProposeError, SharedConsensus};
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{CellId, GroupId, NodeId};
 use crate::limits::PROPOSE_TIMEOUT;
 use crate::metadata::{CommandBody, Lease, Metadata, Outcome, State};
 
@@ -153,7 +153,7 @@ impl Controller {
     /// On the leader of a group: starts the changes that make the planned nodes its members.
     fn change_members(&mut self, view: &State, candidates: &[Candidate], changes: &mut JoinSet<Change>) {
         let now = self.clock.now();
-        for group in groups(view) {
+        for group in view.groups() {
             let status = self.consensus.status(group);
             let Some(next) = status.leads.then(|| next_members(group, view, &status, candidates)).flatten() else {
                 continue;
@@ -166,7 +166,7 @@ impl Controller {
             let paused = self.pauses.get(&group).is_some_and(|p| now < p.until);
             let busy = self.changing.contains_key(&group) || self.transferring == Some(group);
             // New nodes wait for the metadata, so that group does not wait for the shards.
-            let crowded = self.changing.len() >= CHANGES_AT_ONCE && group != GroupId::METADATA;
+            let crowded = self.changing.len() >= CHANGES_AT_ONCE && !group.keeps_leases();
             if paused || busy || crowded {
                 continue;
             }
@@ -226,7 +226,7 @@ impl Controller {
             return;
         }
         let (now, is_drained) = (self.clock.now(), view.drain_of(self.node).is_some());
-        for group in view.shard_groups().chain([GroupId::METADATA]) {
+        for group in view.groups().skip(1).chain([GroupId::METADATA]) {
             let status = self.consensus.status(group);
             let leaves = is_drained || !view.replicas(group).contains(&self.node);
             let Transfers { not_before, failures } = self.transfers.get(&group).copied().unwrap_or_default();
@@ -240,7 +240,7 @@ impl Controller {
                     successors.into_iter().cycle().nth(failures as usize)
                 }
                 true => successor(group, view, &status, candidates),
-                false => plan::leader(group, view.replicas(group), candidates),
+                false => leader(group, view, view.replicas(group), candidates),
             };
             let Some(to) = to.filter(|to| *to != self.node && status.voters.contains(to)) else { continue };
             info!(%group, %to, "transferring a group's leadership");
@@ -262,7 +262,17 @@ impl Controller {
 /// The live voter that should lead a shard which its leader leaves.
 fn successor(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Candidate]) -> Option<NodeId> {
     let staying: Vec<NodeId> = view.replicas(group).iter().copied().filter(|it| status.voters.contains(it)).collect();
-    plan::leader(group, &staying, candidates)
+    leader(group, view, &staying, candidates)
+}
+
+/// See [`plan::leader`]. In a home, its own leases count: the cluster's say nothing while the home is cut off.
+fn leader(group: GroupId, view: &State, among: &[NodeId], candidates: &[Candidate]) -> Option<NodeId> {
+    if group.cell() == CellId::CLUSTER {
+        return plan::leader(group, among, candidates);
+    }
+    let live = Vec::from_iter(view.live_in(group.cell()));
+    let in_home = candidates.iter().filter(|it| live.contains(&it.node));
+    plan::leader(group, among, &Vec::from_iter(in_home.map(|it| Candidate { live: true, ..it.clone() })))
 }
 
 async fn hand_over(consensus: SharedConsensus, group: GroupId, to: NodeId) -> Change {
@@ -280,10 +290,6 @@ async fn change(consensus: SharedConsensus, group: GroupId, next: Members) -> Ch
     (group, tokio::time::timeout(CHANGE_LIMIT, change).await.unwrap_or(Err(ProposeError::Unknown)))
 }
 
-pub(super) fn groups(view: &State) -> impl Iterator<Item = GroupId> + use<> {
-    std::iter::once(GroupId::METADATA).chain(view.shard_groups())
-}
-
 pub(super) fn members(status: &GroupStatus) -> Members {
     let set = |nodes: &[NodeId]| nodes.iter().copied().collect();
     Members { voters: set(&status.voters), learners: set(&status.learners), joint: status.joint }
@@ -295,7 +301,9 @@ pub(super) fn replicas(
     candidates: &[Candidate],
     leader: Option<NodeId>,
 ) -> BTreeMap<GroupId, Vec<NodeId>> {
-    plan::replicas(candidates, view.all_replicas(), (view.shards(), view.replication().shard_replicas()), leader)
+    let (current, sizes) = (view.all_replicas(), (view.shards(), view.replication().shard_replicas()));
+    let of_homes = view.homes().flat_map(|it| plan::replicas_in_home((it.id, &it.region), candidates, current, sizes));
+    plan::replicas(candidates, current, sizes, leader).into_iter().chain(of_homes).collect()
 }
 
 /// See [`plan::members`].
@@ -305,7 +313,7 @@ pub(super) fn next_members(
     status: &GroupStatus,
     candidates: &[Candidate],
 ) -> Option<Members> {
-    let nodes: Vec<NodeId> = view.nodes().map(|node| node.id).collect();
+    let nodes: Vec<NodeId> = view.nodes_of(group.cell()).map(|node| node.id).collect();
     plan::members(group, view.replicas(group), &members(status), candidates, &nodes)
 }
 
@@ -320,6 +328,7 @@ pub(super) fn candidates(view: &State) -> Vec<Candidate> {
             leaving: view.is_leaving(record.id),
             voter: record.voter_eligible,
             region: record.card.region.clone(),
+            favours: view.shards_led_in(&record.card.region).to_vec(),
             zone: record.card.zone.clone(),
         })
         .collect()

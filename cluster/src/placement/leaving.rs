@@ -28,7 +28,7 @@ pub(super) async fn report(consensus: &SharedConsensus, metadata: &Metadata, vie
 /// Whether the group's committed members no longer include the node. A leaving node remains a learner of the metadata
 /// group, so that it learns of its removal.
 fn goes_on_without(group: GroupId, node: NodeId, status: &GroupStatus) -> bool {
-    let learns = group != GroupId::METADATA && status.learners.contains(&node);
+    let learns = !group.keeps_leases() && status.learners.contains(&node);
     status.leads && status.applied >= status.members_at && !status.voters.contains(&node) && !learns
 }
 

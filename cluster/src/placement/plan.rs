@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::absence::{Absences, Cut, suspected_cut};
 use self::spread::Spread;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{CellId, GroupId, NodeId};
 use crate::limits::SHARD_REPLICAS;
 
 /// Most voters of the metadata group. Five survive two failures, and each further voter makes every write slower.
@@ -33,6 +33,8 @@ pub struct Candidate {
     pub region: String,
     /// Its zone in that region. The replicas in one region are spread over zones.
     pub zone: String,
+    /// The shards that its region should lead.
+    pub favours: Vec<GroupId>,
 }
 
 /// A group's members.
@@ -80,10 +82,30 @@ pub fn replicas(
         spread.trim(nodes, most);
         spread.replace_dead(nodes, &dead);
         spread.move_apart(nodes, None);
+        spread.move_to_leading_region(group, nodes);
     }
     while spread.even_out(&mut planned, shards) {}
     planned.retain(|group, nodes| !nodes.is_empty() && current.get(group) != Some(nodes));
     planned
+}
+
+/// The same for the groups of a home, whose nodes are in `region`.
+pub fn replicas_in_home(
+    (cell, region): (CellId, &str),
+    candidates: &[Candidate],
+    current: &BTreeMap<GroupId, Vec<NodeId>>,
+    (shards, most): (u32, usize),
+) -> impl Iterator<Item = (GroupId, Vec<NodeId>)> + use<> {
+    // After a restore, a node elsewhere has the groups.
+    let in_home = |it: &Candidate| Candidate {
+        leaving: it.leaving || it.region != region,
+        voter: true,
+        favours: Vec::new(),
+        ..it.clone()
+    };
+    let current = (0..=shards).map(GroupId).filter_map(|group| Some((group, current.get(&cell.group(group))?.clone())));
+    let planned = replicas(&Vec::from_iter(candidates.iter().map(in_home)), &current.collect(), (shards, most), None);
+    planned.into_iter().map(move |(group, nodes)| (cell.group(group), nodes))
 }
 
 /// Whether the metadata leader must remain a voter. The plan does not move the leadership away from a running leader,
@@ -100,7 +122,7 @@ fn odd(n: usize) -> usize {
 /// A group's planned members, if they differ from `now`. The voters do not change while a new voter is not live,
 /// because that node could not catch up.
 ///
-/// `nodes` are all nodes of the cluster. In the metadata group, every non-voter is a learner, even an unregistered
+/// `nodes` are all nodes of its cell. In a group that keeps leases, every non-voter is a learner, even an unregistered
 /// node: a node needs the metadata before it can register.
 pub fn members(
     group: GroupId,
@@ -114,16 +136,13 @@ pub fn members(
     if voters.is_empty() || !voters.iter().all(there) {
         voters = now.voters.clone();
     }
-    let learners = match group {
-        GroupId::METADATA => nodes.iter().copied().filter(|node| !voters.contains(node)).collect(),
-        _ => BTreeSet::new(),
-    };
+    let learners = nodes.iter().copied().filter(|node| group.keeps_leases() && !voters.contains(node)).collect();
     let next = Members { voters, learners, joint: false };
     (!next.voters.is_empty() && next != *now).then_some(next)
 }
 
-/// The node that should lead a shard. The live replicas take turns by group number, and drained ones come last.
-/// The metadata group keeps its leader.
+/// The node that should lead a shard. The live replicas take turns by group number. Those that favour the shard come
+/// first, and drained ones last. The metadata group keeps its leader.
 pub fn leader(group: GroupId, planned: &[NodeId], candidates: &[Candidate]) -> Option<NodeId> {
     if group == GroupId::METADATA || planned.is_empty() {
         return None;
@@ -133,7 +152,7 @@ pub fn leader(group: GroupId, planned: &[NodeId], candidates: &[Candidate]) -> O
     let first = group.0 as usize % nodes.len();
     nodes.rotate_left(first);
     let live = nodes.iter().filter_map(|node| candidates.iter().find(|s| s.node == *node && s.live));
-    live.min_by_key(|s| s.drained).map(|s| s.node)
+    live.min_by_key(|s| (s.drained, !s.favours.contains(&group))).map(|s| s.node)
 }
 
 /// The `voters` to which a drained `leader` can hand the metadata group. Those of its region come first, because

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::driver::{candidates, groups, members, next_members, replicas};
+use super::driver::{candidates, members, next_members, replicas};
 use super::plan::{self, Candidate};
 use crate::consensus::GroupStatus;
 use crate::ids::{GroupId, NodeId};
@@ -18,12 +18,21 @@ pub fn unsettled(node: NodeId, view: &State, status: impl Fn(GroupId) -> GroupSt
     if let Some((node, groups)) = view.leaving().next() {
         return Some(format!("node {node} is being removed; {} groups still need it", groups.len()));
     }
+    if let Some(home) = view.home_of_node(node)
+        && let Some(record) = view.nodes_of(home.id).find(|it| !view.leases(home.id).live_set().contains_key(&it.id))
+    {
+        return Some(format!("node {} ({}) has no live lease in its home {}", record.id, record.name, home.region));
+    }
+    let mut in_home = view.home_of_node(node).into_iter().flat_map(|home| view.leases(home.id).live_set().keys());
+    if let Some(removed) = in_home.find(|it| view.was_removed(**it)) {
+        return Some(format!("the removed node {removed} still has a lease in its home"));
+    }
     let candidates = candidates(view);
     let open = replicas(view, &candidates, status(GroupId::METADATA).leader).len();
     if open > 0 {
         return Some(format!("{open} groups are yet to be placed"));
     }
-    let held = groups(view).filter(|group| *group == GroupId::METADATA || view.replicas(*group).contains(&node));
+    let held = view.groups().filter(|group| *group == GroupId::METADATA || view.replicas(*group).contains(&node));
     held.into_iter().find_map(|group| missing(group, view, &status(group), &candidates))
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tracing::info;
 
-use super::driver::{candidates, groups};
+use super::driver::candidates;
 use super::plan::{self, Candidate};
 use crate::consensus::Consensus;
 use crate::ids::{GroupId, NodeId};
@@ -22,7 +22,7 @@ pub async fn step_down(node: NodeId, consensus: &dyn Consensus, metadata: &Metad
     others.retain(|other| other.live && other.node != node);
     let all = async {
         // A node that has not heard of the lease's end yet may hand a shard back.
-        while join_all(groups(&view).map(|group| hand_over(consensus, group, &others))).await.contains(&true) {}
+        while join_all(view.groups().map(|group| hand_over(consensus, group, &others))).await.contains(&true) {}
     };
     if tokio::time::timeout(WITHIN, all).await.is_err() {
         info!("not all Raft groups were handed over before the stop; the remaining voters elect leaders");

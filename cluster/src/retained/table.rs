@@ -293,6 +293,12 @@ impl Table {
         }
     }
 
+    /// Treats all records as if they had been read from the disk.
+    pub fn mark_copied(&mut self) {
+        let slots = self.brokers.values_mut().flat_map(|topics| topics.slots.values_mut());
+        slots.for_each(|slot| slot.source = Source::Copied);
+    }
+
     /// Deletes all records of a broker. False if it had none.
     pub fn remove(&mut self, broker: BrokerId) -> bool {
         self.shares.remove(broker);

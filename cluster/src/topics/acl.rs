@@ -1,5 +1,7 @@
 //! Which topics a client may publish and subscribe to.
 
+use serde::{Deserialize, Serialize};
+
 use super::cover::covers;
 use super::grammar::{ParsedFilter, TopicError, matches, validate_filter};
 
@@ -13,14 +15,14 @@ const VARIABLE: &str = "${";
 const SYSTEM: &str = "$SYS";
 
 /// One client's rights. A filter covers topics that begin with `$` only if the filter itself begins with `$`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acl {
     publish: Rights,
     subscribe: Rights,
 }
 
 /// The filters of one kind of right.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Rights {
     /// `#` is among the filters. This is the usual case, and the cheapest to check.
     all: bool,

@@ -17,4 +17,4 @@ pub use grammar::{
 pub use hash::Seeded;
 pub use index::{Fingerprints, Index};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
-pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};
+pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};

@@ -170,6 +170,12 @@ pub const fn mix(x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
+/// The rank of `candidate` for `key`. If the same rank is always chosen, only the keys of a candidate move when it comes
+/// or goes (rendezvous hashing). Nodes of all versions must get the same ranks.
+pub fn rendezvous(candidate: u64, key: u64) -> u64 {
+    mix(mix(candidate) ^ key)
+}
+
 /// Hash of a text, the same on every node, never 0.
 pub fn name_hash(text: &str) -> u64 {
     let bytes = text

@@ -52,6 +52,9 @@ pub struct Period<'a> {
     pub from: Time,
     pub until: Time,
     pub members: &'a [Node],
+    /// Those of them in the brokers' home, and whether they serve while they are cut off.
+    home: Vec<Node>,
+    serves_cut_off: bool,
     pub faults: Vec<Span<'a>>,
 }
 
@@ -62,18 +65,32 @@ impl Period<'_> {
         nodes.copied().filter(|node| self.members.contains(node)).collect()
     }
 
-    /// Whether the node is well, and part of a majority that is well.
+    /// Whether the node is well, and so are a majority of the cluster and one of the home. A home that serves while it is
+    /// cut off counts as well then.
     pub fn must_serve(&self, node: Node) -> bool {
+        let cuts_off_home =
+            |it: &Span<'_>| it.effect == Effect::CutOff && self.home.iter().all(|node| it.nodes.contains(node));
+        if self.needs_only_home(node) && self.faults.iter().all(cuts_off_home) {
+            return true;
+        }
         let affected = self.affected(|effect| effect != Effect::None);
-        self.members.contains(&node) && !affected.contains(&node) && affected.len() <= bearable(self.members.len())
+        let bears =
+            |nodes: &[Node]| nodes.iter().filter(|node| affected.contains(node)).count() <= bearable(nodes.len());
+        self.members.contains(&node) && !affected.contains(&node) && bears(self.members) && bears(&self.home)
+    }
+
+    fn needs_only_home(&self, node: Node) -> bool {
+        self.serves_cut_off && self.home.contains(&node)
     }
 
     /// Whether the node runs, and is certain to reach no majority.
     pub fn must_refuse(&self, node: Node) -> bool {
         let (down, cut_off) = (self.affected(|it| it == Effect::Down), self.affected(|it| it == Effect::CutOff));
         let on_its_side = |other: &&Node| !down.contains(other) && cut_off.contains(other) == cut_off.contains(&node);
-        let side = self.members.iter().filter(on_its_side).count();
-        self.members.contains(&node) && !down.contains(&node) && side <= bearable(self.members.len())
+        let needed = if self.needs_only_home(node) { &self.home } else { self.members };
+        needed.contains(&node)
+            && !down.contains(&node)
+            && needed.iter().filter(on_its_side).count() <= bearable(needed.len())
     }
 }
 
@@ -87,6 +104,10 @@ impl<'a> Faults<'a> {
     pub fn of(entries: &'a [Entry]) -> Self {
         let spans = spans(entries);
         let end = entries.last().map_or(0, |entry| entry.at);
+        let (machines, serves_cut_off) = match entries.first().map(|entry| &entry.event) {
+            Some(Event::Begin(setup)) => (&setup.home[..], setup.serves_cut_off),
+            _ => (&[][..], false),
+        };
         let mut periods: Vec<Period<'a>> = Vec::new();
         for (position, &Entry { at, ref event }) in entries.iter().enumerate() {
             let members = match event {
@@ -96,7 +117,8 @@ impl<'a> Faults<'a> {
             };
             periods.last_mut().into_iter().for_each(|last| last.until = at);
             let faults = spans.iter().filter(|span| span.position <= position && at < span.until).cloned().collect();
-            periods.push(Period { position, from: at, until: end, members, faults });
+            let home = members.iter().copied().filter(|node| machines.contains(node)).collect();
+            periods.push(Period { position, from: at, until: end, members, home, serves_cut_off, faults });
         }
         Self { spans, periods }
     }

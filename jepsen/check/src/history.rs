@@ -223,6 +223,12 @@ pub struct Setup {
     pub skipped: Vec<(String, String)>,
     /// The most memory that a node may use, MiB.
     pub memory_mib: u64,
+    /// The machines in the brokers' home. Empty if all nodes serve the brokers.
+    #[serde(default)]
+    pub home: Vec<Node>,
+    /// Whether that home goes on serving while it is cut off.
+    #[serde(default)]
+    pub serves_cut_off: bool,
 }
 
 /// What a fault does to its nodes.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use rookery_check::history::Node;
-use rookery_proto::admin::{DrainNodeRequest, MembersRequest, UndrainNodeRequest, UpdateClusterRequest};
+use rookery_proto::admin::{DrainNodeRequest, Group, Member, MembersRequest, UndrainNodeRequest, UpdateClusterRequest};
 use tonic::Status;
 
 use super::{Cluster, until};
@@ -52,11 +52,15 @@ impl Cluster {
         let is_replaced = async || {
             let members = via.admin.cluster().members(MembersRequest {}).await.map_err(text)?.into_inner().members;
             let dead = members.iter().find(|it| it.name == name && it.dead).ok_or("it does not count as dead")?;
-            let has_spare = |voters: &[u64]| members.iter().any(|it| it.leased && !voters.contains(&it.id));
+            let may_hold = |group: &Group, node: &Member| group.home.is_empty() || group.home == node.region;
+            let has_spare = |group: &Group| {
+                members.iter().any(|it| it.leased && may_hold(group, it) && !group.voters.contains(&it.id))
+            };
             let groups = via.admin.status().await?.groups;
             let open = groups
                 .iter()
-                .find(|it| it.voters != it.planned || it.voters.contains(&dead.id) && has_spare(&it.voters));
+                .filter(|it| it.home.is_empty() || !it.voters.is_empty())
+                .find(|it| it.voters != it.planned || it.voters.contains(&dead.id) && has_spare(it));
             open.map_or(Ok(()), |group| Err(format!("group {} has the voters {:?}", group.id, group.voters)))
         };
         until(&format!("the replicas of node {node} move"), is_replaced).await

@@ -132,7 +132,9 @@ impl Cluster {
         if self.machines.borrow().contains_key(&SPARE) {
             self.end(&[SPARE], Some(Signal::KILL)).await?;
         }
-        let token = self.found(SPARE, "restore a backup", &["restore", &file.to_string_lossy()]).await?;
+        let (file, has_home) = (file.to_string_lossy(), !self.equipment.home.is_empty());
+        let arguments = ["restore", &file].into_iter().chain(has_home.then_some("--without-homes"));
+        let token = self.found(SPARE, "restore a backup", &Vec::from_iter(arguments)).await?;
         self.ready_host(SPARE, &token).await
     }
 }

@@ -46,6 +46,8 @@ pub struct Equipment {
     pub scratch: PathBuf,
     pub logs: PathBuf,
     pub regions: u32,
+    /// The machines in the brokers' home.
+    pub home: Vec<Node>,
     pub shards: u32,
     /// Whether each machine gets a disk, and a wall clock, of its own.
     pub disks: bool,

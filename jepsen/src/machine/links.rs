@@ -12,6 +12,9 @@ pub const CLIENTS: Node = 100;
 /// The regions, and the round trips between them in milliseconds.
 const REGIONS: [(&str, [u64; 3]); 3] = [("eu", [0, 80, 150]), ("us", [80, 0, 120]), ("ap", [150, 120, 0])];
 
+/// The region that brokers can have as their home.
+pub const HOME: &str = REGIONS[0].0;
+
 /// The name of a node's region, if there are so many.
 pub fn region(node: Node, regions: u32) -> &'static str {
     REGIONS[region_index(node, regions)].0

@@ -10,7 +10,7 @@ use rookery_check::history::{Effect, Node};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use super::kinds::{Lasting, Share};
+use super::kinds::{Lasting, Partition, Share};
 use super::partitions::{minority, partition, quality};
 use super::{Hit, Nemesis};
 use crate::cluster::MAX_NODES;
@@ -24,6 +24,10 @@ impl Nemesis<'_> {
         let (targets, regions) = (self.targets(), self.cluster.equipment.regions);
         let (share, effect) = match fault {
             Lasting::Partition(it) => {
+                let mut targets = targets;
+                if it == Partition::Region && !self.cluster.equipment.home.is_empty() && !self.dice.one_in(4) {
+                    targets.sort_by_key(|node| !self.cluster.equipment.home.contains(node));
+                }
                 return self.links(kind, partition(it, &targets, regions, &self.dice), time).await;
             }
             Lasting::Network(it) => return self.links(kind, quality(it, &targets, &self.dice), time).await,

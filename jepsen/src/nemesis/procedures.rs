@@ -77,8 +77,15 @@ impl Nemesis<'_> {
         self.finish(number).await
     }
 
+    /// A node without which the brokers' home still bears a failure.
+    fn spare_node(&self) -> Result<Node> {
+        let (targets, home) = (self.targets(), &self.cluster.equipment.home);
+        let has_spare = targets.iter().filter(|node| home.contains(node)).count() > LEAST_NODES;
+        targets.into_iter().find(|node| has_spare || !home.contains(node)).context("no node can be spared")
+    }
+
     async fn shrink(&self, kind: &str) -> Result<()> {
-        let node = self.targets()[0];
+        let node = self.spare_node()?;
         let number = self.begin_at(kind, node, Effect::Failing);
         self.cluster.remove(node).await?;
         self.finish(number).await
@@ -113,7 +120,7 @@ impl Nemesis<'_> {
         self.cluster.update(Some(SHORT_GRACE)).await?;
         let mut dead = Vec::new();
         while self.cluster.hosts.nodes().len() > LEAST_NODES {
-            let node = self.targets()[0];
+            let node = self.spare_node()?;
             dead.push((
                 self.begin_at(kind, node, Effect::Failing),
                 self.cluster.hosts.get(node).context("no such node")?,

@@ -112,6 +112,7 @@ pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
                 // Sessions must go on elsewhere, which gets harder with each session.
                 ("stop" | "members", 0) => format!("{FIRST_SHAPE} --sessions 5000"),
                 (_, 0) => format!("{FIRST_SHAPE} --sessions 300"),
+                _ if dice.one_in(3) => format!("--time 40 --home {}", dice.choose(&["stop", "serve", "survive"])),
                 _ => "--time 40".to_owned(),
             };
             cases.push(format!("--workload all --faults {} {shape}", fault.name));

@@ -19,7 +19,9 @@ use crate::admin::is_passing;
 use crate::cluster::{Cluster, until};
 use crate::dice::Dice;
 use crate::hosts::{Host, Hosts};
+use crate::machine::links::HOME;
 use crate::mqtt::{Client, Options};
+use crate::options::Home;
 use crate::recorder::Recorder;
 use crate::servers::Servers;
 
@@ -53,6 +55,7 @@ pub struct Env {
     pub rate: u64,
     pub sessions: usize,
     pub time: Duration,
+    pub home: Option<Home>,
     pub phase: watch::Sender<Phase>,
     /// How many subscribers should be connected now, and are not.
     pub missing: Cell<usize>,
@@ -70,6 +73,7 @@ impl Env {
             servers: None,
             rate: 1,
             sessions: 0,
+            home: None,
             time: Duration::ZERO,
             phase: watch::Sender::new(Phase::Setup),
             missing: Cell::new(0),
@@ -185,6 +189,11 @@ impl Stage {
             [("queue_messages", "1000000"), ("queue_bytes", "268435456")].map(|(name, it)| (name.into(), it.into()));
         let (namespace, limits) = (env.namespace.clone(), limits.into());
         let mut request = CreateBrokerRequest { namespace, name: name.to_owned(), limits, ..Default::default() };
+        if let Some(home) = env.home {
+            request.home = HOME.to_owned();
+            request.survive = if home == Home::Survive { "region" } else { "zone" }.to_owned();
+            request.cut_off = if home == Home::Serve { "serve" } else { "stop" }.to_owned();
+        }
         change(&mut request);
         let create = async |host: &Host, request_id| {
             host.admin.brokers().create(CreateBrokerRequest { request_id, ..request.clone() }).await

@@ -229,6 +229,24 @@ pub struct Broker {
     /// What happens to messages when the hook fails: `drop` or `deliver`.
     #[prost(string, tag = "32")]
     pub on_publish_failure: ::prost::alloc::string::String,
+    /// Its home region; empty: it has none.
+    #[prost(string, tag = "40")]
+    pub home: ::prost::alloc::string::String,
+    /// With a home, the loss that it outlives: `zone` or `region`.
+    #[prost(string, tag = "41")]
+    pub survive: ::prost::alloc::string::String,
+    /// With a home, what the home does while it is cut off from the cluster: `stop` or `serve`.
+    #[prost(string, tag = "42")]
+    pub cut_off: ::prost::alloc::string::String,
+    /// With `serve`: for how many seconds.
+    #[prost(int64, optional, tag = "43")]
+    pub cut_off_limit: ::core::option::Option<i64>,
+    /// With a home: what its clients wait for, in words.
+    #[prost(string, tag = "44")]
+    pub costs: ::prost::alloc::string::String,
+    /// With a home: which losses it outlives, in words.
+    #[prost(string, tag = "45")]
+    pub bears: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FreeBrokerNameRequest {
@@ -287,6 +305,18 @@ pub struct CreateBrokerRequest {
     /// What happens to messages when the hook gives no valid answer: `drop`, or `deliver` as they are. Empty: `drop`.
     #[prost(string, tag = "32")]
     pub on_publish_failure: ::prost::alloc::string::String,
+    /// The region whose nodes serve it; empty: all nodes do. It cannot be changed later.
+    #[prost(string, tag = "40")]
+    pub home: ::prost::alloc::string::String,
+    /// With a home, the loss that it outlives: `zone` (default) or `region`. It cannot be changed later.
+    #[prost(string, tag = "41")]
+    pub survive: ::prost::alloc::string::String,
+    /// What its home does while it is cut off from the cluster: `stop` or `serve`.
+    #[prost(string, tag = "42")]
+    pub cut_off: ::prost::alloc::string::String,
+    /// With `serve`: for how many seconds, from 10 to 30 days; default: one day. Revocations may take as long.
+    #[prost(int64, optional, tag = "43")]
+    pub cut_off_limit: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateBrokerRequest {
@@ -339,6 +369,12 @@ pub struct UpdateBrokerRequest {
     /// What happens to messages when the hook gives no valid answer: `drop`, or `deliver` as they are. Empty: unchanged.
     #[prost(string, tag = "32")]
     pub on_publish_failure: ::prost::alloc::string::String,
+    /// What its home does while it is cut off from the cluster: `stop` or `serve`.
+    #[prost(string, tag = "42")]
+    pub cut_off: ::prost::alloc::string::String,
+    /// With `serve`: for how many seconds, from 10 to 30 days; default: one day. Revocations may take as long.
+    #[prost(int64, optional, tag = "43")]
+    pub cut_off_limit: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBrokersRequest {
@@ -946,6 +982,9 @@ pub struct Group {
     /// The voters that it should have. They differ from `voters` while its replicas move.
     #[prost(uint64, repeated, tag = "8")]
     pub planned: ::prost::alloc::vec::Vec<u64>,
+    /// The home that it belongs to; empty: the whole cluster. Only the nodes of that home know its leader and members.
+    #[prost(string, tag = "9")]
+    pub home: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MembersRequest {}
@@ -1027,6 +1066,39 @@ pub struct UndrainNodeRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UndrainNodeReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverShardsRequest {
+    /// Names or numbers.
+    #[prost(string, repeated, tag = "1")]
+    pub lost: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Without it, the reply only says what would be done.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
+    #[prost(string, tag = "15")]
+    pub request_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverShardsReply {
+    #[prost(message, repeated, tag = "1")]
+    pub shards: ::prost::alloc::vec::Vec<RecoveredShard>,
+    /// What the shards may have lost, in words.
+    #[prost(string, tag = "2")]
+    pub may_be_missing: ::prost::alloc::string::String,
+    /// False if nothing was changed, because `force` was not set.
+    #[prost(bool, tag = "3")]
+    pub done: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveredShard {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The home that it belongs to; empty: the whole cluster.
+    #[prost(string, tag = "2")]
+    pub home: ::prost::alloc::string::String,
+    /// The name of the node from whose replica it goes on.
+    #[prost(string, tag = "3")]
+    pub source: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateJoinTokenRequest {
     /// Lifetime in seconds, 1 to 604,800 (a week); absent: 3,600. It ends with the caller's API token at the latest.
@@ -5506,6 +5578,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "UndrainNode"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes nodes that are lost for good. Each shard that has no majority without them goes on from its newest replica,
+        /// which may lack the last commits. Clients must connect again.
+        pub async fn recover_shards(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverShardsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverShardsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Cluster/RecoverShards",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "RecoverShards"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Changes the cluster's settings. Replicas move afterwards, until `Status` says `settled`.
         pub async fn update(
             &mut self,
@@ -5607,6 +5705,15 @@ pub mod cluster_server {
             request: tonic::Request<super::UndrainNodeRequest>,
         ) -> std::result::Result<
             tonic::Response<super::UndrainNodeReply>,
+            tonic::Status,
+        >;
+        /// Removes nodes that are lost for good. Each shard that has no majority without them goes on from its newest replica,
+        /// which may lack the last commits. Clients must connect again.
+        async fn recover_shards(
+            &self,
+            request: tonic::Request<super::RecoverShardsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverShardsReply>,
             tonic::Status,
         >;
         /// Changes the cluster's settings. Replicas move afterwards, until `Status` says `settled`.
@@ -5946,6 +6053,51 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UndrainNodeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Cluster/RecoverShards" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverShardsSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::RecoverShardsRequest>
+                    for RecoverShardsSvc<T> {
+                        type Response = super::RecoverShardsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecoverShardsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::recover_shards(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverShardsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

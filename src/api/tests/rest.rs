@@ -382,6 +382,7 @@ fn every_service_of_the_api_is_served() {
     let between_nodes = [
         "rookery.control.",
         "rookery.forward.",
+        "rookery.homes.",
         "rookery.join.",
         "rookery.queues.",
         "rookery.raft.",

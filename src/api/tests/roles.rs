@@ -92,6 +92,7 @@ fn one_of_each() -> Vec<Case> {
         Admin "create join token" cluster::actions::create_join_token, a::CreateJoinTokenRequest {};
         Admin "remove node" cluster::actions::remove_node, a::RemoveNodeRequest { node };
         Admin "drain node" cluster::actions::drain_node, a::DrainNodeRequest { node };
+        Admin "recover shards" cluster::actions::recover_shards, a::RecoverShardsRequest { lost: x(), force: true };
         Admin "undrain node" cluster::actions::undrain_node, a::UndrainNodeRequest { node };
         Admin "update cluster" cluster::actions::update, a::UpdateClusterRequest {};
         Admin "make backup" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into() };

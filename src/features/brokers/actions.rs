@@ -1,5 +1,6 @@
 //! Actions on brokers.
 
+mod home;
 pub mod limits;
 
 use rookery_cluster::ids::BrokerId;
@@ -8,10 +9,11 @@ use rookery_cluster::metadata::{
 };
 use rookery_proto::admin;
 
+use self::home::CutOff;
 use self::limits::{Limits, texts};
 use crate::api::audit::About;
 use crate::api::parse::{self, BrokerRef, name_of};
-use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, broker_by_id, broker_gone, rfc3339};
+use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, broker_by_id, broker_gone, rfc3339};
 use crate::auth::{Lifetime, generate_key};
 use crate::features::credentials::actions::auth_type::{AUTH_TYPES, AuthChange, CLIENT_ID_FROM};
 use crate::features::hooks::actions::{HookChange, ON_FAILURE, checked_url};
@@ -23,8 +25,11 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     let (preset, limits) = (parse::preset(&r.preset)?.unwrap_or_default(), limits::parse(&r.limits)?);
     let auth = AuthChange::parse(&r.auth_type, &r.client_id_from, &r.client_ca)?;
     let hook = HookChange::parse(r.on_publish_topics, &r.on_publish_failure)?;
+    let cut_off = CutOff::parse(&r.cut_off, r.cut_off_limit)?;
+    let home = home::parse(&r.home, &r.survive, cut_off)?;
     let about = |it: &Caller| {
         let about = auth.audit(it.about_child(&namespace, name.as_str())).lifetime("expiration", expiration);
+        let about = cut_off.audit(home::audit(about, home.as_ref()));
         hook.audit(with_limits(about.secret("on_publish", !r.on_publish_url.is_empty()), Some(preset), &limits))
     };
     let caller = call.change(Access::USER, "create broker", &r.request_id, about).await?;
@@ -36,6 +41,7 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
         limits: BrokerLimits::of(preset).with(&limits)?,
         on_publish: checked_url(&caller, &r.on_publish_url)?,
         preset,
+        home,
         ..BrokerSettings::default()
     };
     let (id, sealer) = (BrokerId(caller.rng.u128()), caller.sealer_for(&caller.state));
@@ -48,9 +54,17 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     let index = auth.write(&caller, id, first).await?;
     let index = hook.write(&caller, id, index).await?;
     if index != first {
+        caller.note_broker(id);
         caller.everywhere(index).await?;
     }
-    message(&caller.after(index).await?, id)
+    let caller = caller.after(index).await?;
+    if let Some(home) = caller.state.home(caller.state.cell_of(id))
+        && !caller.everywhere.served_in_home(home.id, index).await
+    {
+        let message = format!("the broker is created, but no node of its home {} serves it yet", home.region);
+        return Err(ApiError::new(ApiErrorKind::NotEverywhere, message));
+    }
+    message(&caller, id)
 }
 
 pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admin::Broker> {
@@ -60,8 +74,9 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
     let auth = AuthChange::parse(&r.auth_type, &r.client_id_from, &r.client_ca)?;
     let name = r.name.as_deref().map(parse::new_name).transpose()?;
     let hook = HookChange::parse(r.on_publish_topics, &r.on_publish_failure)?;
+    let cut_off = CutOff::parse(&r.cut_off, r.cut_off_limit)?;
     let about = |it: &Caller| {
-        let about = auth.audit(it.about_broker(&target).setting("name", name.as_ref()));
+        let about = cut_off.audit(auth.audit(it.about_broker(&target).setting("name", name.as_ref())));
         let about = about.secret("description", r.description.is_some()).lifetime("expiration", expiration);
         hook.audit(with_limits(about.secret("on_publish", r.on_publish_url.is_some()), preset, &limits))
     };
@@ -72,12 +87,14 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
     let (description, expiration) = (r.description, expiration.map(seconds));
     let mut patch = BrokerPatch { description, expiration, on_publish, preset, ..<_>::default() };
     let changes_limits = preset.is_some() || !limits.is_empty();
-    let restricts = patch.may_restrict() || changes_limits || name.is_some();
+    let restricts = patch.may_restrict() || changes_limits || name.is_some() || cut_off.is_set();
     let mut updated = None;
     let command = || {
         let broker = caller.broker(&target)?;
         let id = *updated.insert(broker.id);
         patch.name = name.filter(|name| broker.name != *name);
+        let seconds = || cut_off.seconds(caller.state.cut_off_limit(id).as_secs());
+        patch.cut_off_s = cut_off.is_set().then(seconds).transpose()?;
         // An earlier release does not know that the old name goes on working.
         if patch.name.is_some() && caller.state.level() < Level::ACCESS_CONTROL {
             let why = "a broker can be renamed only when every node of the cluster runs this release";
@@ -165,5 +182,6 @@ fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker> {
         on_publish_url: caller.shown_url(settings.on_publish.as_deref().unwrap_or_default()),
         on_publish_topics: hook.topics,
         on_publish_failure: name_of(hook.deliver_on_failure, ON_FAILURE).to_owned(),
+        ..home::message(state, broker)
     })
 }

@@ -55,6 +55,18 @@ view!(admin::Broker as "Broker", |it| {
     on_publish_failure,
     /// Its signing keys, the oldest first.
     keys,
+    /// Its home region.
+    home: OrNull,
+    /// With a home, the loss that it outlives: `zone` or `region`.
+    survive: OrNull,
+    /// With a home, what the home does while it is cut off from the cluster: `stop` or `serve`.
+    cut_off: OrNull,
+    /// With `serve`: for how many seconds.
+    cut_off_limit,
+    /// With a home: what its clients wait for, in words.
+    costs: OrNull,
+    /// With a home: which losses it outlives, in words.
+    bears: OrNull,
 });
 
 /// The limits that differ from the broker's preset.
@@ -86,6 +98,15 @@ const CLIENT_CA: Field = body(
     "The authority of clients' certificates: `own` for a new one of the broker, or the certificates of another one, PEM. Certificates of the earlier one are no longer valid.",
 );
 
+const HOME: Field =
+    body("home", Kind::Text, "The region whose nodes serve it; default: all nodes. It cannot be changed.");
+const SURVIVE: Field =
+    body("survive", Kind::Word(&["zone", "region"]), "With a home, the loss that it outlives. It cannot be changed.");
+const CUT_OFF: Field =
+    body("cut_off", Kind::Word(&["stop", "serve"]), "What its home does while it is cut off from the cluster.");
+const CUT_OFF_LIMIT: Field =
+    body("cut_off_limit", Kind::Seconds, "With `serve`: for how many seconds, from 10 to 30 days; default: one day.");
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::brokers_server::{Brokers, BrokersServer} {
         create(CreateBrokerRequest) -> Broker;
@@ -111,6 +132,7 @@ pub fn register(catalog: &mut Catalog) {
             name: required(body("name", Kind::Name, "Unique in its namespace; the first part of the host name.")),
             description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
             auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA,
+            home: HOME, survive: SURVIVE, cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
             on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE,
         });
         /// Describes a broker.
@@ -120,6 +142,7 @@ pub fn register(catalog: &mut Catalog) {
             namespace: NAMESPACE, broker: BROKER,
             description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
             auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA, name: NEW_NAME,
+            cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
             on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE,
         });
         /// Deletes a broker. Its clients are disconnected on every node before the answer.

@@ -50,6 +50,17 @@ impl Auth {
     }
 }
 
+/// What the home of a broker does during a cut.
+#[derive(Clone, Debug, Default, Args)]
+pub struct CutOffFlags {
+    /// What its home does while it is cut off from the cluster. With `serve`, revocations wait until the cut ends.
+    #[arg(long, value_parser = ["stop", "serve"], ignore_case = true)]
+    cut_off: Option<String>,
+    /// With `--cut-off serve`: for how long, from 10s to 30d; default: 24h.
+    #[arg(long, value_name = "DURATION")]
+    cut_off_limit: Option<Lifetime>,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum BrokerCommand {
     /// Create a broker, which gets its own host name and signing keys.
@@ -75,6 +86,14 @@ pub enum BrokerCommand {
         auth: Auth,
         #[command(flatten)]
         hook: HookFlags,
+        /// The region whose nodes serve it, so that clients there wait for no other region. It cannot be changed.
+        #[arg(long, value_name = "REGION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        home: Option<String>,
+        /// The loss that it outlives; default: zone. With `region`, each commit takes a round trip to another region.
+        #[arg(long, value_parser = ["zone", "region"], ignore_case = true, requires = "home")]
+        survive: Option<String>,
+        #[command(flatten)]
+        cut: CutOffFlags,
     },
     /// Change a broker. Settings that are not given stay as they are.
     Update {
@@ -99,6 +118,8 @@ pub enum BrokerCommand {
         auth: Auth,
         #[command(flatten)]
         hook: HookFlags,
+        #[command(flatten)]
+        cut: CutOffFlags,
         #[command(flatten)]
         condition: Condition,
     },
@@ -160,6 +181,9 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             set,
             auth,
             hook,
+            home,
+            survive,
+            cut,
         } => {
             let [auth_type, client_id_from, client_ca] = auth.texts()?;
             let message = CreateBrokerRequest {
@@ -176,6 +200,10 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
                 client_ca,
                 on_publish_topics: hook.on_publish_topics,
                 on_publish_failure: hook.on_publish_failure.unwrap_or_default(),
+                home: home.unwrap_or_default(),
+                survive: survive.unwrap_or_default(),
+                cut_off: cut.cut_off.unwrap_or_default(),
+                cut_off_limit: seconds(cut.cut_off_limit),
             };
             let made = call!(api, BrokersClient.create(message))?;
             show(api.output, &made);
@@ -189,6 +217,7 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             set,
             auth,
             hook,
+            cut,
             condition: Condition { unchanged_since },
         } => {
             let [auth_type, client_id_from, client_ca] = auth.texts()?;
@@ -208,6 +237,8 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
                 on_publish_topics: hook.on_publish_topics,
                 on_publish_failure: hook.on_publish_failure.unwrap_or_default(),
                 name: None,
+                cut_off: cut.cut_off.unwrap_or_default(),
+                cut_off_limit: seconds(cut.cut_off_limit),
             };
             let changed = call!(api, BrokersClient.update(message))?;
             show(api.output, &changed);

@@ -5,6 +5,7 @@ mod losses;
 mod maintenance;
 mod problems;
 mod progress;
+mod recovery;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,6 +23,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
 pub use self::maintenance::{drain_node, undrain_node, update};
+pub use self::recovery::recover_shards;
 use crate::api::health::Seen;
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupPart, Call, Caller, rfc3339};
 use crate::features::tokens::actions::{made_before, warning_of_expiry};
@@ -61,7 +63,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         settled: settled.is_ok(),
         not_settled_because: settled.err().unwrap_or_default(),
         leases: state.nodes().map(|node| lease(node)).collect(),
-        groups: groups.into_iter().map(|(id, status)| group(id, status, state.replicas(id))).collect(),
+        groups: groups.into_iter().map(|(id, status)| group(id, status, &state)).collect(),
         round_trips: cluster.round_trips().into_iter().map(round_trip).collect(),
     })
 }
@@ -113,7 +115,7 @@ pub async fn remove_node(call: Call, r: admin::RemoveNodeRequest) -> ApiResult<(
     let waits = match view.leaving().find(|(of, _)| *of == node).map_or(0, |(_, groups)| groups.len()) {
         0 => "its lease has not expired yet".to_owned(),
         // The metadata group counts as one too.
-        open => format!("{open} of {} groups still need it", view.shards() + 1),
+        open => format!("{open} of {} groups still need it", view.groups().count()),
     };
     let name = caller.node_name(node);
     let message =
@@ -205,7 +207,7 @@ fn lease(node: &NodeRecord) -> admin::NodeLease {
     admin::NodeLease { node: node.id.0, name, incarnation, state: state.to_owned(), since }
 }
 
-fn group(id: GroupId, status: GroupStatus, planned: &[NodeId]) -> admin::Group {
+fn group(id: GroupId, status: GroupStatus, state: &State) -> admin::Group {
     admin::Group {
         id: id.0,
         leader: status.leader.map_or(0, |node| node.0),
@@ -213,7 +215,8 @@ fn group(id: GroupId, status: GroupStatus, planned: &[NodeId]) -> admin::Group {
         applied: status.applied.0,
         voters: status.voters.iter().map(|node| node.0).collect(),
         learners: status.learners.iter().map(|node| node.0).collect(),
-        planned: planned.iter().map(|node| node.0).collect::<BTreeSet<_>>().into_iter().collect(),
+        home: state.home(id.cell()).map(|home| home.region.clone()).unwrap_or_default(),
+        planned: state.replicas(id).iter().map(|node| node.0).collect::<BTreeSet<_>>().into_iter().collect(),
         stopped: status.stopped.unwrap_or_default(),
     }
 }

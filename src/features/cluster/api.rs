@@ -3,10 +3,12 @@
 use rookery_cluster::metadata::DRAIN_RATES;
 use rookery_proto::admin;
 
-use super::actions::{backup, create_join_token, drain_node, members, remove_node, status, undrain_node, update};
+use super::actions::{
+    backup, create_join_token, drain_node, members, recover_shards, remove_node, status, undrain_node, update,
+};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
-use crate::api::rest::fields::{Field, Kind, body, path};
+use crate::api::rest::fields::{Field, Kind, body, path, required};
 use crate::api::rest::{ROOT, routes};
 use crate::api::view::{Time, view};
 
@@ -57,6 +59,22 @@ view!(admin::ClusterSettings, |it| {
     replace_after,
 });
 
+view!(admin::RecoverShardsReply, |it| {
+    shards,
+    /// What the shards may have lost, in words.
+    may_be_missing,
+    /// False if nothing was changed, because `force` was not set.
+    done,
+});
+
+view!(admin::RecoveredShard, |it| {
+    group,
+    /// The home that it belongs to; empty: the whole cluster.
+    home,
+    /// The name of the node from whose replica it goes on.
+    source,
+});
+
 view!(admin::NodeLease, |it| {
     node,
     name,
@@ -71,6 +89,8 @@ view!(admin::NodeLease, |it| {
 view!(admin::Group, |it| {
     /// 0 is the metadata group.
     group = it.id,
+    /// The home that it belongs to; empty: the whole cluster. Only the nodes of that home know its leader and members.
+    home,
     /// Null: unknown.
     leader = (it.leader != 0).then_some(it.leader),
     term,
@@ -125,6 +145,7 @@ pub fn register(catalog: &mut Catalog) {
         remove_node(RemoveNodeRequest) -> RemoveNodeReply {};
         drain_node(DrainNodeRequest) -> DrainNodeReply {};
         undrain_node(UndrainNodeRequest) -> UndrainNodeReply {};
+        recover_shards(RecoverShardsRequest) -> RecoverShardsReply;
         update(UpdateClusterRequest) -> ClusterSettings;
         backup(BackupRequest) -> BackupReply;
     });
@@ -144,6 +165,11 @@ pub fn register(catalog: &mut Catalog) {
         });
         /// Lets a drained node take clients and lead groups again.
         POST ROOT "/cluster/members/{node}/undrain", undrainMember: undrain_node(UndrainNodeRequest { node: NODE });
+        /// Removes nodes that are lost for good, and recovers each shard that has no majority without them.
+        POST ROOT "/cluster/recover_shards", recoverShards: recover_shards(RecoverShardsRequest {
+            lost: required(body("lost", Kind::Texts, "The names or numbers of the nodes.")),
+            force: body("force", Kind::Flag, "Without it, the answer only says what would be done."),
+        });
         /// Changes the cluster's settings. Replicas move afterwards.
         PATCH ROOT "/cluster/settings", updateCluster: update(UpdateClusterRequest {
             replicas: body("replicas", Kind::Number { min: 3, max: 5 }, "Replicas of each session shard: 3 or 5."),

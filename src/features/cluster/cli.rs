@@ -27,7 +27,7 @@ use crate::cli::{Failure, serve};
 use crate::config::Flags;
 use crate::lifecycle::bootstrap::{Founded, Joined};
 use crate::lifecycle::recover::Recovered;
-use crate::lifecycle::restore::{Contents, Trust};
+use crate::lifecycle::restore::{Choices, Contents};
 use crate::plain::plain;
 use crate::telemetry::tell;
 
@@ -44,18 +44,21 @@ pub struct NodeSettings {
     settings: Flags,
 }
 
-/// The certificate authority of a cluster that is made from an old one.
+/// How a cluster differs from the old one that it is made from.
 #[derive(Clone, Copy, Debug, Args)]
-pub struct AuthorityChoice {
+pub struct RestoreFlags {
     /// Make a new certificate authority, for example because a node or a backup was stolen. Clients that trust the old
     /// `pki/ca.crt` need the new file.
     #[arg(long)]
     new_authority: bool,
+    /// Let all nodes serve the brokers that had a home, for example because its region is gone.
+    #[arg(long)]
+    without_homes: bool,
 }
 
-impl AuthorityChoice {
-    fn trust(self) -> Trust {
-        if self.new_authority { Trust::Renew } else { Trust::Keep }
+impl RestoreFlags {
+    fn choices(self) -> Choices {
+        Choices { new_authority: self.new_authority, without_homes: self.without_homes }
     }
 
     /// Says what clients need.
@@ -70,6 +73,12 @@ impl AuthorityChoice {
                  ca.crt need the new pki/ca.crt. `rookery cluster recover` on a node of the old cluster keeps the old one"
             }
         });
+        for region in contents.homes.iter().filter(|_| !self.without_homes) {
+            tell(&format!(
+                "The brokers with the home {region} are served once that region has nodes. With --without-homes, all nodes \
+                 would serve them"
+            ));
+        }
     }
 }
 
@@ -126,7 +135,7 @@ pub enum ClusterCommand {
         /// The file of the backup.
         file: PathBuf,
         #[command(flatten)]
-        authority: AuthorityChoice,
+        authority: RestoreFlags,
         #[command(flatten)]
         node: NodeSettings,
     },
@@ -137,9 +146,19 @@ pub enum ClusterCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        authority: AuthorityChoice,
+        authority: RestoreFlags,
         #[command(flatten)]
         node: NodeSettings,
+    },
+    /// Remove nodes that are lost for good, and recover each shard that has no majority without them from its newest
+    /// replica. Without --force, only say what would be done.
+    RecoverShards {
+        /// The names or numbers of the lost nodes.
+        #[arg(value_name = "NODE", required = true)]
+        lost: Vec<String>,
+        /// Confirm that these nodes never return, and that the last commits of the shards may be lost.
+        #[arg(long)]
+        force: bool,
     },
     /// Encrypt the stored private keys with the newest key in `cluster.sealing_key`, which every node must have.
     ChangeKey,
@@ -194,6 +213,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
         ClusterCommand::Backup(backup) => backup::run(options, &backup),
         ClusterCommand::Restore { file, authority, node } => restore(options.output, &file, authority, &node),
         ClusterCommand::Recover { force, authority, node } => recover(options.output, force, authority, &node),
+        ClusterCommand::RecoverShards { lost, force } => recover::shards(options, lost, force),
         ClusterCommand::ChangeKey => {
             let reply = call!(Api::find(options)?, KeysClient.change_sealing_key(ChangeSealingKeyRequest::default()))?;
             let (key_id, changed) = (&reply.key_id, reply.changed);
@@ -221,17 +241,17 @@ fn init(output: Output, node: &NodeSettings) -> Result<(), Failure> {
     Ok(())
 }
 
-fn restore(output: Output, file: &Path, authority: AuthorityChoice, node: &NodeSettings) -> Result<(), Failure> {
-    let (founded, at, contents) = serve::restore(node.config.as_deref(), &node.settings, file, authority.trust())?;
+fn restore(output: Output, file: &Path, authority: RestoreFlags, node: &NodeSettings) -> Result<(), Failure> {
+    let (founded, at, contents) = serve::restore(node.config.as_deref(), &node.settings, file, authority.choices())?;
     tell(&format!("restored the backup of {}: {}", rfc3339(contents.at), summed_up(&contents)));
     authority.tell(&contents);
     print_founded(output, node, &founded, &at);
     Ok(())
 }
 
-fn recover(output: Output, force: bool, authority: AuthorityChoice, node: &NodeSettings) -> Result<(), Failure> {
+fn recover(output: Output, force: bool, authority: RestoreFlags, node: &NodeSettings) -> Result<(), Failure> {
     recover::check_force(force)?;
-    let recovered = serve::recover(node.config.as_deref(), &node.settings, authority.trust(), recover::confirmed)?;
+    let recovered = serve::recover(node.config.as_deref(), &node.settings, authority.choices(), recover::confirmed)?;
     let (founded, at, Recovered { contents, aside }) =
         recovered.ok_or_else(|| Failure::refused("the answer was not yes: nothing was changed"))?;
     tell(&format!("recovered: {}. The old data is in {}", summed_up(&contents), aside.display()));

@@ -217,6 +217,7 @@ fn handler(admin::HubHandler { name, url, user_events, system_events }: admin::H
 
 async fn write(caller: &Writer, broker: BrokerId, change: HubChange, with_keys: bool) -> ApiResult<admin::Hub> {
     let (index, created) = caller.write(|| Ok(CommandBody::Hub(change))).await?;
+    caller.note_broker(broker);
     // A new hub needs this wait too: a node checks tokens against its local metadata, and does not catch up before
     // refusing a token.
     caller.everywhere(index).await?;

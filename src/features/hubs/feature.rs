@@ -1,9 +1,11 @@
 //! Hubs on a node.
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::Handover;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
@@ -14,7 +16,7 @@ use tokio::task::JoinSet;
 use super::{AskHook, Counter, Hubs, Parts, Peers};
 use crate::admission::settings_of;
 use crate::features::context::Context;
-use crate::listeners::{Visit, Visits};
+use crate::listeners::Visit;
 use crate::local::Local;
 use crate::telemetry::Page;
 
@@ -22,7 +24,7 @@ use crate::telemetry::Page;
 pub struct HubsFeature {
     context: Arc<Context>,
     /// Set while the node serves. The reference is weak because the hubs hold the node's services.
-    hubs: OnceLock<Weak<Hubs>>,
+    hubs: Mutex<Weak<Hubs>>,
 }
 
 impl Peers for Handover {
@@ -33,11 +35,11 @@ impl Peers for Handover {
 
 impl HubsFeature {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, hubs: OnceLock::new() }
+        Self { context, hubs: Mutex::default() }
     }
 
-    /// Starts the hubs, which end with `tasks`. Returns what takes connections from the listeners.
-    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ask_hook: AskHook) -> Visits {
+    /// Starts the hubs, which end with `tasks`.
+    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ask_hook: AskHook) {
         let context = &self.context;
         // As many as there are workers, since each message passes both.
         let threads = Threads::on_demand("hubs", context.config.node.workers.max(1));
@@ -56,26 +58,29 @@ impl HubsFeature {
             domain: context.config.node.domain.clone(),
             threads: threads.lazy_handle(),
         });
-        let _ = self.hubs.set(Arc::downgrade(&hubs));
-        let owned = (threads, hubs.clone());
+        *self.hubs.lock() = Arc::downgrade(&hubs);
+        let owned = (threads, hubs);
         tasks.spawn(async move {
             let _owned = owned;
             std::future::pending::<()>().await;
         });
-        Arc::new(move |mut visit: Visit, from| {
-            let serving = hubs.clone();
-            hubs.spawn(async move {
-                let tls = visit.is_secure().then(|| visit.certificates());
-                let charge = visit.charge().clone();
-                if visit.attach().is_ok() {
-                    serving.serve(Box::pin(visit), from, tls, charge).await;
-                }
-            });
-        })
+    }
+
+    /// Takes a connection from the listeners. Between two incarnations, it is closed.
+    pub fn visit(&self, mut visit: Visit, from: SocketAddr) {
+        let Some(hubs) = self.get() else { return };
+        let serving = hubs.clone();
+        hubs.spawn(async move {
+            let tls = visit.is_secure().then(|| visit.certificates());
+            let charge = visit.charge().clone();
+            if visit.attach().is_ok() {
+                serving.serve(Box::pin(visit), from, tls, charge).await;
+            }
+        });
     }
 
     fn get(&self) -> Option<Arc<Hubs>> {
-        self.hubs.get()?.upgrade()
+        self.hubs.lock().upgrade()
     }
 
     /// Carries out an order. A node that does not serve yet has no connections, and reports that.
@@ -92,6 +97,7 @@ impl HubsFeature {
         if let Some(hubs) = self.get() {
             hubs.stop().await;
         }
+        *self.hubs.lock() = Weak::new();
     }
 
     pub fn metrics(&self, page: &mut Page) {

@@ -1,9 +1,10 @@
 //! Ingests on a node: runs their logs, and shows how they go.
 
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, RwLock};
 use rookery_broker::core::{IngestBatch, Logged};
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::blocking::spawn_blocking;
@@ -29,13 +30,23 @@ const LAST_DELIVERY: Duration = Duration::from_secs(5);
 /// The ingests on this node.
 pub struct IngestFeature {
     context: Arc<Context>,
-    /// Set before clients can connect.
-    running: OnceLock<(Incarnation, Arc<Logs>)>,
+    /// Set during an incarnation in the cluster.
+    running: RwLock<Option<(Incarnation, Arc<Logs>)>>,
+    /// Set between two incarnations: the batches of a home's workers, which go on meanwhile. Their windows bound it.
+    waiting: Mutex<Option<Vec<Append>>>,
+}
+
+/// A worker's batch for a log.
+struct Append {
+    answer: Arc<Mailbox>,
+    ingest: IngestId,
+    token: u64,
+    frames: Frames,
 }
 
 impl IngestFeature {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, running: OnceLock::new() }
+        Self { context, running: RwLock::default(), waiting: Mutex::new(Some(Vec::new())) }
     }
 
     /// Starts the logs. Their threads end with `tasks`.
@@ -59,7 +70,8 @@ impl IngestFeature {
         };
         let logs = spawn_blocking(|| Logs::start(parts)).await;
         let logs = Arc::new(logs.map_err(|error| format!("cannot open the logs of ingests: {error}"))?);
-        let _ = self.running.set((incarnation, logs.clone()));
+        *self.running.write() = Some((incarnation, logs.clone()));
+        self.waiting.lock().take().into_iter().flatten().for_each(|append| self.write(append));
         tasks.spawn(async move {
             let _threads = threads;
             while views.changed().await.is_ok() {
@@ -69,17 +81,25 @@ impl IngestFeature {
         Ok(())
     }
 
-    pub(super) fn logs(&self) -> Option<&Logs> {
-        self.running.get().map(|(_, logs)| &**logs)
+    pub(super) fn logs(&self) -> Option<Arc<Logs>> {
+        self.running.read().as_ref().map(|(_, logs)| logs.clone())
     }
 
     /// See [`rookery_broker::Services::ingest`].
     pub fn append(&self, answer: Arc<Mailbox>, ingest: IngestId, token: u64, batch: &IngestBatch) {
+        let mut append = Append { answer, ingest, token, frames: Frames::default() };
+        batch.messages().for_each(|(topic, message)| append.frames.push_mqtt(topic, message));
+        match &mut *self.waiting.lock() {
+            Some(waiting) => waiting.push(append),
+            None => self.write(append),
+        }
+    }
+
+    fn write(&self, Append { answer, ingest, token, frames }: Append) {
         let Some(log) = self.logs().and_then(|logs| logs.of(ingest)) else {
             return answer.post(Mail::Ingested { ingest, token, logged: Logged::Closed });
         };
-        let (mut frames, written) = (Frames::default(), log.clone());
-        batch.messages().for_each(|(topic, message)| frames.push_mqtt(topic, message));
+        let written = log.clone();
         let done = move |is_synced| {
             let logged = match is_synced {
                 true if written.is_full() => Logged::Full,
@@ -96,9 +116,11 @@ impl IngestFeature {
 
     /// Seals all segments, and delivers them if that is quick.
     pub async fn stop(&self) {
+        self.waiting.lock().get_or_insert_default();
         if let Some(logs) = self.logs() {
             let _ = tokio::time::timeout(LAST_DELIVERY, logs.stop()).await;
         }
+        self.running.write().take();
     }
 
     pub(super) fn own_progress(&self, id: IngestId) -> Option<Progress> {
@@ -118,7 +140,7 @@ impl IngestFeature {
             let [namespace, broker, ingest] = names().unwrap_or_else(|| [String::new(), String::new(), id.to_string()]);
             ([("namespace", namespace), ("broker", broker), ("ingest", ingest)], progress)
         };
-        let all: Vec<(_, Progress)> = self.logs().into_iter().flat_map(Logs::progress).map(labelled).collect();
+        let all: Vec<(_, Progress)> = self.logs().into_iter().flat_map(|logs| logs.progress()).map(labelled).collect();
         for figure in FIGURES.iter().filter(|figure| figure.metric.ends_with("_total")) {
             page.counters(figure.metric, figure.help, all.iter().map(|(labels, it)| (labels.clone(), (figure.of)(it))));
         }
@@ -144,7 +166,10 @@ impl IngestPort for IngestFeature {
 
     fn serves(&self) -> bool {
         let Context { clock, lease, .. } = &*self.context;
-        self.running.get().is_some_and(|(incarnation, _)| clock.now() < lease.serving_until_as(Some(*incarnation)))
+        self.running
+            .read()
+            .as_ref()
+            .is_some_and(|(incarnation, _)| clock.now() < lease.serving_until_as(Some(*incarnation)))
     }
 
     fn log(&self, id: IngestId) -> Option<Arc<Log>> {

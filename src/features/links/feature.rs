@@ -30,7 +30,6 @@ impl LinksFeature {
 
     /// Starts the driver as one of `tasks`.
     pub fn start(&self, tasks: &mut JoinSet<()>, local: Local) {
-        self.running.lock().clear();
         tasks.spawn(run(Arc::new(Dialer { context: self.context.clone(), local }), self.running.clone()));
     }
 

@@ -48,7 +48,7 @@ pub struct Status {
 /// Runs until the link is deleted. `is_new`: it was created just now.
 pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>, is_new: bool) {
     let (mut views, key) = (dialer.context.metadata.watch(), (link.broker, link.id));
-    let is_chosen = |state: &State| runner(state, key.1.0) == Some(dialer.context.node);
+    let is_chosen = |state: &State| runner(state, key.0, key.1.0) == Some(dialer.context.node);
     let orders = |state: &State| Some((state.link(key.0, key.1)?.clone(), is_chosen(state)));
     let (mut history, mut lags) = (History { is_new, ..History::default() }, <[Lag; 2]>::default());
     loop {
@@ -78,10 +78,7 @@ pub async fn run(dialer: Arc<Dialer>, running: Arc<Running>, mut link: Arc<Link>
     for side in Side::BOTH {
         dialer.local.end_unused_session(|| dialer.admitted(&link, side)).await;
     }
-    let is_same = |other: &Arc<Link>| {
-        other.server().zip(link.server()).is_some_and(|(a, b)| (&a.url, &a.client_id) == (&b.url, &b.client_id))
-    };
-    let is_replaced = dialer.context.metadata.view().links_of(link.broker).any(is_same);
+    let is_replaced = dialer.context.metadata.view().links_of(link.broker).any(|it| it.has_remote_session_of(&link));
     if has_remote_session
         && !is_replaced
         && let Err(error) = dialer.end_remote_session(&link).await

@@ -34,7 +34,7 @@ pub(super) async fn run(parts: Arc<Parts>, push: Arc<Push>, wait: Duration) {
 /// A node that is no longer the chosen one goes on until the chosen one takes the session over. So there is no gap
 /// while that node starts.
 async fn serve(parts: &Arc<Parts>, push: &Push, wait: Duration) -> Infallible {
-    let is_chosen = |state: &State| runner(state, push.id.0) == Some(parts.node);
+    let is_chosen = |state: &State| runner(state, push.broker, push.id.0) == Some(parts.node);
     let mut views = parts.state.clone();
     tokio::time::sleep(wait).await;
     loop {

@@ -171,6 +171,8 @@ impl View for Fake {
 }
 
 impl Services for Fake {
+    fn pass(&self, _: Box<rookery_broker::transport::Incoming>, _: Box<rookery_broker::core::Passed>) {}
+
     fn feeds(&self) -> Option<&rookery_cluster::feeds::Feeds> {
         None
     }

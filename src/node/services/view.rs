@@ -5,7 +5,7 @@ use std::sync::Arc;
 use rookery_broker::core::{Admitted, Settings, Transport, View};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::ids::{BrokerId, NodeId};
+use rookery_cluster::ids::{BrokerId, CellId, NodeId};
 use rookery_cluster::metadata::NodeRecord;
 
 use super::NodeServices;
@@ -19,7 +19,7 @@ impl View for NodeServices {
     fn elsewhere(&self, transport: Transport) -> Option<String> {
         let state = self.metadata.view();
         let own = state.node(self.incarnation()?.node);
-        let others = state.taking_clients().filter_map(|node| state.node(node));
+        let others = state.taking_clients(self.cell).filter_map(|node| state.node(node));
         let mut others: Vec<_> =
             others.filter(|it| own.is_none_or(|own| own.id != it.id) && !address(it, transport).is_empty()).collect();
         // A node that has lost its lease names all regions, because its own may be cut off.
@@ -50,6 +50,18 @@ impl View for NodeServices {
     fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {
         let state = self.metadata.view();
         state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
+    }
+
+    fn is_in_cell(&self, broker: BrokerId) -> bool {
+        self.metadata.view().cell_of(broker) == self.cell
+    }
+
+    fn is_cut_off(&self, now: Moment) -> bool {
+        self.cell != CellId::CLUSTER && self.contact.is_lost(now)
+    }
+
+    fn serves_cut_off(&self, broker: BrokerId) -> bool {
+        self.contact.lost_for(self.clock.now()) < self.metadata.view().cut_off_limit(broker)
     }
 
     fn is_in_other_region(&self, node: NodeId) -> bool {

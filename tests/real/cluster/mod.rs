@@ -2,6 +2,7 @@
 
 mod dev_regions;
 mod every_shard;
+mod home_region;
 mod joining;
 mod leader_killed;
 mod region_lost;

@@ -32,7 +32,7 @@ async fn leave_messages(cluster: &Cluster, id: u64, who: &(String, String), othe
 }
 
 /// Checks that the returning client gets them.
-async fn finds_messages(held: &mut Client) {
+pub async fn finds_messages(held: &mut Client) {
     assert_eq!(next_message(held).await, ("news/a".into(), "queued".into()));
     for filter in ["$queue/news", "$replay/news/first"] {
         held.subscribe(&[(filter, QoS::AtLeastOnce)]).await.expect("subscribes");

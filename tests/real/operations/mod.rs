@@ -1,6 +1,6 @@
 //! Starting a node, its listeners and its log, and backups.
 
-mod backup;
+pub mod backup;
 pub mod bad_start;
 mod bench;
 mod dev_folder;

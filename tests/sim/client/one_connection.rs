@@ -1,12 +1,24 @@
 //! P3, exactly. A history shows two connections of one client ID only if both get answers. This check is stricter:
 //! it fails if two such connections are open at the same instant, at nodes whose leases are valid by their own clocks.
 
-use rookery_check::history::Conn;
+use std::sync::Arc;
+
+use rookery_broker::Services;
+use rookery_check::history::{Conn, Node};
 use rookery_cluster::clock::Clock;
 
+use crate::operator::{BROKER, NAMESPACE};
 use crate::world::World;
 
 impl World {
+    /// The incarnation of a node that a new connection gets. `None` if the node may pass it on to the broker's home.
+    pub(super) fn serving_at(&self, node: Node) -> Option<Arc<dyn Services>> {
+        let machine = self.machine(node);
+        let broker = machine.administration()?.metadata.view().find_broker(NAMESPACE, BROKER)?.id;
+        let services = machine.workers().into_iter().map(|it| it.services).rfind(|it| it.view().is_in_cell(broker))?;
+        (!self.shape.is_at_home(node) || machine.clock.now() < services.view().serving_until()).then_some(services)
+    }
+
     /// Whether the connection is admitted and open, and its node holds its lease.
     pub fn is_served(&self, conn: Conn) -> bool {
         let it = self.conn(conn);

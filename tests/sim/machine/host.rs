@@ -47,7 +47,7 @@ pub struct SimulatedHost {
     pub parts: Arc<Mutex<Parts>>,
 }
 
-/// The parts of the node that the simulator reaches into. A new incarnation replaces them.
+/// The parts of the node that the simulator reaches into.
 #[derive(Default)]
 pub struct Parts {
     pub stores: Option<Arc<Stores>>,
@@ -91,11 +91,16 @@ impl Host for SimulatedHost {
         Ok(Threads::of_caller())
     }
 
+    fn threads_on_demand(&self, _: &'static str, _: usize) -> Threads {
+        Threads::of_caller()
+    }
+
     fn worker(&self, config: WorkerConfig) -> io::Result<Worker> {
         let (services, brake) = (config.services.clone(), Arc::<Mutex<Brake>>::default());
         let (worker, work) = Worker::without_thread(config);
         let running = RunningWorker { mailbox: worker.mailbox().clone(), services, brake: brake.clone() };
         self.parts.lock().workers.push(running);
+        let (parts, mailbox) = (self.parts.clone(), worker.mailbox().clone());
         super::spawn(async move {
             let mut work = pin!(work);
             poll_fn(|cx| {
@@ -108,6 +113,7 @@ impl Host for SimulatedHost {
                 work.as_mut().poll(cx)
             })
             .await;
+            parts.lock().workers.retain(|it| !Arc::ptr_eq(&it.mailbox, &mailbox));
         });
         Ok(worker)
     }
@@ -137,7 +143,7 @@ impl Host for SimulatedHost {
             compact_least: segment_bytes,
             ..StoreConfig::new(self.clock(), Arc::new(SystemRng))
         };
-        let retained = Store::open(&data.join("retained"), disk.clone(), settings)?;
+        let retained = Store::open(&data.join("retained"), disk.clone(), settings.clone())?;
         self.replicas.check_log(self.node, GroupId::METADATA, &*metadata);
         for group in (1..=config.cluster.shards).map(GroupId) {
             self.replicas.check_log(self.node, group, &*shards.group(group));
@@ -146,14 +152,13 @@ impl Host for SimulatedHost {
             metadata,
             shards,
             retained,
+            home_retained: Mutex::default(),
+            homes: (data.join("homes"), settings),
             disk,
             snapshots: data.join("snapshots"),
             queues: data.join("queues"),
         });
-        let earlier = {
-            let parts = &mut *self.parts.lock();
-            (parts.stores.replace(stores.clone()), std::mem::take(&mut parts.workers))
-        };
+        let earlier = self.parts.lock().stores.replace(stores.clone());
         drop(earlier);
         Ok(stores)
     }

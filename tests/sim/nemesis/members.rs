@@ -20,7 +20,8 @@ impl Nemesis {
                 return;
             }
             let count = self.members().len();
-            let grows = count < 3 || count < MOST && grows_next;
+            let at_home = self.members().into_iter().filter(|node| self.shape.is_at_home(*node)).count();
+            let grows = count < 3 || at_home == 2 || count < MOST && grows_next;
             grows_next = self.rng().percent(50);
             if grows { self.grow().await } else { self.shrink().await }
         }

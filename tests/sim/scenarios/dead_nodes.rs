@@ -17,13 +17,13 @@ impl Scene {
         });
     }
 
-    fn voters(&self, group: GroupId) -> Vec<Node> {
+    pub(super) fn voters(&self, group: GroupId) -> Vec<Node> {
         let voters = self.leader(group).map(|leader| self.status(leader, group).voters);
         voters.unwrap_or_default().into_iter().map(|NodeId(node)| node as Node).collect()
     }
 
     /// Queues so much for `kay` that a new replica needs a snapshot and its files.
-    fn queue_at(&self, node: Node) -> Vec<Message> {
+    pub(super) fn queue_at(&self, node: Node) -> Vec<Message> {
         let publisher = self.connect("ann", node, Terms::CLEAN);
         self.must("connected", 9000, || self.is_up(publisher));
         let messages: Vec<_> = (0..20).map(|_| self.publish_sized(publisher, "t", 2000, false)).collect();

@@ -21,7 +21,7 @@ impl Scene {
         self.machine(node).stop();
         self.must("it stops", 10_000, || !self.machine(node).runs());
         self.start(node);
-        let is_open = || self.machine(node).administration().is_some_and(|it| (it.accepts_clients)());
+        let is_open = || self.machine(node).administration().is_some_and(|it| !(it.accepting)().is_empty());
         self.must("its ports are open", 10_000, is_open);
     }
 }

@@ -1,18 +1,8 @@
 //! P2 with wrong clocks.
 
-use tonic::Status;
-
 use super::*;
-use crate::world::World;
 
 const DAY: i64 = 86_400_000;
-
-impl Scene {
-    /// Runs a call of an administrator, which must succeed.
-    fn done<F: Future<Output = Result<(), Status>> + 'static>(&self, call: impl FnOnce(World) -> F) {
-        self.run_task(call).expect("no check fails").expect("the call succeeds");
-    }
-}
 
 /// A revocation of a client covers its credentials up to a time, and their IDs have the time of the issuer's clock.
 fn revoke_client_with_clocks(issuer_ahead: i64, revoker_ahead: i64) {

@@ -10,6 +10,7 @@ use rookery_cluster::consensus::Consensus;
 use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::{StatusReply, StatusRequest};
+use tonic::Status;
 
 use super::*;
 use crate::machine::host::Sizes;
@@ -47,8 +48,16 @@ pub fn scene_of(change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
 /// The same with limits of the broker.
 pub fn scene_with(limits: &'static [(&str, &str)], change: impl FnOnce(&mut Shape), play: impl FnOnce(Scene)) {
     let sizes = Sizes { snapshot_bytes: 16 << 10, kept_bytes: 2 << 10, segment_bytes: 1 << 20 };
-    let mut shape =
-        Shape { nodes: 3, workers: 2, shards: 1, sizes, level: Level::LATEST, sync_time: ms(1), distance: ms(0) };
+    let mut shape = Shape {
+        nodes: 3,
+        workers: 2,
+        shards: 1,
+        sizes,
+        level: Level::LATEST,
+        sync_time: ms(1),
+        distance: ms(0),
+        home: None,
+    };
     change(&mut shape);
     isolated(|seed| {
         let s = Scene(World::new(seed, shape));
@@ -234,6 +243,12 @@ impl Scene {
         let page = page.into_text();
         let values = page.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next());
         values.map(|value| value.parse::<u64>().expect("a count")).reduce(|a, b| a + b).expect("such a metric")
+    }
+
+    /// Runs a call of an administrator, which must succeed.
+    #[track_caller]
+    pub fn done<F: Future<Output = Result<(), Status>> + 'static>(&self, call: impl FnOnce(World) -> F) {
+        self.run_task(call).expect("no check fails").expect("the call succeeds");
     }
 
     /// What `cluster status` says at a node.

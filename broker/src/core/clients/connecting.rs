@@ -10,8 +10,8 @@ use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
 use super::connection::{Claiming, Conn, Importing, Phase};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
-use crate::core::view::{Admitted, AuthRequest};
-use crate::mqtt::codec::{Connect, Packet, Version};
+use crate::core::view::{Admitted, AuthRequest, Passed};
+use crate::mqtt::codec::{Connect, Packet, Version, encode};
 
 /// A connection's phase, as far as it matters for ending the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,10 +86,10 @@ impl Clients {
         }
     }
 
-    /// The connection comes from inside the node, which has admitted its client.
-    pub fn set_local(&mut self, key: ConnKey, admitted: Box<Admitted>) {
+    /// The client was admitted before the connection came here. `is_local`: it is inside a node.
+    pub fn set_admitted(&mut self, key: ConnKey, admitted: Box<Admitted>, is_local: bool) {
         if let Some(conn) = self.conn_mut(key) {
-            (conn.is_local, conn.phase) = (true, Phase::Greeting(Some(admitted)));
+            (conn.is_local, conn.phase) = (is_local, Phase::Greeting(Some(admitted)));
         }
     }
 
@@ -120,6 +120,16 @@ impl Clients {
             Phase::Authenticating(connect) => Some(connect),
             _ => None,
         }
+    }
+
+    /// The token is valid, but another cell serves the broker. Nothing is read or written here from now on.
+    pub fn pass(&mut self, key: ConnKey, admitted: Admitted) -> Option<Passed> {
+        let conn = self.conn_mut(key).filter(|conn| matches!(conn.phase, Phase::Authenticating(_)))?;
+        let Phase::Authenticating(connect) = mem::replace(&mut conn.phase, Phase::Closing) else { return None };
+        let (version, mut read) = (connect.version, BytesMut::new());
+        encode(&Packet::Connect(connect), version, &mut read).ok()?;
+        read.extend_from_slice(&mem::take(&mut conn.unread));
+        Some(Passed { admitted, from: conn.from, transport: conn.transport, is_local: false, read: read.freeze() })
     }
 
     /// The token is valid. Returns the nonce for a claim on the client ID; `None` if no token was being checked.

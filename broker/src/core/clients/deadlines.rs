@@ -9,7 +9,7 @@ use super::Clients;
 use super::connection::{Conn, Phase};
 use crate::core::keys::ConnKey;
 use crate::mqtt::codec::ReasonCode;
-use crate::mqtt::session::Ending;
+use crate::mqtt::session::{Ending, Settings};
 
 /// The driver answers a claim within its time limit. A connection waits a little longer, in case the answer is late.
 const CLAIM_GRACE: Duration = Duration::from_secs(2);
@@ -29,6 +29,17 @@ pub enum Watch {
     KeepAlive,
     /// By probes of the socket, after the client has been unreachable for this long.
     Socket(Duration),
+}
+
+impl Watch {
+    /// The way for a client with these settings.
+    pub fn of(has_keep_alive: bool, settings: &Settings) -> Self {
+        if has_keep_alive {
+            return Self::KeepAlive;
+        }
+        let most = Duration::from_secs(settings.keep_alive_maximum.into());
+        Self::Socket(if most.is_zero() { UNREACHABLE } else { most * 3 / 2 })
+    }
 }
 
 impl Clients {
@@ -57,11 +68,7 @@ impl Clients {
     /// How a dead client is found; `None` until the client is served.
     pub fn watch(&self, key: ConnKey) -> Option<Watch> {
         let client = self.served(key)?;
-        if client.session().has_keep_alive() {
-            return Some(Watch::KeepAlive);
-        }
-        let most = Duration::from_secs(client.settings().keep_alive_maximum.into());
-        Some(Watch::Socket(if most.is_zero() { UNREACHABLE } else { most * 3 / 2 }))
+        Some(Watch::of(client.session().has_keep_alive(), client.settings()))
     }
 }
 

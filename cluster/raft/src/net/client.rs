@@ -62,7 +62,7 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_heartbeat_client(&mut self, target: u64, node: &()) -> Client {
         // The metadata group's heartbeats never wait: lease renewals depend on their quorum rounds.
-        Client { lingers: self.group != GroupId::METADATA, ..self.new_client(target, node).await }
+        Client { lingers: !self.group.keeps_leases(), ..self.new_client(target, node).await }
     }
 }
 
@@ -77,7 +77,7 @@ pub(crate) struct Client {
 impl Client {
     /// Whether it sends the entries of a shard.
     fn is_bulk(&self) -> bool {
-        self.network.group != GroupId::METADATA && !self.lingers
+        !self.network.group.keeps_leases() && !self.lingers
     }
 
     fn link(&self, kind: CallKind) -> Link {

@@ -15,7 +15,7 @@ use crate::pulse::{Leader, Standing};
 use crate::types::{AppendRequest, AppendResponse, Snapshot, TransferRequest, Types, Vote, VoteRequest, VoteResponse};
 
 /// No node has this id.
-const NOBODY: u64 = u64::MAX;
+pub(super) const NOBODY: u64 = u64::MAX;
 
 type Answer<T> = Result<T, RaftError<Types>>;
 

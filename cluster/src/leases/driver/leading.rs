@@ -6,7 +6,7 @@ use std::time::Duration;
 use tracing::{error, info, warn};
 
 use super::Lease;
-use crate::ids::{GroupId, Incarnation, NodeId};
+use crate::ids::{Incarnation, NodeId};
 use crate::leases::{Duty, Renewal, Request, Verdict};
 use crate::limits::{LEASE, LEASE_ANSWER};
 use crate::names::named;
@@ -23,7 +23,7 @@ impl Lease {
         let it = &self.0;
         let asked = it.clock.now();
         let round = match follows {
-            Some(term) if it.consensus.leads_with(GroupId::METADATA, incarnation.node, term).await => None,
+            Some(term) if it.consensus.leads_with(self.0.group, incarnation.node, term).await => None,
             _ => match self.ask_quorum(incarnation).await {
                 None => return Verdict::NotLeader,
                 round => round,
@@ -61,20 +61,20 @@ impl Lease {
             tokio::time::sleep(delay).await;
         }
         let begun = it.clock.now();
-        it.consensus.confirm_leadership(GroupId::METADATA).await.ok()?;
+        it.consensus.confirm_leadership(self.0.group).await.ok()?;
         Some(it.clock.now().since(begun))
     }
 
     /// The term in which this node leads group 0, if it does.
     fn term_led(&self) -> Option<u64> {
-        let status = self.0.consensus.status(GroupId::METADATA);
+        let status = self.0.consensus.status(self.0.group);
         status.leads.then_some(status.term)
     }
 
     /// Runs for ever.
     pub(super) async fn lead(self) {
         loop {
-            let status = self.0.consensus.status(GroupId::METADATA);
+            let status = self.0.consensus.status(self.0.group);
             let leads = status.leads.then_some(status.term);
             let now = self.0.clock.now();
             let duty = self.0.table.lock().check(now, leads, || self.0.meta.live());
@@ -83,7 +83,7 @@ impl Lease {
                 Duty::TakeOver { .. } | Duty::Follow => {}
                 Duty::End { term, incarnations } => self.end_incarnations(term, incarnations).await,
             }
-            let changed = self.0.consensus.changed(GroupId::METADATA, status);
+            let changed = self.0.consensus.changed(self.0.group, status);
             let now = self.0.clock.now();
             let every = if self.0.table.lock().all_punctual(now) { PUNCTUAL_CHECK_EVERY } else { CHECK_EVERY };
             match leads {
@@ -95,7 +95,7 @@ impl Lease {
 
     /// Carries out [`Duty::TakeOver`]. Returns whether this node keeps the leases from now on.
     async fn take_over(&self, term: u64) -> bool {
-        let done = tokio::try_join!(self.0.consensus.linearize(GroupId::METADATA), self.0.meta.lead_leases(term));
+        let done = tokio::try_join!(self.0.consensus.linearize(self.0.group), self.0.meta.lead_leases(term));
         let leads = self.term_led();
         let keeps = done.is_ok() && self.0.table.lock().took_over(term, leads);
         self.0.took_over.send_replace(term);

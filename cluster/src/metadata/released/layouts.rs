@@ -38,14 +38,13 @@ layouts! {
         queue_messages queue_bytes subscriptions_per_client subscribers_per_filter connections_per_node
         retained_messages retained_bytes publishes_per_s max_qos retain wildcards shared_subscriptions subscription_ids
         user_properties wills username_is_client_id shared_strategy sessions session_filter_bytes client_events;
-    BrokerPatch: name description expiration on_publish preset limits claim_mode;
-    BrokerSettings: description auth_type expiration on_publish preset limits claim_mode;
+    BrokerPatch: name description expiration on_publish preset limits reserved;
+    BrokerSettings: description auth_type expiration on_publish preset limits reserved;
     BrokerTrust: broker retiring lifetime modified_on clients;
     Bucket: name prefix endpoint region access;
     BucketAccess: Node Key;
     BucketAccess::Node: profile;
     BucketAccess::Key: id sealed;
-    ClaimMode: Strict Available;
     ClientAuth: auth_type client_id authority since;
     ClientAuthPatch: auth_type client_id authority first_authority;
     ClientAuthority: certificates sealed_key;

@@ -61,7 +61,8 @@ fn tenants() -> Vec<Body> {
         on_publish: Some(Some("https://hook".into())),
         preset: Some(Preset::Beta),
         limits: Some(limits),
-        claim_mode: Some(ClaimMode::Available),
+        reserved: Some(1),
+        cut_off_s: None,
     };
     let token = |id, scope| Body::CreateToken {
         id: TokenId(id),

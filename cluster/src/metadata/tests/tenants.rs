@@ -283,7 +283,6 @@ fn a_patch_that_restricts_says_so() {
         BrokerPatch { name: Some(name("c")), ..harmless.clone() },
         BrokerPatch { on_publish: Some(None), ..harmless.clone() },
         BrokerPatch { limits: Some(<_>::default()), ..harmless.clone() },
-        BrokerPatch { claim_mode: Some(ClaimMode::Available), ..harmless },
     ];
     assert!(restricting.iter().all(BrokerPatch::may_restrict));
 }

@@ -9,7 +9,7 @@ pub(super) fn one_of_each() -> Vec<Body> {
     let (hash, expires) = ([5; 32], UnixMillis(600));
     let limits = first_beta_limits();
     let settings = BrokerSettings { expiration: Some(60), preset: Preset::Beta, limits, ..Default::default() };
-    let patch = BrokerPatch { on_publish: Some(None), claim_mode: Some(ClaimMode::Available), ..Default::default() };
+    let patch = BrokerPatch { on_publish: Some(None), reserved: Some(1), ..Default::default() };
     let preset = BrokerPatch { preset: Some(Preset::Beta), ..Default::default() };
     let addresses = Addresses { peer: "p:1".into(), swim: "s:2".into(), mqtt: "m:3".into(), ..Default::default() };
     let card = NodeCard { addresses, region: "r".into(), zone: "z".into(), version: "v".into(), level: Level(1) };

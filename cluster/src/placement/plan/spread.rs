@@ -121,15 +121,33 @@ impl<'a> Spread<'a> {
         moves.max().map(|(_, _, from, to)| (from, to))
     }
 
+    /// Gives the region that should lead a shard as many of its replicas as it can have without bringing them closer
+    /// together.
+    pub(super) fn move_to_leading_region(&mut self, group: GroupId, nodes: &mut [NodeId]) {
+        let mut there = Vec::from_iter(self.live.iter().copied().filter(|n| self.favours(*n, group)));
+        there.sort_by_key(|n| self.load[n]);
+        for to in there {
+            let may_go = |from: &NodeId| !self.favours(*from, group) && self.may_move((group, nodes), *from, to);
+            if nodes.iter().all(|n| self.live.contains(n))
+                && let Some(from) = nodes.iter().copied().filter(may_go).max_by_key(|from| self.load[from])
+            {
+                self.replace(nodes, from, to);
+            }
+        }
+    }
+
+    fn favours(&self, node: NodeId, group: GroupId) -> bool {
+        self.candidates.get(&node).is_some_and(|it| it.favours.contains(&group))
+    }
+
     /// Moves one group from a node to another that has at least two groups fewer. False if no such move is possible.
     pub(super) fn even_out(&mut self, planned: &mut BTreeMap<GroupId, Vec<NodeId>>, shards: u32) -> bool {
         let mut live = self.live.clone();
         live.sort_by_key(|n| (self.load[n], *n));
         for to in &live {
             for from in live.iter().rev().filter(|from| self.load[from] > self.load[to] + 1) {
-                let fits = |nodes: &&mut Vec<NodeId>| self.may_move(nodes, *from, *to);
-                let mut shards = planned.range_mut(GroupId(1)..=GroupId(shards)).map(|(_, nodes)| nodes);
-                if let Some(nodes) = shards.find(fits) {
+                let mut shards = planned.range_mut(GroupId(1)..=GroupId(shards));
+                if let Some((_, nodes)) = shards.find(|(group, nodes)| self.may_move((**group, nodes), *from, *to)) {
                     self.replace(nodes, *from, *to);
                     return true;
                 }
@@ -138,11 +156,12 @@ impl<'a> Spread<'a> {
         false
     }
 
-    fn may_move(&self, nodes: &[NodeId], from: NodeId, to: NodeId) -> bool {
+    fn may_move(&self, (group, nodes): (GroupId, &[NodeId]), from: NodeId, to: NodeId) -> bool {
         // A group with one replica has no second copy if the move fails half-way, so it stays.
         if nodes.len() < 2 || !nodes.contains(&from) || nodes.contains(&to) {
             return false;
         }
-        self.crowding(nodes, from, to) <= self.crowding(nodes, from, from)
+        self.favours(to, group) >= self.favours(from, group)
+            && self.crowding(nodes, from, to) <= self.crowding(nodes, from, from)
     }
 }

@@ -8,6 +8,7 @@ use crate::ids::{Incarnation, IncarnationNumber};
 
 fn candidate(node: u64) -> Candidate {
     Candidate {
+        favours: Vec::new(),
         node: NodeId(node),
         live: true,
         leaving: false,

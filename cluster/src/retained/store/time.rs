@@ -148,6 +148,13 @@ impl Store {
         next.0.saturating_sub(theirs.0) > limits::CLOCK_AHEAD_MOST.as_millis() as u64
     }
 
+    /// The node's incarnation has ended. The next one must catch up, like a node that starts.
+    pub fn begin_again(&self) {
+        self.shared.complete.store(false, Ordering::Release);
+        self.shared.time.shared.store(false, Ordering::Release);
+        self.shared.table.write().mark_copied();
+    }
+
     /// Deletes all messages from before this start. The node then copies them from its peers. Does nothing if the node
     /// already has all messages. The file keeps the old ones until [`Store::caught_up`].
     pub fn copy_afresh(&self) {

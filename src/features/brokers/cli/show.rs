@@ -30,13 +30,16 @@ const FIELDS: &[&str] = &[
     "modified_on",
 ];
 
+/// Those that follow for a broker with a home.
+const HOME_FIELDS: &[&str] = &["home", "survive", "cut_off", "cut_off_limit", "costs", "bears"];
+
 pub fn show(output: Output, broker: &Broker) {
     let mut object = object(broker);
     if output == Output::Table {
         object["limits"] = own_limits(broker).into();
         object["keys"] = summed_up(&broker.keys).into();
     }
-    output::object(output, FIELDS, &object);
+    output::object(output, &[FIELDS, if broker.home.is_empty() { &[] } else { HOME_FIELDS }].concat(), &object);
 }
 
 fn own_limits(broker: &Broker) -> String {

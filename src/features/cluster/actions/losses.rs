@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_cluster::ids::{CellId, GroupId, NodeId};
 use rookery_cluster::limits::MOST_SHARD_REPLICAS;
 use rookery_cluster::metadata::{Lease, Level};
 
 use crate::api::health::{Seen, listed, numbered};
 
 impl Seen<'_> {
-    /// The further losses after which all clients are still served, such as `one node; not the region eu`.
+    /// The further losses after which all brokers without a home are still served, such as `one node; not the region eu`.
     pub(super) fn bears(&self) -> String {
         let hangs = |node: &NodeId| matches!(self.reports.get(node), Some(Some(report)) if report.disk_hangs);
         let live = |node: &NodeId| self.state.node(*node).is_some_and(|it| it.lease == Lease::Live) && !hangs(node);
@@ -61,9 +61,9 @@ impl Seen<'_> {
         warnings
     }
 
-    /// The voters of each group that was placed. For a group that this node has not heard of: the planned ones.
+    /// The voters of the cluster's own groups. For a group that this node has not heard of: the planned ones.
     fn voters(&self) -> impl Iterator<Item = (GroupId, &[NodeId])> {
-        let all = self.groups.iter().map(|(id, status)| {
+        let all = self.groups.iter().filter(|(id, _)| id.cell() == CellId::CLUSTER).map(|(id, status)| {
             (*id, if status.voters.is_empty() { self.state.replicas(*id) } else { &status.voters[..] })
         });
         all.filter(|(_, voters)| !voters.is_empty())

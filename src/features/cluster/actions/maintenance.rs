@@ -17,13 +17,16 @@ pub async fn drain_node(call: Call, r: admin::DrainNodeRequest) -> ApiResult<()>
     let details = format!("rate={}, until_restart={}", drain.rate, drain.until_restart);
     let about = |it: &Caller| it.about().subject(&r.node).with(details);
     let caller = call.change(OPERATOR, "drain node", &r.request_id, about).await?;
-    caller.restrict(|| Ok(CommandBody::Maintenance(Maintenance::Drain(caller.node(&r.node)?, drain)))).await
+    let (index, _) =
+        caller.write(|| Ok(CommandBody::Maintenance(Maintenance::Drain(caller.node(&r.node)?, drain)))).await?;
+    caller.in_cluster(index).await
 }
 
 pub async fn undrain_node(call: Call, r: admin::UndrainNodeRequest) -> ApiResult<()> {
     node_is_named(&r.node)?;
     let caller = call.change(OPERATOR, "undrain node", &r.request_id, |it| it.about().subject(&r.node)).await?;
-    caller.restrict(|| Ok(CommandBody::Maintenance(Maintenance::Undrain(caller.node(&r.node)?)))).await
+    let (index, _) = caller.write(|| Ok(CommandBody::Maintenance(Maintenance::Undrain(caller.node(&r.node)?)))).await?;
+    caller.in_cluster(index).await
 }
 
 pub async fn update(call: Call, r: admin::UpdateClusterRequest) -> ApiResult<admin::ClusterSettings> {

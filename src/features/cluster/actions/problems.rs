@@ -13,6 +13,13 @@ impl Seen<'_> {
         let mut problems: Vec<String> =
             self.lost_majority(true).or_else(|| self.lost_majority(false)).into_iter().collect();
         problems.extend(self.state.nodes().filter_map(|node| self.problem_of(node)));
+        problems.extend(self.state.missing_homes().map(|home| {
+            format!(
+                "the cluster does not serve the brokers with the home {}: too few nodes there are live",
+                home.region
+            )
+        }));
+        problems.extend(self.recovery_in_words());
         problems.extend(self.unreached());
         let held = || self.groups.iter().filter(|(_, status)| status.replica);
         let leaderless: Vec<GroupId> =

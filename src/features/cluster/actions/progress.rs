@@ -63,7 +63,7 @@ impl Seen<'_> {
         }
         let is_live = |node: &NodeId| self.state.live_set().contains_key(node);
         let has_spare =
-            |group: &GroupId| self.state.live_set().keys().any(|it| !self.state.replicas(*group).contains(it));
+            |group: &GroupId| self.state.live_in(group.cell()).any(|it| !self.state.replicas(*group).contains(&it));
         let has_majority = |group: &GroupId| {
             let nodes = self.state.replicas(*group);
             2 * nodes.iter().filter(|it| is_live(it)).count() > nodes.len()
@@ -71,7 +71,10 @@ impl Seen<'_> {
         let lost: Vec<GroupId> = staying.iter().copied().filter(|group| !has_majority(group)).collect();
         let stay = "Its replicas stay where they are";
         Some(match (placement::suspected_cut(self.state), self.state.replication().replace_after()) {
-            _ if !lost.is_empty() => format!("Start it: too few replicas of {} are left", numbered("group", &lost)),
+            _ if !lost.is_empty() => format!(
+                "Start it: too few replicas of {} are left. If it is lost for good, see `rookery cluster recover-shards`",
+                numbered("group", &lost)
+            ),
             (Some(Cut::Region(region)), _) => format!("{stay}, because the whole region {region} is missing"),
             (Some(Cut::Many), _) => format!("{stay}, because over a third of the nodes are missing"),
             (None, _) if !staying.iter().any(has_spare) => "No other node can take its replicas".to_owned(),

@@ -1,9 +1,30 @@
-//! `rookery cluster recover`: the warning and the question.
+//! `rookery cluster recover-shards`, and the warning and the question of `recover`.
+
+use rookery_proto::admin::RecoverShardsRequest;
+use rookery_proto::admin::cluster_client::ClusterClient;
 
 use crate::cli::Failure;
+use crate::cli::connect::{Api, ApiOptions, call, request_id};
+use crate::cli::output::{self, Output};
 use crate::lifecycle::recover::Survey;
 use crate::plain::plain;
 use crate::telemetry::tell;
+
+pub fn shards(options: &ApiOptions, lost: Vec<String>, force: bool) -> Result<(), Failure> {
+    let message = RecoverShardsRequest { lost, force, request_id: request_id() };
+    let reply = call!(Api::find(options)?, ClusterClient.recover_shards(message))?;
+    match options.output {
+        Output::Json => output::json(&reply),
+        Output::Table => {
+            output::list(Output::Table, &["group", "home", "source"], &reply.shards);
+            let go_on = if reply.done { "now go on" } else { "would go on" };
+            output::print(&format!("These groups {go_on} from the replica on their source node."));
+            output::print(&format!("May be missing: {}.", plain(&reply.may_be_missing)));
+        }
+    }
+    let hint = "if the nodes can never be started again, add --force; clients must then connect again once";
+    if reply.done { Ok(()) } else { Err(Failure::usage("nothing was changed").hint(hint)) }
+}
 
 /// Refuses to recover without --force.
 pub fn check_force(force: bool) -> Result<(), Failure> {

@@ -1,0 +1,61 @@
+//! What one worker has booked. The budgets outlive the worker, so all of it is given back when the worker ends.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rookery_cluster::ids::BrokerId;
+
+use super::Budgets;
+use crate::core::MemoryBudget;
+
+#[derive(Debug)]
+pub struct WorkerBudget {
+    budgets: Arc<Budgets>,
+    booked: Mutex<BTreeMap<BrokerId, usize>>,
+}
+
+impl WorkerBudget {
+    pub fn new(budgets: Arc<Budgets>) -> Self {
+        Self { budgets, booked: Mutex::default() }
+    }
+}
+
+impl MemoryBudget for WorkerBudget {
+    fn book(&self, broker: BrokerId, before: usize, now: usize) {
+        let mut booked = self.booked.lock();
+        let bytes = booked.entry(broker).or_default();
+        *bytes = (*bytes + now).saturating_sub(before);
+        if *bytes == 0 {
+            booked.remove(&broker);
+        }
+        self.budgets.book(broker, before, now);
+    }
+
+    fn has_room(&self, broker: BrokerId, more: usize) -> bool {
+        self.budgets.has_room(broker, more)
+    }
+}
+
+impl Drop for WorkerBudget {
+    fn drop(&mut self) {
+        self.booked.get_mut().iter().for_each(|(broker, bytes)| self.budgets.book(*broker, *bytes, 0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_that_ends_gives_back_only_its_own_bytes() {
+        let budgets = Budgets::unlimited();
+        let [one, other] = [(); 2].map(|()| WorkerBudget::new(budgets.clone()));
+        one.book(BrokerId(1), 0, 500);
+        one.book(BrokerId(1), 500, 300);
+        other.book(BrokerId(1), 0, 40);
+        assert_eq!(budgets.stats().clients, 340);
+        drop(one);
+        assert_eq!(budgets.stats().clients, 40);
+    }
+}
