@@ -74,7 +74,7 @@ pub enum Mail {
     /// A new connection from inside the node, for a client that is `admitted` already. `from` and `transport` are those of
     /// the real client.
     AdoptLocal { stream: DuplexStream, from: SocketAddr, transport: Transport, admitted: Box<Admitted> },
-    /// A connection that another worker has admitted, on this node or another one.
+    /// An authenticated connection, handed over by another worker or by the proxy of another node.
     AdoptPassed { incoming: Box<Incoming>, passed: Box<Passed> },
     /// A token was checked.
     Authenticated { conn: ConnKey, result: Result<Admitted, ReasonCode> },

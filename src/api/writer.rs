@@ -133,7 +133,8 @@ impl Writer {
         Ok(())
     }
 
-    /// The homes that may go on serving what this call changes: the brokers that it names, or else all of its tenant.
+    /// The homes that must confirm this change, because they may serve an affected broker during a cut. If the call names
+    /// no broker, all of the tenant's brokers count as affected.
     fn homes_serving_cut_off(&self) -> BTreeSet<CellId> {
         let (state, named) = (&self.state, self.call.brokers.lock().clone());
         if !named.is_empty() || state.homes().next().is_none() {

@@ -71,7 +71,7 @@ impl Node {
         Ok(Parts { cell, lease, meta, peers, calls, shards: self.admin.links.shards.of(cell), store, ..cluster })
     }
 
-    /// Returns when this node may register in its home. The others wait for it from then on, so it must be able to serve.
+    /// Waits until this node could serve its home. Registering earlier would stall its peers, which wait for every live node.
     pub(super) async fn prepare_home(&self, services: &NodeServices) {
         let cell = services.cell;
         // By then the node knows whether its data folder is an older copy.
@@ -142,8 +142,8 @@ impl Node {
         self.metadata.view().home(cell).is_some_and(|home| home.awaits_retained)
     }
 
-    /// After a restore, the first live node of the region copies the home's retained messages from the cluster's store. The
-    /// others copy from that node, so they register after it. Returns whether this node may register.
+    /// After a restore, the region's first live node copies the home's retained messages from the cluster's store.
+    /// The other nodes get the messages from that node, so it must register first. Returns whether this node may register.
     async fn take_restored(&self, services: &NodeServices) -> bool {
         let (view, from) = (self.metadata.view(), &self.stores.retained);
         let is_first =

@@ -40,7 +40,7 @@ pub struct PeerPort {
     pub cells: Arc<Cells>,
     pub authority: Arc<dyn JoinAuthority>,
     pub home_calls: HomeCalls,
-    /// What takes the clients that other nodes pass on, and how many it may take.
+    /// The parts of the tunnel service, and its limit on proxied connections.
     pub tunnels: (Arc<homes::Parts>, usize),
     pub messages: Arc<MessageStores>,
     pub threads: PeerThreads,

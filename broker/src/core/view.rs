@@ -137,7 +137,7 @@ pub struct Passed {
     pub transport: Transport,
     /// Whether it is a client inside a node.
     pub is_local: bool,
-    /// What it has sent so far, without its password.
+    /// The bytes read from the client so far. The password is removed from the CONNECT.
     pub read: Bytes,
 }
 

@@ -157,7 +157,7 @@ impl Lendings {
         settlements
     }
 
-    /// A lender begins. That of the node's last incarnation may have ended at any step. Returns its open settlements.
+    /// Called when the lender task starts. Returns the settlements that an aborted task has left in flight.
     pub(super) fn resume(&mut self) -> Vec<Settlement> {
         self.due.extend(self.by_share.keys().cloned());
         Vec::from_iter(self.replays.members()).into_iter().for_each(|it| self.replays.give(it, LoanCredit::default()));

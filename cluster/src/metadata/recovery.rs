@@ -23,7 +23,7 @@ pub(super) struct Recovery {
 /// A command of this module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecoveryStep {
-    /// Removes nodes at once, so that no other node talks to them any more.
+    /// Starts a recovery. It removes the lost nodes immediately, so peers refuse them if they return.
     Begin {
         /// The nodes.
         lost: BTreeSet<NodeId>,

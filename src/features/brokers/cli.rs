@@ -86,7 +86,7 @@ pub enum BrokerCommand {
         auth: Auth,
         #[command(flatten)]
         hook: HookFlags,
-        /// The region whose nodes serve it, so that clients there wait for no other region. It cannot be changed.
+        /// The broker's home region, where its clients get the lowest latency. It cannot be changed later.
         #[arg(long, value_name = "REGION", value_parser = clap::builder::NonEmptyStringValueParser::new())]
         home: Option<String>,
         /// The loss that it outlives; default: zone. With `region`, each commit takes a round trip to another region.

@@ -71,7 +71,7 @@ async fn copy(socket: &Socket, stream: &Stream) -> Option<Ending> {
     }
 }
 
-/// What the client has said in its CONNECT about the packets that it takes.
+/// Decodes the client's CONNECT, and keeps only the fields that the proxy needs.
 fn connect_in(read: &[u8]) -> Option<Box<Connect>> {
     let frame = split(read, MAX_PACKET).ok()??;
     let Ok(Packet::Connect(sent)) = decode(None, Sender::Client, frame.first_byte, frame.body(read)) else {

@@ -10,7 +10,7 @@ use rookery_cluster::leases::driver::Lease;
 pub struct Contact {
     /// The lease of the cluster.
     lease: Lease,
-    /// When this node asked another one for its metadata, and for how long that one had been cut off.
+    /// Set after copying a peer's metadata: the time of the request, and how long the peer had been cut off.
     borrowed: Mutex<Option<(Moment, Duration)>>,
 }
 
@@ -31,7 +31,7 @@ impl Contact {
         own.into_iter().chain(borrowed).min().unwrap_or(Duration::MAX)
     }
 
-    /// This node has the metadata of another one, which it asked `at` this moment.
+    /// Records that this node has copied a peer's metadata. `at` is the time of the request.
     pub fn borrow(&self, at: Moment, lost_for: Duration) {
         *self.borrowed.lock() = Some((at, lost_for));
     }

@@ -32,7 +32,7 @@ pub enum Watch {
 }
 
 impl Watch {
-    /// The way for a client with these settings.
+    /// Chooses how to detect that a client is dead.
     pub fn of(has_keep_alive: bool, settings: &Settings) -> Self {
         if has_keep_alive {
             return Self::KeepAlive;
