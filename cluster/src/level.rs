@@ -68,6 +68,8 @@ impl Level {
     pub const GATEWAYS: Level = Level(13);
     /// Brokers can have a home region.
     pub const HOME_REGIONS: Level = Level(13);
+    /// A node whose links go off and on gets no lease.
+    pub const QUARANTINE: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

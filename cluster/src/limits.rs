@@ -125,6 +125,8 @@ pub const SESSION_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 pub const SUBACK_BARRIER: Duration = Duration::from_secs(8);
 /// How long a publish may wait until all live peers have accepted it. Then R9 applies.
 pub const PUBLISH_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long a program without a connection waits for its publish: longer than the hook and the other nodes may take.
+pub const PROGRAM_PUBLISH_TIMEOUT: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
 /// How long a proposal waits for its outcome.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take from the accepted connection to a complete CONNECT.

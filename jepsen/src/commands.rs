@@ -28,7 +28,7 @@ const OTHER_FILES: u64 = 700;
 
 #[derive(Args, Clone, Debug, Default)]
 pub struct Judging {
-    /// Fail for the violations in jepsen/known.toml too
+    /// Fail for the violations in jepsen/known.toml and known-0.1.0.toml too
     #[arg(long)]
     pub strict: bool,
 }
@@ -45,7 +45,8 @@ pub fn known_violations() -> Vec<Known> {
         #[serde(default)]
         violation: Vec<Known>,
     }
-    toml::from_str::<List>(include_str!("../known.toml")).expect("a test reads this file").violation
+    let files = [include_str!("../known.toml"), include_str!("../known-0.1.0.toml")];
+    files.into_iter().flat_map(|text| toml::from_str::<List>(text).expect("a test reads this file").violation).collect()
 }
 
 /// Tries each ability only once.

@@ -1,7 +1,6 @@
 //! At a node of a home: gives the connections and publishes that other nodes pass on to the workers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -11,7 +10,7 @@ use rookery_broker::budgets::Payer;
 use rookery_broker::core::{Passed, ProgramPublish};
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox};
-use rookery_cluster::limits::{MAX_GRPC_MESSAGE_BYTES, PUBLISH_TIMEOUT};
+use rookery_cluster::limits::{MAX_GRPC_MESSAGE_BYTES, PROGRAM_PUBLISH_TIMEOUT};
 use rookery_cluster::metadata::State;
 use rookery_cluster::net::PeerIdentity;
 use rookery_cluster::quota::{Limits, Quota};
@@ -27,9 +26,6 @@ use super::pump::Socket;
 use super::tunnel::{FRAME_BYTES, Stream, Tunnel};
 use super::wire::{Cargo, Opening, UNKNOWN};
 use crate::admission::still_admits;
-
-/// How long a program's message may wait for its hook and for other nodes.
-const PUBLISHED_WITHIN: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
 
 /// Adds the service that accepts tunnels. They may have `most` streams together.
 pub fn add_service_to(routes: &mut RoutesBuilder, parts: Arc<Parts>, most: usize) {
@@ -126,7 +122,7 @@ async fn publish(stream: &Stream, worker: &Mailbox, Opening { broker, client, jt
         let (tell, told) = oneshot::channel();
         let publish = ProgramPublish { broker: *broker, client: client.clone(), jti: jti.cloned(), packet };
         mail.push(Mail::Publish { publish, answer: Box::new(move |reason| _ = tell.send(reason.value())) });
-        answers.push(timeout(PUBLISHED_WITHIN, told));
+        answers.push(timeout(PROGRAM_PUBLISH_TIMEOUT, told));
     }
     worker.post_all(mail);
     stream.accept().await;

@@ -9,15 +9,13 @@ use rookery_broker::mqtt::codec::{
     EncodeError, MAX_PACKET, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Version, decode_publish, encode, split,
 };
 use rookery_broker::mqtt::session::allow;
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
+use rookery_cluster::limits::PROGRAM_PUBLISH_TIMEOUT;
 use tokio::sync::oneshot;
 
 use super::{Local, Refused};
 
 /// Messages of one request that may wait for their acknowledgements.
 const AT_ONCE: usize = 256;
-/// How long to wait for an acknowledgement: longer than the broker's hook and the other nodes may take.
-const ANSWER_WITHIN: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
 
 const NO_LONGER_VALID: &str = "the credential was revoked or has expired since the request began";
 
@@ -101,7 +99,7 @@ impl Local {
                 answers.push(told);
             }
             worker.post_all(mail);
-            let (first, mut patience) = (outcomes.len(), ANSWER_WITHIN);
+            let (first, mut patience) = (outcomes.len(), PROGRAM_PUBLISH_TIMEOUT);
             for told in answers {
                 outcomes.push(outcome(told, &mut patience).await);
             }

@@ -129,6 +129,11 @@ impl ClusterView for Admin {
                 "a write to this node's disk has not finished for {seconds} s; the other nodes go on without this node until it does"
             ));
         }
+        if self.lease.status().borrow().is_quarantined {
+            return Err(
+                "this node keeps losing contact with the others; it serves again when its links are steady".to_owned()
+            );
+        }
         if !self.lease.may_serve() {
             return Err("this node has no lease: it cannot reach the leader of the metadata group".to_owned());
         }

@@ -1,5 +1,6 @@
 //! Serves the clients of one cell, under one incarnation after another.
 
+use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +13,7 @@ use rookery_cluster::handle::SharedWorkerPort;
 use rookery_cluster::ids::{CellId, Incarnation, WorkerId};
 use rookery_cluster::leases::driver::LeaseStatus;
 use rookery_cluster::metadata::{Lease, State};
+use rookery_cluster::placement;
 use rookery_cluster::swim::{self, DatagramKey, Members, SwimConfig};
 use tokio::task::{JoinHandle, JoinSet};
 
@@ -24,6 +26,8 @@ use crate::peers::{card, datagrams};
 
 /// Pause before a failed read of the metadata is repeated. Some reads fail at once.
 const READ_PAUSE: Duration = Duration::from_millis(100);
+/// Pause between a quarantined node's attempts to give away its groups.
+const STEP_DOWN_EVERY: Duration = Duration::from_millis(250);
 
 /// The parts that serve clients during one incarnation.
 pub(super) struct Running {
@@ -78,9 +82,20 @@ impl Node {
             // Opening takes long, and cannot succeed once the incarnation has ended.
             Err(error) = self.open(services, running) => return Err(error),
             status = ended => status,
+            never = self.step_down_in_quarantine(services) => match never {},
         };
         // Otherwise the two processes would take the lease from each other in turn.
         superseded.map_or(Ok(()), |other| Err(NodeError::Superseded { other, data: self.config.node.data_dir.clone() }))
+    }
+
+    /// Gives away what this node leads, whenever it is quarantined. A transfer succeeds only while its links are on.
+    async fn step_down_in_quarantine(&self, services: &NodeServices) -> Infallible {
+        loop {
+            // The sender is part of the lease.
+            let _ = services.lease.status().wait_for(|status| status.is_quarantined).await;
+            placement::step_down_in(services.cell, services.node, &self.groups, &self.metadata).await;
+            tokio::time::sleep(STEP_DOWN_EVERY).await;
+        }
     }
 
     /// Waits for the lease, starts the workers, and lets clients in.

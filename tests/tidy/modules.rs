@@ -182,7 +182,8 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
     pure("cluster/src/forward/inbox", &[], &["cluster/src/forward/outbox", LIMITS]),
     pure("cluster/src/leases/holder", &[], &[CLOCK, IDS, LIMITS]),
-    pure("cluster/src/leases/table", &[], &[CLOCK, IDS, LIMITS]),
+    pure("cluster/src/leases/quarantine", &[], &[CLOCK, IDS, LIMITS]),
+    pure("cluster/src/leases/table", &[], &[CLOCK, IDS, LIMITS, "cluster/src/leases/quarantine"]),
     pure(CLAIMS_PROTOCOL, &[], &[CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SESSIONS]),
     pure("cluster/src/placement/plan", &[], &[CLOCK, IDS, LIMITS, METADATA]),
     // cluster: the drivers
@@ -250,7 +251,17 @@ pub const MODULES: &[Module] = &[
     driver(
         LEASES,
         &["futures_util", "parking_lot", "tokio"],
-        &[CLOCK, CONSENSUS, CONTROL, IDS, LIMITS, NAMES, "cluster/src/leases/holder", "cluster/src/leases/table"],
+        &[
+            CLOCK,
+            CONSENSUS,
+            CONTROL,
+            IDS,
+            LEVEL,
+            LIMITS,
+            NAMES,
+            "cluster/src/leases/holder",
+            "cluster/src/leases/table",
+        ],
     ),
     pure(FEEDS_WIRE, &[], &[FEEDS_PRESSURE, HANDLE, IDS, QUEUES, SESSIONS]),
     pure("cluster/src/feeds/appends", &[], &[BACKOFF, CLOCK, HANDLE, IDS, LIMITS, SESSIONS]),

@@ -180,7 +180,8 @@ impl Core {
             may_be_overtaken && client.may_be_owed(self.clock) || self.held.has_of(&owner) || report.is_some();
         let shards = if leave.keep.is_some() { client.session_mut().owing_shards().to_vec() } else { Vec::new() };
         let (nonce, release) = (client.nonce(), release(&client, leave, after));
-        self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, shards }, out);
+        let routes = client.unawaited_routes();
+        self.release_when_accepted(Releasing { owner, nonce, release, report, awaits_all, routes, shards }, out);
         let tenant = client.tenant();
         self.tenants[tenant].connection_ended(buffered);
         self.tenants.give_connection(client.broker());

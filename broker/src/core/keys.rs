@@ -24,5 +24,19 @@ pub const TO_FANOUT: RouteIndex = TO_SHARD | TO_FULL_QUEUES;
 /// In place of a route: what publishers wait for while they cannot know which shards need their messages.
 pub const FOR_SHARDS: RouteIndex = RouteIndex::MAX;
 
+/// Routes in 8 bytes. With more than 64 routes, it may also contain some that were not added.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RouteSet(u64);
+
+impl RouteSet {
+    pub fn with(self, routes: &[RouteIndex]) -> Self {
+        Self(routes.iter().fold(self.0, |bits, route| bits | 1 << (route % 64)))
+    }
+
+    pub fn contains(self, route: RouteIndex) -> bool {
+        self.with(&[route]) == self
+    }
+}
+
 /// A tenant's index in the worker's table.
 pub type TenantIndex = usize;

@@ -175,6 +175,7 @@ pub(super) fn verdict_to_wire(verdict: Verdict) -> wire::renew_lease_response::V
         Verdict::Granted => Wire::Granted,
         Verdict::Ended => Wire::Ended,
         Verdict::Refused => Wire::Refused,
+        Verdict::Quarantined => Wire::Quarantined,
         Verdict::NotLeader => Wire::NotLeader,
     }
 }
@@ -185,6 +186,7 @@ fn verdict_from_wire(verdict: wire::renew_lease_response::Verdict) -> Result<Ver
         Wire::Granted => Ok(Verdict::Granted),
         Wire::Ended => Ok(Verdict::Ended),
         Wire::Refused => Ok(Verdict::Refused),
+        Wire::Quarantined => Ok(Verdict::Quarantined),
         Wire::NotLeader => Ok(Verdict::NotLeader),
         Wire::Unspecified => Err(ControlError::Status("the verdict is missing".into())),
     }

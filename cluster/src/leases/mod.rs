@@ -10,6 +10,7 @@
 
 pub mod driver;
 mod holder;
+mod quarantine;
 mod table;
 
 pub use holder::{Ask, Holder};

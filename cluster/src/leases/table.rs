@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::quarantine::Quarantine;
 use crate::clock::Moment;
 use crate::ids::Incarnation;
 use crate::limits::{LEASE, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
@@ -29,6 +30,8 @@ pub enum Verdict {
     /// Not renewed. The incarnation will end: the leader has proposed the lease's expiry, the node is stuck, or the
     /// node's disk hangs.
     Refused,
+    /// Not renewed, because the node's links go off and on. It registers again only after [`Verdict::Ended`].
+    Quarantined,
     /// This node does not lead, or has not yet applied all that earlier leaders committed.
     NotLeader,
 }
@@ -61,6 +64,8 @@ pub struct Request {
     pub ended: bool,
     /// Whether its node is being removed, and no Raft group needs the node any more.
     pub has_left: bool,
+    /// The number of all nodes, live or not. `None` while some may not understand [`Verdict::Quarantined`].
+    pub nodes: Option<usize>,
 }
 
 /// What a node must do about the leases of all nodes.
@@ -107,6 +112,7 @@ struct Leading {
     stuck: BTreeSet<Incarnation>,
     /// Incarnations whose last request said that their disk hangs.
     hanging: BTreeSet<Incarnation>,
+    quarantine: Quarantine,
 }
 
 impl LeaseTable {
@@ -151,7 +157,7 @@ impl LeaseTable {
     /// Answers a request. After it was sent, a quorum must have confirmed that this node leads group 0 (R2). `leads`
     /// is the term in which it does.
     pub fn answer(&mut self, now: Moment, leads: Option<u64>, request: Request) -> Verdict {
-        let Request { incarnation, disk_hangs, live, ended, has_left, asked, round } = request;
+        let Request { incarnation, disk_hangs, live, ended, has_left, asked, round, nodes } = request;
         let keeps_leases = leads.is_some() && self.leading.as_ref().map(|leading| leading.term) == leads;
         // An incarnation that is neither live nor ended was registered, but is not applied here yet. It asks again.
         if !keeps_leases || !(live || ended) {
@@ -167,6 +173,13 @@ impl LeaseTable {
                 // If this leader sees the incarnation for the first time, an earlier leader may have answered a request
                 // that was sent after this one.
                 l.renewed.entry(incarnation).or_insert(now);
+            }
+            if let Some(nodes) = nodes {
+                l.quarantine.note_stall(now, l.checked);
+                l.quarantine.heard(asked, incarnation, nodes);
+                if l.quarantine.holds(incarnation.node, l.renewed.keys().map(|it| it.node), nodes) {
+                    return Verdict::Quarantined;
+                }
             }
         }
         self.renew(asked, incarnation, live)
@@ -207,6 +220,7 @@ impl LeaseTable {
     /// full lease.
     fn due(&mut self, now: Moment, live: &[Incarnation]) -> Vec<Incarnation> {
         let Some(l) = &mut self.leading else { return Vec::new() };
+        l.quarantine.note_stall(now, l.checked);
         let gap = l.checked.replace(now).map_or(Duration::ZERO, |last| now.since(last));
         if gap > LONGEST_GAP {
             l.renewed.values_mut().for_each(|renewed| *renewed = now.min(*renewed + gap));
@@ -256,7 +270,7 @@ mod tests {
 
     fn request(incarnation: Incarnation, asked: Moment) -> Request {
         let round = Some(Duration::from_millis(1));
-        Request { incarnation, asked, round, disk_hangs: false, live: true, ended: false, has_left: false }
+        Request { incarnation, asked, round, disk_hangs: false, live: true, ended: false, has_left: false, nodes: None }
     }
 
     /// Checks every 250 ms, and returns the result of the last check.

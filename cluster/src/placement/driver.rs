@@ -270,9 +270,13 @@ fn leader(group: GroupId, view: &State, among: &[NodeId], candidates: &[Candidat
     if group.cell() == CellId::CLUSTER {
         return plan::leader(group, among, candidates);
     }
-    let live = Vec::from_iter(view.live_in(group.cell()));
-    let in_home = candidates.iter().filter(|it| live.contains(&it.node));
-    plan::leader(group, among, &Vec::from_iter(in_home.map(|it| Candidate { live: true, ..it.clone() })))
+    plan::leader(group, among, &live_in(group.cell(), view, candidates))
+}
+
+/// The candidates that have a lease of `cell`.
+pub(super) fn live_in(cell: CellId, view: &State, candidates: &[Candidate]) -> Vec<Candidate> {
+    let live = Vec::from_iter(view.live_in(cell));
+    candidates.iter().filter(|it| live.contains(&it.node)).map(|it| Candidate { live: true, ..it.clone() }).collect()
 }
 
 async fn hand_over(consensus: SharedConsensus, group: GroupId, to: NodeId) -> Change {

@@ -11,4 +11,4 @@ mod settled;
 mod step_down;
 
 pub use settled::{suspected_cut, unsettled};
-pub use step_down::step_down;
+pub use step_down::{step_down, step_down_in};

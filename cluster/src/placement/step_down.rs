@@ -1,14 +1,14 @@
-//! Driver. A stopping node transfers the leadership of its groups, which saves the wait for an election.
+//! Driver. A stopping or quarantined node transfers the leadership of its groups, which saves the wait for an election.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use tracing::info;
 
-use super::driver::candidates;
+use super::driver::{candidates, live_in};
 use super::plan::{self, Candidate};
 use crate::consensus::Consensus;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{CellId, GroupId, NodeId};
 use crate::metadata::Metadata;
 
 /// How long a stopping node tries. A transfer takes two round trips, unless the other nodes stop as well.
@@ -27,6 +27,17 @@ pub async fn step_down(node: NodeId, consensus: &dyn Consensus, metadata: &Metad
     if tokio::time::timeout(WITHIN, all).await.is_err() {
         info!("not all Raft groups were handed over before the stop; the remaining voters elect leaders");
     }
+}
+
+/// Tries once to transfer the groups of `cell` that `node` leads, if its lease has ended.
+pub async fn step_down_in(cell: CellId, node: NodeId, consensus: &dyn Consensus, metadata: &Metadata) {
+    let view = metadata.view();
+    let others = live_in(cell, &view, &candidates(&view));
+    if others.iter().any(|other| other.node == node) {
+        return;
+    }
+    let groups = view.groups().filter(|group| group.cell() == cell);
+    join_all(groups.map(|group| hand_over(consensus, group, &others))).await;
 }
 
 /// Whether this node led the group, and another one does now.

@@ -46,7 +46,7 @@ pub fn mutants(batch: &Batch) -> Result<Outcome> {
 
 pub fn known(batch: &Batch) -> Result<Outcome> {
     if cases::known(known_violations()).next().is_none() {
-        println!("all known violations are too rare for a short run to show them");
+        println!("no known violation has a run that shows it");
         return Ok(Outcome::Ok);
     }
     batch.run("known", cases::known(known_violations()), Duration::MAX, &Judging::default())

@@ -235,6 +235,7 @@ pub mod renew_lease_response {
         Ended = 2,
         Refused = 3,
         NotLeader = 4,
+        Quarantined = 5,
     }
     impl Verdict {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -248,6 +249,7 @@ pub mod renew_lease_response {
                 Self::Ended => "VERDICT_ENDED",
                 Self::Refused => "VERDICT_REFUSED",
                 Self::NotLeader => "VERDICT_NOT_LEADER",
+                Self::Quarantined => "VERDICT_QUARANTINED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -258,6 +260,7 @@ pub mod renew_lease_response {
                 "VERDICT_ENDED" => Some(Self::Ended),
                 "VERDICT_REFUSED" => Some(Self::Refused),
                 "VERDICT_NOT_LEADER" => Some(Self::NotLeader),
+                "VERDICT_QUARANTINED" => Some(Self::Quarantined),
                 _ => None,
             }
         }

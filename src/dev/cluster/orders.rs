@@ -1,6 +1,7 @@
 //! Breaks and changes the running cluster.
 
 use super::{Nodes, describe_node};
+use crate::api::health::DRAINED;
 use crate::dev::regions::Regions;
 use crate::dev::{DevError, Done, MAX_NODES, Order, PortChoice, Ports, settle, setup};
 
@@ -58,6 +59,9 @@ impl Nodes {
         }
         let text = match settle::ready(&node.grpc, &self.token()?, has_majority).await {
             Ok(()) => format!("node {id} is ready: mqtt {}, mqtts {}", node.mqtt, node.mqtts),
+            Err(why) if has_majority && why != DRAINED => {
+                return refused(format!("node {id} runs, but does not become ready: {why}"));
+            }
             Err(why) => format!("node {id} was started, but is not ready: {why}"),
         };
         Ok(Done { text, node: Some(node) })

@@ -80,13 +80,36 @@ fn the_next_connection_does_not_overtake_qos_0() {
     scene(|s| {
         let (watcher, old) = (s.subscribes(s.up("bob", B), "t", AtMostOnce), s.up("ann", A));
         s.cut(&[A], &[B], true);
-        s.after(300, |world| world.net.lock().heal());
+        s.after(2500, |world| world.net.lock().heal());
         let first = s.publish(old, "t", AtMostOnce);
         s.disconnect(old);
         s.run(20);
-        let second = s.publish(s.up("ann", C), "t", AtMostOnce);
-        s.must("both arrive", 2000, || s.got(watcher).len() == 2);
+        let new = s.connect("ann", C, Terms::CLEAN);
+        s.must("connected", 6000, || s.is_up(new));
+        let second = s.publish(new, "t", AtMostOnce);
+        s.must("both arrive", 4000, || s.got(watcher).len() == 2);
         assert_eq!(s.got(watcher), [first, second]);
+        s.end();
+    });
+}
+
+#[test]
+fn a_reconnect_waits_for_a_dead_node_only_if_the_client_has_published_to_it() {
+    scene(|s| {
+        s.subscribes(s.up("bob", B), "to/b", AtMostOnce);
+        s.subscribes(s.up("cid", C), "to/c", AtMostOnce);
+        let (ann, dot) = (s.up("ann", A), s.up("dot", A));
+        s.kill(B);
+        for (publisher, topic) in [(ann, "to/b"), (dot, "to/c")] {
+            s.publish(publisher, topic, AtMostOnce);
+            s.disconnect(publisher);
+        }
+        s.run(20);
+        let [ann, dot] = ["ann", "dot"].map(|client| s.connect(client, C, Terms::CLEAN));
+        s.must("the bystander is connected", 1500, || s.is_up(dot));
+        s.run(1000);
+        assert_eq!(s.phase(ann), Phase::Connecting);
+        s.must("the other one too, when the lease is over", 5000, || s.is_up(ann));
         s.end();
     });
 }

@@ -4,6 +4,7 @@
 mod bystanders;
 mod dead_nodes;
 mod drains;
+mod flapping;
 mod gateways;
 mod home_regions;
 mod late_claims;

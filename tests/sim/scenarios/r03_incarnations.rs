@@ -63,7 +63,7 @@ fn r03_a_node_that_loses_its_lease_while_it_starts_begins_again() {
             s.isolate(A);
             s.run(6000);
             s.heal_network();
-            s.must("all serve again", 10_000, || s.all_serve());
+            s.must("all serve again, after the quarantine for two cuts in a row", 20_000, || s.all_serve());
             s.end();
         },
     );

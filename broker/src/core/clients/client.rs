@@ -15,7 +15,7 @@ use rookery_cluster::small_map::SmallMap;
 use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;
 use super::reads::Reads;
-use crate::core::keys::TenantIndex;
+use crate::core::keys::{RouteIndex, RouteSet, TenantIndex};
 use crate::core::tenants::{Matches, of_session, of_will};
 use crate::core::view::Admitted;
 use crate::mqtt::codec::Connect;
@@ -24,11 +24,11 @@ use crate::rare::Rare;
 
 /// How a message goes to other workers, nodes or shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Forwarded {
+pub enum Forwarded<'a> {
     /// Its acknowledgement waits for all of them.
     Awaited,
-    /// It has no acknowledgement, or that does not wait for bystanders.
-    Unawaited,
+    /// It has no acknowledgement, or that does not wait for bystanders. It takes these routes to workers and nodes.
+    Unawaited(&'a [RouteIndex]),
 }
 
 /// SUBACKs and UNSUBACKs of one connection that may wait. Each may have as many filters as fit into a packet.
@@ -78,6 +78,8 @@ pub struct Client {
     forwarded: Option<Moment>,
     /// Whether any of its messages was [`Forwarded::Unawaited`].
     has_unawaited: bool,
+    /// The routes that those messages took.
+    unawaited_routes: RouteSet,
     /// If the session moved here: how many wills had reached this worker before.
     wills_before: Option<u64>,
     /// When a session without a connection is deleted.
@@ -125,6 +127,7 @@ impl Client {
             reads: Reads::default(),
             forwarded: None,
             has_unawaited: false,
+            unawaited_routes: RouteSet::default(),
             wills_before: None,
             parked_until: None,
             meter: Meter::default(),
@@ -288,14 +291,22 @@ impl Client {
     }
 
     /// Notes that the client published a message that other workers or nodes must accept.
-    pub fn forwarded(&mut self, now: Moment, how: Forwarded) {
+    pub fn forwarded(&mut self, now: Moment, how: Forwarded<'_>) {
         self.forwarded = Some(now);
-        self.has_unawaited |= how == Forwarded::Unawaited;
+        if let Forwarded::Unawaited(routes) = how {
+            self.has_unawaited = true;
+            self.unawaited_routes = self.unawaited_routes.with(routes);
+        }
     }
 
     /// Whether it has published a message of which it cannot know when all subscribers have it.
     pub fn has_unawaited(&self) -> bool {
         self.has_unawaited
+    }
+
+    /// The routes to workers and nodes that such messages took.
+    pub fn unawaited_routes(&self) -> RouteSet {
+        self.unawaited_routes
     }
 
     /// Whether other workers or nodes may still have to accept its publishes.

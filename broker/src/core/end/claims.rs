@@ -1,7 +1,7 @@
 //! Claims that are released late. After a connection has ended, its claim is held until all nodes and
 //! workers have accepted the client's publishes. So the publishes of the next connection cannot overtake them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
@@ -10,11 +10,12 @@ use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 
 use super::{Core, Effect};
+use crate::core::keys::RouteSet;
 use crate::core::routes::Waiter;
 
-/// A claim is held for this long at most. Otherwise a node that accepts nothing would keep the client from connecting
-/// elsewhere. That node may then get the client's next publishes first.
-const HELD_AT_MOST: Duration = Duration::from_secs(1);
+/// How long a claim waits for the hook, and for routes that may carry nothing of its client. Otherwise one node that
+/// accepts nothing would keep all publishers from reconnecting.
+const BRIEF_WAIT: Duration = Duration::from_secs(1);
 
 /// The claim of a connection that has ended.
 pub(super) struct Releasing {
@@ -25,6 +26,8 @@ pub(super) struct Releasing {
     pub report: Option<Effect>,
     /// Whether it waits for the hook, and for all workers and nodes.
     pub awaits_all: bool,
+    /// If so, it waits for these as long as a publish would: until their nodes answer, or have no lease.
+    pub routes: RouteSet,
     /// It waits for these shards however long they take. They would otherwise take a repeated QoS 2 message twice.
     pub shards: Vec<GroupId>,
 }
@@ -34,6 +37,7 @@ pub(super) struct Releasing {
 pub(in crate::core) struct HeldClaims {
     next: u32,
     held: BTreeMap<u32, Held>,
+    nonces: BTreeSet<Nonce>,
     /// Releases to be performed with the current step.
     ready: Vec<Effect>,
 }
@@ -47,7 +51,21 @@ struct Held {
     /// How many workers and nodes have yet to accept the publishes, and how many shards have yet to commit them.
     waiting: usize,
     committing: usize,
-    until: Moment,
+    /// How many of [`Releasing::routes`] have yet to accept them.
+    delivering: usize,
+    since: Moment,
+}
+
+impl Held {
+    /// What `waiting` and `delivering` are without the waits that have run out.
+    fn still_awaited(&self, now: Moment) -> (usize, usize) {
+        match now.since(self.since) {
+            waited if waited >= PUBLISH_TIMEOUT => (0, 0),
+            // Without the report, the client repeats QoS 2 publishes, and subscribers without a session get them twice.
+            waited if waited >= BRIEF_WAIT && self.report.is_none() => (0, self.delivering),
+            _ => (self.waiting, self.delivering),
+        }
+    }
 }
 
 impl HeldClaims {
@@ -57,12 +75,17 @@ impl HeldClaims {
 
     /// Whether the claim with this nonce is held.
     pub fn has(&self, nonce: Nonce) -> bool {
-        self.held.values().any(|held| held.nonce == nonce)
+        self.nonces.contains(&nonce)
     }
 
     /// A worker or node has accepted all publishes before the claim's end, or its incarnation is over.
     pub fn accepted(&mut self, number: u32) {
         self.change(number, |held| held.waiting = held.waiting.saturating_sub(1));
+    }
+
+    /// The same for one of [`Releasing::routes`].
+    pub fn delivered(&mut self, number: u32) {
+        self.change(number, |held| held.delivering = held.delivering.saturating_sub(1));
     }
 
     /// One of [`Releasing::shards`] has committed them.
@@ -73,9 +96,10 @@ impl HeldClaims {
     fn change(&mut self, number: u32, change: impl FnOnce(&mut Held)) {
         let Some(held) = self.held.get_mut(&number) else { return };
         change(held);
-        if held.waiting + held.committing == 0
-            && let Some(Held { report, release, .. }) = self.held.remove(&number)
+        if held.waiting + held.delivering + held.committing == 0
+            && let Some(Held { report, release, nonce, .. }) = self.held.remove(&number)
         {
+            self.nonces.remove(&nonce);
             self.ready.extend(report.into_iter().chain([release]));
         }
     }
@@ -84,10 +108,14 @@ impl HeldClaims {
 impl Core {
     /// Releases a claim now, or holds it until it has nothing to wait for.
     pub(super) fn release_when_accepted(&mut self, releasing: Releasing, out: &mut Vec<Effect>) {
-        let Releasing { owner, nonce, release, report, awaits_all, shards } = releasing;
+        let Releasing { owner, nonce, release, report, awaits_all, routes, shards } = releasing;
         self.held_claims.next = self.held_claims.next.wrapping_add(1);
         let (broker, number) = (owner.0, self.held_claims.next);
         let mut waiting = if awaits_all { self.routes.await_all_everywhere(broker, Waiter::Claim(number)) } else { 0 };
+        // A shard leader of 0.1.0 would take so long a wait for a holder that does not let go (R4).
+        let waits_long = waiting > 0 && self.feeds.are_on();
+        let delivering =
+            if waits_long { self.routes.await_all_on(routes, broker, Waiter::Delivered(number)) } else { 0 };
         if self.held.has_of(&owner) {
             waiting += 1;
             self.held.hold_claim(owner, number);
@@ -100,9 +128,9 @@ impl Core {
         if waiting + committing == 0 {
             return out.extend(report.into_iter().chain([release]));
         }
-        // Without the report, the client repeats QoS 2 publishes, and subscribers without a session get them twice.
-        let until = self.clock + if report.is_some() { PUBLISH_TIMEOUT } else { HELD_AT_MOST };
-        self.held_claims.held.insert(number, Held { broker, nonce, release, report, waiting, committing, until });
+        let held = Held { broker, nonce, release, report, waiting, committing, delivering, since: self.clock };
+        self.held_claims.held.insert(number, held);
+        self.held_claims.nonces.insert(nonce);
     }
 
     /// Releases the claims that need not wait any longer. If the connection is still open, its output is flushed first.
@@ -124,16 +152,13 @@ impl Core {
 
     /// Ends the wait of claims that were held for too long.
     pub(in crate::core) fn release_overdue_claims(&mut self, now: Moment) {
-        let overdue = self
-            .held_claims
-            .held
-            .iter()
-            .filter(|(_, held)| held.waiting > 0 && held.until <= now)
-            .map(|(number, _)| *number);
-        let overdue: Vec<u32> = overdue.collect();
-        self.stats.claims_not_awaited += overdue.len() as u64;
-        overdue
-            .into_iter()
-            .for_each(|number| self.held_claims.change(number, |it| (it.waiting, it.report) = (0, None)));
+        let overdue = |(number, held): (&u32, &Held)| {
+            let left = held.still_awaited(now);
+            (left != (held.waiting, held.delivering)).then_some((*number, left))
+        };
+        for (number, (waiting, delivering)) in Vec::from_iter(self.held_claims.held.iter().filter_map(overdue)) {
+            self.stats.claims_not_awaited += u64::from(delivering == 0);
+            self.held_claims.change(number, |it| (it.waiting, it.delivering, it.report) = (waiting, delivering, None));
+        }
     }
 }

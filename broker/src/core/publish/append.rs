@@ -91,7 +91,7 @@ impl Core {
             _ => Cow::Borrowed(plan.shards()),
         };
         let is_awaited = message.qos != QoS::AtMostOnce || matches!(origin.source, Source::Will(_));
-        let forwarded = if is_awaited { Forwarded::Awaited } else { Forwarded::Unawaited };
+        let forwarded = if is_awaited { Forwarded::Awaited } else { Forwarded::Unawaited(&[]) };
         let waiter = self.waiter_for(now, origin.source, Some(forwarded)).filter(|_| is_awaited);
         let tenant = &self.tenants[origin.tenant];
         let mut client = origin.session.and_then(|key| self.clients.active(key));

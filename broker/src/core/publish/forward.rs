@@ -47,7 +47,8 @@ impl Core {
         let ordinary = retained.map_or(Cow::Borrowed(ordinary), |(replica_routes, _)| replica_routes.with(ordinary));
         let routes = members.with_routes(&ordinary);
         let waits = message.qos != QoS::AtMostOnce || matches!(source, Source::Will(_));
-        let forwarded = if waits && !plan.has_bystanders() { Forwarded::Awaited } else { Forwarded::Unawaited };
+        let forwarded =
+            if waits && !plan.has_bystanders() { Forwarded::Awaited } else { Forwarded::Unawaited(&routes) };
         let waiter = self.waiter_for(now, source, (!routes.is_empty()).then_some(forwarded));
         let mut waiting = 0;
         for (at, &route) in routes.iter().enumerate() {
@@ -86,7 +87,12 @@ impl Core {
 
     /// Who waits until a message of `source` is accepted. `forwarded`: how it goes to other workers or nodes.
     #[inline]
-    pub(super) fn waiter_for(&mut self, now: Moment, source: Source, forwarded: Option<Forwarded>) -> Option<Waiter> {
+    pub(super) fn waiter_for(
+        &mut self,
+        now: Moment,
+        source: Source,
+        forwarded: Option<Forwarded<'_>>,
+    ) -> Option<Waiter> {
         Some(match source {
             Source::Client(conn) => Waiter::Publisher { conn, ack: self.next_ack(now, conn, forwarded) },
             Source::Held { conn, ack } => {
@@ -103,7 +109,7 @@ impl Core {
     }
 
     /// The number of the acknowledgement for the client's current publish.
-    fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: Option<Forwarded>) -> u64 {
+    fn next_ack(&mut self, now: Moment, key: ConnKey, forwarded: Option<Forwarded<'_>>) -> u64 {
         let Some(client) = self.clients.active(key) else { return 0 };
         if let Some(how) = forwarded {
             client.forwarded(now, how);
@@ -150,6 +156,10 @@ impl Core {
                 }
                 Waiter::Claim(number) => {
                     self.held_claims.accepted(number);
+                    continue;
+                }
+                Waiter::Delivered(number) => {
+                    self.held_claims.delivered(number);
                     continue;
                 }
                 Waiter::Committed(number) => {

@@ -22,7 +22,7 @@ use self::encoding::Encoder;
 pub use self::queue::Appended;
 use self::route::Route;
 pub use self::route::{Batch, Unaccepted, Waiter};
-use super::keys::{RouteIndex, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
+use super::keys::{RouteIndex, RouteSet, TO_FANOUT, TO_FULL_QUEUES, TO_SHARD};
 
 /// Why a message has to wait before it is published.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +213,13 @@ impl Routes {
     pub fn await_all_everywhere(&mut self, broker: BrokerId, waiter: Waiter) -> usize {
         let others = self.all.iter_mut().filter(|route| route.holder() != Holder::Store);
         others.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()
+    }
+
+    /// The same on those of `routes` that lead to workers and nodes.
+    pub fn await_all_on(&mut self, routes: RouteSet, broker: BrokerId, waiter: Waiter) -> usize {
+        let listed = (0..).zip(&mut self.all).filter(|(index, _)| routes.contains(*index)).map(|(_, route)| route);
+        let direct = listed.filter(|route| matches!(route.holder(), Holder::Worker(_) | Holder::Peer(_)));
+        direct.map(|route| route.await_all(broker, waiter)).filter(|waits| *waits).count()
     }
 
     /// Makes the next flush look at the route.

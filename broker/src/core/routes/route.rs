@@ -55,6 +55,8 @@ pub enum Waiter {
     Claim(u32),
     /// The same, for a shard that has publishes of its connection.
     Committed(u32),
+    /// The same, for a worker or node that has publishes for which no acknowledgement has waited.
+    Delivered(u32),
     /// A client that waits for PUBCOMP.
     Release {
         /// Its connection.

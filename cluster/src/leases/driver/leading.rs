@@ -8,6 +8,7 @@ use tracing::{error, info, warn};
 use super::Lease;
 use crate::ids::{Incarnation, NodeId};
 use crate::leases::{Duty, Renewal, Request, Verdict};
+use crate::level::Level;
 use crate::limits::{LEASE, LEASE_ANSWER};
 use crate::names::named;
 
@@ -35,14 +36,19 @@ impl Lease {
             let _in_time_or_not = tokio::time::timeout(LEASE_ANSWER, took_over.wait_for(|last| *last >= term)).await;
         }
         // Reads the term first. If a later term has begun since, the table refuses the request.
-        let leads = self.term_led();
+        let status = it.consensus.status(it.group);
         let (live, ended, has_left) = (
             it.meta.live().contains(&incarnation),
             it.meta.has_ended(incarnation),
             it.meta.has_left_groups(incarnation.node),
         );
-        let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left };
-        it.table.lock().answer(it.clock.now(), leads, request)
+        let nodes = (it.meta.level() >= Level::QUARANTINE).then_some(status.voters.len() + status.learners.len());
+        let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left, nodes };
+        let verdict = it.table.lock().answer(it.clock.now(), status.leads.then_some(status.term), request);
+        if verdict == Verdict::Quarantined {
+            warn!(%incarnation, "node {} keeps losing contact; it gets no lease until its links are steady", named(incarnation.node));
+        }
+        verdict
     }
 
     /// `from` reports to this node, the metadata leader, that `incarnation` does not carry out a revocation.

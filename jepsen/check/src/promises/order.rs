@@ -4,6 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Finding;
 use crate::facts::{Connection, Facts, Receipt, shared_filter};
+use crate::faults::family;
+
+/// Whether the publisher's node has ended while the message was on its way to a node that a fault had hit too.
+fn ended_with_both_hit(facts: &Facts<'_>, publisher: &Connection<'_>, receipt: &Receipt, sent: usize) -> bool {
+    let faults_at = |node| {
+        facts.faults.between(facts.time(sent), facts.time(receipt.position)).filter(move |it| it.nodes.contains(&node))
+    };
+    faults_at(publisher.node).any(|it| matches!(family(it.kind), "kill" | "stop" | "power"))
+        && faults_at(facts.connections[&receipt.conn].node).next().is_some()
+}
 
 pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
     let shares = |it: &&Connection<'_>| it.subscriptions.iter().any(|it| shared_filter(it.filter).is_some());
@@ -44,6 +54,7 @@ pub fn check(facts: &Facts<'_>, finding: &mut Finding) {
                         "reordered"
                     }
                 }
+                () if ended_with_both_hit(facts, publisher, receipt, message.sent) => continue,
                 () if publisher.disconnected.is_some() => "overtaken-after-reconnect",
                 // Its connection broke before an acknowledgement, so the publisher cannot know where the message is.
                 () => continue,

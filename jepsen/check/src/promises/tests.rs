@@ -128,6 +128,13 @@ fn messages_of_one_publisher_keep_their_order() {
     s.receive(to, three, "t", 0).receive(to, two, "t", 0);
     assert_eq!(s.found(P7), NOTHING, "the old connection broke");
     assert_eq!(after!(s, P7, s.add(Event::Disconnect { conn: old })), ["overtaken-after-reconnect"]);
+    let four = s.send(old, "u", 0, false);
+    s.add(Event::Disconnect { conn: old }).fault("kill-one", &[2], Effect::Down);
+    let five = s.send(new, "u", 0, false);
+    let overtaken = |s: &Script| after!(s, P7, s.receive(to, five, "u", 0).receive(to, four, "u", 0)).len();
+    assert_eq!(overtaken(&s), 2);
+    s.fault("pause-one", &[1], Effect::Down);
+    assert_eq!(overtaken(&s), 1, "both nodes were hit");
 }
 
 #[test]
@@ -385,4 +392,10 @@ fn a_known_violation_excuses_only_its_own_kind_under_its_own_faults() {
     for other in [known(P5, "lost", "kill-all"), known(P5, "twice", "kill"), known(P4, "lost", "kill")] {
         assert_eq!(outcome(&lost, &other), Outcome::Failed);
     }
+    let external = run(P5, &[]).and(|s| {
+        s.fault("external", &[], Effect::None);
+        s.publish(1, "t", 1, false);
+    });
+    assert_eq!(outcome(&external, &known(P5, "lost", "pause")), Outcome::Ok);
+    assert_eq!(outcome(&external, &known(P5, "lost", "upgrade")), Outcome::Failed);
 }

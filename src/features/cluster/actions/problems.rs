@@ -60,7 +60,8 @@ impl Seen<'_> {
             }
             Lease::Live => self.drain_in_words(node).map(|words| format!("{named} {words}")),
             Lease::Expired => {
-                let what = if down { "is down" } else { "has no lease: it is down, or does not reach the others" };
+                let what =
+                    if down { "is down" } else { "has no lease: it is down, or does not reach the others steadily" };
                 let fate = self.fate_of_replicas(node).map(|fate| format!(". {fate}")).unwrap_or_default();
                 Some(format!("{named} {what}{fate}"))
             }

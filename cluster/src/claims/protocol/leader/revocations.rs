@@ -10,12 +10,12 @@ use super::LedShards;
 use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
 use crate::ids::{Epoch, GroupId, Incarnation};
-use crate::limits::{CLAIM_RESEND, LEASE};
+use crate::limits::{CLAIM_RESEND, PUBLISH_TIMEOUT};
 use crate::sessions::ClaimKey;
 
-/// A revocation that was not carried out for this long is reported (R4). Within this time, the metadata group can elect
-/// a leader, and a release can reach the leader of its shard.
-const STUCK_AFTER: Duration = LEASE.saturating_mul(2);
+/// A revocation that was not carried out for this long is reported (R4). A claim may wait for its
+/// connection's last publishes first, and then the release must reach the leader of its shard.
+const STUCK_AFTER: Duration = PUBLISH_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 /// The revocations that this node has sent as the leader of shards.
 #[derive(Debug, Default)]

@@ -61,13 +61,13 @@ fn a_revocation_is_repeated_until_it_is_carried_out_and_its_node_is_reported() {
     assert_eq!(leader.shards_changed(at(10), vec![update], &meta), [revoke()]);
     assert_eq!(leader.next_check(), at(250));
     assert_eq!(check(&mut leader, 100, &view, &meta), [], "it was just sent");
-    for n in 1..32 {
+    for n in 1..40 {
         assert_eq!(check(&mut leader, n * 250, &view, &meta), [revoke()]);
         assert_eq!(leader.next_check(), at(n * 250 + 250));
     }
-    assert_eq!(check(&mut leader, 8250, &view, &meta), [Action::ReportStuck(SHARD, OTHER), revoke()]);
-    assert_eq!(leader.stats(), Stats { repeated: 32, stuck: 1 });
-    assert_eq!(check(&mut leader, 8500, &ShardView::default(), &meta), []);
+    assert_eq!(check(&mut leader, 10_250, &view, &meta), [Action::ReportStuck(SHARD, OTHER), revoke()]);
+    assert_eq!(leader.stats(), Stats { repeated: 40, stuck: 1 });
+    assert_eq!(check(&mut leader, 10_500, &ShardView::default(), &meta), []);
 }
 
 #[test]

@@ -1,0 +1,30 @@
+//! A node whose links go off and on.
+
+use super::*;
+
+#[test]
+fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
+    scene(|s| {
+        let subscriber = s.up("ann", A);
+        for _ in 0..5 {
+            s.isolate(C);
+            s.run(2000);
+            s.heal_network();
+            s.run(2000);
+        }
+        assert!(s.readiness(C).is_err_and(|why| why.contains("keeps losing contact")), "{:?}", s.readiness(C));
+        for client in ["bob", "cid", "dot"] {
+            s.isolate(C);
+            // Each of these steps has a second.
+            s.subscribes(subscriber, client, AtLeastOnce);
+            let message = s.publish_sized(s.up(client, B), client, 10, true);
+            s.must("nobody waits for C", 1000, || s.accepted(&[message]));
+            s.run(2000);
+            s.heal_network();
+            s.run(2000);
+        }
+        s.must("it serves again", 12_000, || s.is_ready(C));
+        assert!(s.is_up(subscriber));
+        s.end();
+    });
+}
