@@ -21,6 +21,7 @@ pub mod outbound;
 mod peers;
 mod plain;
 mod read_buffer;
+pub mod refusals;
 mod replicas;
 pub mod telemetry;
 mod text;

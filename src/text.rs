@@ -12,3 +12,22 @@ pub fn decode(bytes: &[u8]) -> Result<&str, &'static str> {
     }
     std::str::from_utf8(bytes).map_err(|_| "it is not text in UTF-8: save it as UTF-8")
 }
+
+/// PEM in which each part begins on a line of its own. Files that `cat` has joined may have a byte-order mark or no line
+/// end there, and parsers skip such a part without a word.
+pub fn tidy_pem(text: &str) -> String {
+    text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joined_files_have_each_part_on_its_own_lines() {
+        let part = "-----BEGIN X-----\nAA==\n-----END X-----";
+        for between in ["", "\n", "\u{feff}", "\n\u{feff}"] {
+            assert_eq!(tidy_pem(&format!("\u{feff}{part}{between}{part}")), format!("{part}\n{part}"));
+        }
+    }
+}

@@ -68,6 +68,8 @@ pub enum Mail {
         incoming: Box<Incoming>,
         from: SocketAddr,
         server_name: Option<Arc<str>>,
+        /// Whether that is the name of the listener's default broker, because the client has named none.
+        is_default: bool,
         transport: Transport,
         spent: Duration,
     },

@@ -13,7 +13,7 @@ use rookery_cluster::retained::store::Store;
 use rookery_cluster::sessions::Progress;
 
 use super::budgets::Budgets;
-use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, View};
+use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View};
 use super::mailbox::{Answer, Mailbox};
 use super::transport::Incoming;
 
@@ -32,6 +32,8 @@ pub trait Services: Send + Sync + 'static {
     fn recognise(&self, request: &AuthRequest) -> Option<Admitted>;
     /// Checks a token off this thread, then posts [`super::Mail::Authenticated`].
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest);
+    /// Logs a refusal, and keeps it for administrators.
+    fn refused(&self, refusal: Refusal);
     /// Gives a connection to the cell that serves its broker.
     fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>);
     /// Requests a claim.

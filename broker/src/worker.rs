@@ -355,7 +355,8 @@ impl Shared {
     /// Schedules a flush of messages for other workers and nodes. The flusher runs after all tasks that are ready now,
     /// so their messages share a batch.
     pub(super) fn schedule_flush(&self) {
-        if self.core.borrow().has_batches()
+        let core = self.core.borrow();
+        if (core.has_batches() || core.has_refusals())
             && !self.flush_due.replace(true)
             && let Some(waker) = self.flusher.borrow().as_ref()
         {
@@ -367,6 +368,8 @@ impl Shared {
         let now = self.config.clock.now();
         self.core.borrow_mut().flush(now, &mut self.effects.borrow_mut());
         self.perform();
+        let refusals = self.core.borrow_mut().take_refusals();
+        refusals.into_iter().for_each(|refusal| self.config.services.refused(refusal));
         self.schedule_flush();
     }
 

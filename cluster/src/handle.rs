@@ -11,6 +11,7 @@ mod loans;
 mod partitions;
 mod pushes;
 mod queue_reports;
+mod refusals;
 mod trace;
 
 use std::sync::Arc;
@@ -32,6 +33,7 @@ pub use self::loans::{BorrowOrder, BorrowTerms, Borrower, Lent, Loan, LoanCredit
 pub use self::partitions::SeenPartition;
 pub use self::pushes::{PushProgress, SeenPush};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
+pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};

@@ -70,6 +70,8 @@ impl Level {
     pub const HOME_REGIONS: Level = Level(13);
     /// A node whose links go off and on gets no lease.
     pub const QUARANTINE: Level = Level(13);
+    /// Tokens of other issuers may be signed with ES384 and PS256.
+    pub const MORE_LOGIN_ALGORITHMS: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

@@ -131,6 +131,8 @@ pub const PROGRAM_PUBLISH_TIMEOUT: Duration = PUBLISH_TIMEOUT.saturating_mul(3);
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a client may take from the accepted connection to a complete CONNECT.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
+/// How much longer the check of its credential may take. A fleet waits for its login server.
+pub const CHECK_DEADLINE: Duration = Duration::from_secs(45);
 /// Longest round trip between two nodes at which a lease survives packet loss: a renewal takes three round trips, and
 /// one more for each packet that is sent again.
 pub const ROUND_TRIP_MOST: Duration = Duration::from_millis(600);

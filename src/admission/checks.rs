@@ -8,13 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_broker::core::{AuthRequest, ConnKey};
-use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::clock::Moment;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Admission;
-use crate::auth::{Denied, Reason, client_of_password};
+use crate::auth::Denied;
 
 /// Tasks that check tokens at one time. A check costs about 30 microseconds of CPU time.
 const TASKS: usize = 2;
@@ -56,6 +55,15 @@ pub(super) struct Check {
     _permit: OwnedSemaphorePermit,
 }
 
+/// The memory of a request that waits, KiB.
+pub(super) fn kib_of(request: &AuthRequest) -> u64 {
+    let AuthRequest { server_name, client_id, user_name, password, certificates, .. } = request;
+    let texts = [server_name.as_deref(), Some(client_id), user_name.as_deref()].into_iter().flatten().map(str::len);
+    let binary = certificates.iter().flat_map(|chain| chain.iter()).chain(password).map(Bytes::len);
+    let bytes: usize = texts.chain(binary).sum();
+    1 + bytes as u64 / 1024
+}
+
 impl Default for Checks {
     fn default() -> Self {
         Self { queue: Mutex::default(), permits: Arc::new(Semaphore::new(QUEUE_KIB)) }
@@ -71,11 +79,7 @@ impl Checks {
 
     /// Takes room in the queue for `request`, if there is enough.
     fn room(&self, request: &AuthRequest) -> Option<OwnedSemaphorePermit> {
-        let AuthRequest { server_name, client_id, user_name, password, certificates, from: _ } = request;
-        let texts = [server_name.as_deref(), Some(client_id), user_name.as_deref()].into_iter().flatten().map(str::len);
-        let binary = certificates.iter().flat_map(|chain| chain.iter()).chain(password).map(Bytes::len);
-        let bytes: usize = texts.chain(binary).sum();
-        self.permits.clone().try_acquire_many_owned(u32::try_from(1 + bytes / 1024).ok()?).ok()
+        self.permits.clone().try_acquire_many_owned(u32::try_from(kib_of(request)).ok()?).ok()
     }
 
     /// Adds `check` to the queue. Returns whether the caller must start a task; it ends when [`Checks::next`] returns
@@ -110,7 +114,7 @@ impl Admission {
     pub fn check_later(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest, asked: bool) {
         match self.checks.room(&request) {
             Some(_permit) => self.enqueue(Check { answer, conn, request, caught_up: false, asked, _permit }),
-            None => answer.post(Mail::Authenticated { conn, result: Err(ReasonCode::SERVER_BUSY) }),
+            None => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &Denied::Busy)) }),
         }
     }
 
@@ -164,26 +168,6 @@ impl Admission {
         let result = result.map_err(|denied| self.refuse(&request, &denied));
         Some((answer, Mail::Authenticated { conn, result }))
     }
-
-    pub(super) fn refuse(&self, request: &AuthRequest, denied: &Denied) -> ReasonCode {
-        if let Some(left_out) = self.log.line(self.clock.now()) {
-            let (from, client_id) = (request.from, &request.client_id);
-            let known = |text| self.verifier.bearer(text).or_else(|| client_of_password(&self.metadata.view(), text));
-            let token_of = request.password.as_deref().and_then(known);
-            let token_of = token_of.as_deref().unwrap_or_default();
-            tracing::info!(%from, client_id, token_of, %denied, left_out, "connect refused");
-        }
-        code(denied)
-    }
-}
-
-fn code(denied: &Denied) -> ReasonCode {
-    match denied.reason() {
-        Reason::BadUserNameOrPassword => ReasonCode::BAD_CREDENTIALS,
-        Reason::NotAuthorized => ReasonCode::NOT_AUTHORIZED,
-        Reason::ClientIdInvalid => ReasonCode::CLIENT_ID_INVALID,
-        Reason::Unavailable => ReasonCode::SERVER_UNAVAILABLE,
-    }
 }
 
 #[cfg(test)]
@@ -193,6 +177,8 @@ mod tests {
     fn request(password_bytes: usize) -> AuthRequest {
         AuthRequest {
             server_name: None,
+            is_default: false,
+            presence: None,
             client_id: String::new(),
             user_name: None,
             password: Some(vec![0; password_bytes].into()),

@@ -4,25 +4,21 @@ use std::sync::Arc;
 
 use rookery_broker::Mail;
 use rookery_broker::core::AuthRequest;
-use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::CONNECT_DEADLINE;
+use rookery_cluster::limits::CHECK_DEADLINE;
 use rookery_cluster::metadata::{LoginFrom, Metadata, State};
 use rookery_cluster::pki::subject_of;
 
 use super::Admission;
-use super::checks::Check;
+use super::checks::{Check, kib_of};
 use super::{NameOf, broker_of_name};
-use crate::auth::{Denied, LoginMemory, LoginRequest, Verified, check_token};
+use crate::auth::{Denied, LoginMemory, LoginRequest, ServerAnswer, Verified, check_token};
 use crate::features::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
 use crate::outbound::Outbound;
 
-/// An answer is remembered for at least this long. The check that asked needs it once more.
-const LEAST_AGE_MS: u64 = 5000;
-
 // Otherwise the connection of a client whose login server is slow would end without a reason.
-const _: () = assert!(LONGEST_ASK.as_secs() < CONNECT_DEADLINE.as_secs());
+const _: () = assert!(LONGEST_ASK.as_secs() < CHECK_DEADLINE.as_secs());
 
 /// What the node needs for such clients.
 pub struct Logins {
@@ -40,7 +36,7 @@ impl Logins {
 
 impl Admission {
     /// Admits a client whose `credential` the cluster did not issue, if its broker accepts others. The client must have
-    /// named the broker by its host name. [`Denied::NotAsked`] and [`Denied::UnknownLoginKey`]: see
+    /// named the broker, or it is the default. [`Denied::NotAsked`] and [`Denied::UnknownLoginKey`]: see
     /// [`Admission::ask_elsewhere`].
     pub(super) fn log_in(
         &self,
@@ -88,49 +84,49 @@ impl Admission {
         if !matches!(denied, Denied::NotAsked | Denied::UnknownLoginKey) {
             return Some(check);
         }
-        let Some(broker) = self.broker_named(&check.request) else { return Some(check) };
+        let Some(broker) = self.broker_named(check.request.server_name.as_deref()) else { return Some(check) };
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
-        let Some(waiting) = self.logins.quotas.enter(self.metadata.view().holder(broker)) else {
-            answer.post(Mail::Authenticated { conn, result: Err(ReasonCode::SERVER_BUSY) });
+        let Some(waiting) = self.logins.quotas.enter(self.metadata.view().holder(broker), kib_of(&request)) else {
+            answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &Denied::Busy)) });
             return None;
         };
         let (handshakes, for_keys) = (self.handshakes.clone(), *denied == Denied::UnknownLoginKey);
         // One task for each waiting client; `waiting` bounds them, and each has a time limit.
         handshakes.spawn(async move {
-            let asked = match for_keys {
-                true => {
-                    self.logins.key_sets.find_new_key(broker).await;
-                    Ok(())
-                }
-                false => self.ask_server(broker, &waiting, &request).await,
-            };
-            drop(waiting);
-            match asked {
-                Ok(()) => self.check_later(answer, conn, request, true),
-                Err(why) => {
-                    let result = Err(self.refuse(&request, &Denied::NoAnswer(why)));
-                    answer.post(Mail::Authenticated { conn, result });
-                }
+            if for_keys {
+                self.logins.key_sets.find_new_key(broker).await;
+                drop(waiting);
+                return self.check_later(answer, conn, request, true);
             }
+            let Some(decided) = self.ask_server(broker, &waiting, &request).await else { return };
+            let still_good =
+                |state: &State, _, _: &str, now| decided.and_then(|it| it.still_admitted(state, now).map(|()| it));
+            let result = self.check(&request, still_good).map_err(|denied| self.refuse(&request, &denied));
+            answer.post(Mail::Authenticated { conn, result });
         });
         None
     }
 
     /// The broker whose host name the client connected to.
-    fn broker_named(&self, request: &AuthRequest) -> Option<BrokerId> {
+    pub(super) fn broker_named(&self, name: Option<&str>) -> Option<BrokerId> {
         let state = self.metadata.view();
-        let NameOf::Broker(broker) = broker_of_name(&state, request.server_name.as_deref()?, &self.domain) else {
+        let NameOf::Broker(broker) = broker_of_name(&state, name?, &self.domain) else {
             return None;
         };
         Some(broker)
     }
 
-    /// Asks the login server of `broker`, and remembers its answer.
-    async fn ask_server(&self, broker: BrokerId, waiting: &Waiting, request: &AuthRequest) -> Result<(), String> {
+    /// Asks the login server of `broker`, and remembers its answer. `None`: the client has hung up before its turn.
+    async fn ask_server(&self, broker: BrokerId, waiting: &Waiting, request: &AuthRequest) -> Option<ServerAnswer> {
+        let Some(_turn) = waiting.turn().await else {
+            return Some(Err(Denied::NoAnswer("too many clients wait for the login server".to_owned())));
+        };
+        if request.is_abandoned() {
+            return None;
+        }
         let state = self.metadata.view();
-        // If the rules have changed meanwhile, the next check sees that.
-        let Some(login) = state.login(broker).cloned() else { return Ok(()) };
+        let Some(login) = state.login(broker).cloned() else { return Some(Err(Denied::UnknownPassword)) };
         let certificate = subject(request);
         let password = std::str::from_utf8(request.password.as_deref().unwrap_or_default()).unwrap_or_default();
         let asked = LoginRequest {
@@ -145,11 +141,15 @@ impl Admission {
         let name = state.broker(broker).and_then(|it| Some((state.namespace(it.namespace)?, it)));
         let name = name.map(|(namespace, it)| format!("{}.{}", it.name, namespace.name)).unwrap_or_default();
         drop(state);
-        let (decided, age) = ask(&self.outbound, waiting, &asked, &name).await?;
-        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX).max(LEAST_AGE_MS);
-        let until = UnixMillis(self.clock.wall().0.saturating_add(age));
-        self.logins.memory.remember(&asked, decided, Some(until));
-        Ok(())
+        let (decided, age) = match ask(&self.outbound, &asked, &name).await {
+            Ok(answer) => answer,
+            Err(why) => return Some(Err(Denied::NoAnswer(why))),
+        };
+        if !age.is_zero() {
+            let until = UnixMillis(self.clock.wall().0.saturating_add(age.as_millis() as u64));
+            self.logins.memory.remember(&asked, decided.clone(), Some(until));
+        }
+        Some(decided)
     }
 }
 

@@ -4,8 +4,8 @@
 mod catch_up;
 mod checks;
 mod host_name;
-mod log_limit;
 mod logins;
+mod refusing;
 mod rules;
 mod settings;
 
@@ -20,13 +20,13 @@ use tokio::runtime::Handle;
 use self::catch_up::CatchUp;
 use self::checks::Checks;
 pub use self::host_name::{NameOf, broker_of_name};
-use self::log_limit::LogLimit;
 use self::logins::Logins;
 pub use self::rules::still_admits;
 use self::rules::{admit, admit_certified, admit_key};
 pub use self::settings::{retained_bounds, settings_of};
 use crate::auth::{Denied, Verified, Verifier, certified, is_ingest_key};
 use crate::outbound::Outbound;
+use crate::refusals::Refusals;
 
 /// Checks the credentials of this node's clients.
 pub struct Admission {
@@ -42,7 +42,7 @@ pub struct Admission {
     pub logins: Logins,
     checks: Checks,
     catch_up: CatchUp,
-    log: LogLimit,
+    pub refusals: Refusals,
 }
 
 impl Admission {
@@ -59,7 +59,7 @@ impl Admission {
             logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone()),
             checks: Checks::default(),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
-            log: LogLimit::default(),
+            refusals: Refusals::default(),
             control: Handle::current(),
             metadata,
             clock,
@@ -104,15 +104,18 @@ impl Admission {
         verify: impl FnOnce(&State, Option<BrokerId>, &str, UnixMillis) -> Result<Verified, Denied>,
     ) -> Result<Admitted, Denied> {
         let state = self.metadata.view();
-        let expected = match request.server_name.as_deref().map(|name| broker_of_name(&state, name, &self.domain)) {
+        let named = match request.server_name.as_deref().map(|name| broker_of_name(&state, name, &self.domain)) {
             Some(NameOf::Broker(broker)) => Some(broker),
-            Some(NameOf::Nobody) => return Err(Denied::NoBroker),
-            Some(NameOf::Other) | None => None,
+            Some(NameOf::Nobody) if !request.is_default => return Err(Denied::NoBroker),
+            Some(NameOf::Nobody | NameOf::Other) | None => None,
         };
+        // The cluster's own credentials name their broker, and that comes before a listener's default.
+        let expected = named.filter(|_| !request.is_default);
+        let may_name_another = request.is_default && request.certificates.is_none() && request.password.is_some();
         let now = self.clock.wall();
         let shown = |broker| certified(&state, broker, request.certificates.as_deref(), now);
         let right_id = |client: &str| request.client_id.is_empty() || request.client_id == client;
-        if let Some(broker) = expected.filter(|broker| !state.auth_type(*broker).has_token()) {
+        if let Some(broker) = named.filter(|broker| !may_name_another && !state.auth_type(*broker).has_token()) {
             let certified = shown(broker)?;
             return if right_id(&certified.client) {
                 admit_certified(&state, broker, certified)
@@ -126,7 +129,7 @@ impl Admission {
             return admit_key(&state, expected, (request, token), now);
         }
         let verified = verify(&state, expected, token, now);
-        let verified = verified.or_else(|denied| self.log_in(&state, expected, request, (token, denied), now))?;
+        let verified = verified.or_else(|denied| self.log_in(&state, named, request, (token, denied), now))?;
         if !right_id(&verified.client_id) {
             return Err(Denied::OtherClient);
         }

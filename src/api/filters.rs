@@ -1,6 +1,8 @@
 //! Refuses topic filters that are valid, but cannot do what their author means. Only new filters are checked: stored
 //! ones and those in issued tokens keep their literal meaning.
 
+use rookery_cluster::topics::bridge_of_state_topic;
+
 use super::error::ApiError;
 use crate::auth::{Rights, TopicAcl};
 
@@ -24,7 +26,9 @@ fn refuse(filter: &str, why: &str) -> Result<(), ApiError> {
 /// Checks a filter for messages that clients publish.
 fn check_published(filter: &str) -> Result<(), ApiError> {
     match filter.split('/').next() {
-        Some("$SYS") => refuse(filter, "only the broker publishes below $SYS"),
+        Some("$SYS") if bridge_of_state_topic(filter).is_none() => {
+            refuse(filter, "only the broker publishes below $SYS")
+        }
         _ => Ok(()),
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::consensus::{BoxFuture, GroupStatus, LogEnd};
 use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::handle::{ClientsAsked, ClientsFound, RefusalsWanted, SeenRefusal};
 use rookery_cluster::ids::{CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
@@ -52,6 +52,10 @@ pub trait ClusterView: Send + Sync + 'static {
     }
     /// Where the logs of a node's replicas end; `None` if it does not answer.
     fn log_ends(&self, _node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
+        Box::pin(async { None })
+    }
+    /// What a node has refused lately; `None` if it does not answer.
+    fn refusals(&self, _node: NodeId, _wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
         Box::pin(async { None })
     }
     /// What `nodes` say about clients, and which of the nodes did not answer in time.

@@ -69,7 +69,7 @@ pub fn still_valid(
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The CONNECT has no password, so there is no token.
-    #[error("no token")]
+    #[error("the client sent no password")]
     Missing,
     /// Its signature has not been checked yet.
     #[error("token not seen before")]
@@ -113,8 +113,8 @@ pub enum Denied {
     /// Its certificate is not good for the broker.
     #[error("client certificate refused: {0}")]
     BadCertificate(String),
-    /// Its broker was deleted.
-    #[error("broker deleted")]
+    /// Its broker was deleted, or its host name is no broker's.
+    #[error("the broker does not exist")]
     NoBroker,
     /// It is neither a token nor a password of any broker.
     #[error("unknown password")]
@@ -140,6 +140,9 @@ pub enum Denied {
     /// The credential is for a client ID that has the form of a push subscription's or a link's.
     #[error("the client ID is reserved for push subscriptions and links")]
     ReservedClientId,
+    /// The queue for its check is full.
+    #[error("too many clients wait for the check of their credentials")]
+    Busy,
 }
 
 /// The refusal in the client's protocol (MQTT 5 reason codes; MQTT 3.1.1 return codes).
@@ -153,6 +156,8 @@ pub enum Reason {
     NotAuthorized,
     /// 0x88; 3.1.1: 3. It is not known now whether the credential is valid.
     Unavailable,
+    /// 0x89; 3.1.1: 3. The credential was not checked.
+    Busy,
 }
 
 impl Denied {
@@ -186,6 +191,7 @@ impl Denied {
                 Reason::NotAuthorized
             }
             Denied::NoScope => Reason::NotAuthorized,
+            Denied::Busy => Reason::Busy,
             Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Reason::ClientIdInvalid,
             Denied::NotAsked | Denied::NoAnswer(_) => Reason::Unavailable,
             Denied::Missing

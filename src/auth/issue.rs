@@ -12,11 +12,14 @@ use rookery_cluster::topics::BadAcl;
 use ulid::Ulid;
 
 use super::expiration::{Lifetime, effective_lifetime};
-use super::jwt::{Claims, MAX_TOKEN_BYTES, TopicAcl};
+use super::jwt::{Claims, TopicAcl};
 use super::keys::{SigningKey, signing_key};
 use super::provider;
 use super::revoking::credential_id;
 use super::sealing::Sealer;
+
+/// Longest token that the cluster issues, bytes. One answer has many, and nodes of 0.1.0 admit no longer one.
+const MAX_ISSUED_BYTES: usize = 4096;
 
 /// The clients that get credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -86,7 +89,7 @@ pub enum IssueError {
     #[error(transparent)]
     Acl(#[from] BadAcl),
     /// The token would not fit into a password.
-    #[error("the token would have {0} bytes; a password has at most {MAX_TOKEN_BYTES}: name fewer filters")]
+    #[error("the token would have {0} bytes; the most is {MAX_ISSUED_BYTES}: name fewer filters")]
     TooLong(usize),
     /// This node does not have the cluster's key encryption key.
     #[error("this node cannot decrypt the broker's signing key: try another node")]
@@ -147,7 +150,7 @@ fn credential(
     let encoding_key = key.encoding_key().ok_or_else(|| IssueError::Signing("no PKCS#8 form".into()))?;
     let token = jsonwebtoken::encode(&header, &claims, &encoding_key);
     let token = token.map_err(|error| IssueError::Signing(error.to_string()))?;
-    if token.len() > MAX_TOKEN_BYTES {
+    if token.len() > MAX_ISSUED_BYTES {
         return Err(IssueError::TooLong(token.len()));
     }
     Ok(Credential { client_id, jti, expires: exp.map(|s| UnixMillis(s.saturating_mul(1000))), token })

@@ -19,7 +19,7 @@ use super::passwords::{self, is_password};
 use super::provider;
 
 /// Longest token, bytes (the limit of passwords on Cloudflare's page "Limits"). Checked before anything is decoded.
-pub const MAX_TOKEN_BYTES: usize = 4096;
+pub const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 /// The claim `topicAcl`: topic filters in which `${clientid}` stands for the token's client ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,8 +162,12 @@ impl Verifier {
     }
 
     /// The client ID of a remembered token, even if the token is no longer valid. For the log.
-    pub fn bearer(&self, token: &[u8]) -> Option<ClientId> {
-        self.0.cache.lock().get(&sha256(token)).map(|signed| signed.verified.client_id.clone())
+    pub fn bearer(&self, token: &[u8]) -> Option<(BrokerId, ClientId)> {
+        self.0
+            .cache
+            .lock()
+            .get(&sha256(token))
+            .map(|signed| (signed.verified.broker, signed.verified.client_id.clone()))
     }
 
     /// How many tokens [`Verifier::recognise`] admitted, and how many signatures were checked.

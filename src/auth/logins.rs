@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::admits::Denied;
 
 pub use answer::{ServerAnswer, question, read_answer};
-pub use keys::{algorithm_name, login_keys};
+pub use keys::{algorithm_name, keys_for_level, login_keys};
 pub use memory::LoginMemory;
 pub use token::check_token;
 pub(super) use token::id_of_token;

@@ -39,10 +39,11 @@ pub use jwt::{MAX_TOKEN_BYTES, Rights, TopicAcl, Verifier};
 pub use keys::{Jwk, JwkSet, SigningKey, generate_key, jwk_set, outdated, reseal, signing_key, thumbprint};
 pub use links::LinkSecrets;
 pub use logins::{
-    LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, login_keys, question, read_answer,
+    LoginMemory, LoginRequest, ServerAnswer, algorithm_name, check_token, keys_for_level, login_keys, question,
+    read_answer,
 };
 pub use passwords::{
-    DELETED_AT_ONCE, Seed, client_of_password, deletion, is_stored_revoked, issued_passwords, new_passwords,
+    DELETED_AT_ONCE, Seed, deletion, is_stored_revoked, issued_passwords, new_passwords, owner_of_password,
     start_of_hash, stored_id, stored_named, unusable, with_id,
 };
 pub use revoking::{Revoked, Unrevocable, is_client_revoked, revocable, revoked_client, stored};

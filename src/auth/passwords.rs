@@ -137,9 +137,9 @@ pub(super) fn is_password_of_any(state: &State, text: &str) -> bool {
     state.stored(&sha256(text.as_bytes())).is_some()
 }
 
-/// The client that this password belongs to, even if the password is no longer valid. For the log.
-pub fn client_of_password(state: &State, password: &[u8]) -> Option<Arc<str>> {
-    state.stored(&sha256(password)).map(|found| found.client.clone())
+/// The broker and client that this password belongs to, even if the password is no longer valid. For the log.
+pub fn owner_of_password(state: &State, password: &[u8]) -> Option<(BrokerId, Arc<str>)> {
+    state.stored(&sha256(password)).map(|found| (found.grant.broker, found.client.clone()))
 }
 
 /// Whether the text can be a stored credential. A token has dots.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::text::decode;
+use crate::text::{decode, tidy_pem};
 
 /// Reads a file with a token, credentials or certificates. Removes a byte-order mark, and spaces and line ends around
 /// the text.
@@ -15,7 +15,7 @@ pub fn read_text(file: &Path) -> Result<String, String> {
 }
 
 fn text_of(bytes: &[u8]) -> Result<String, &'static str> {
-    decode(bytes).map(|text| text.trim().to_owned())
+    decode(bytes).map(|text| tidy_pem(text.trim()))
 }
 
 #[cfg(test)]

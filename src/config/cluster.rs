@@ -27,7 +27,7 @@ impl ClusterConfig {
         Ok(Self {
             listen: values.address("cluster.listen")?,
             advertise: (!advertise.is_empty()).then(|| advertise.to_owned()),
-            seeds: values.endpoints("cluster.seeds"),
+            seeds: values.texts("cluster.seeds"),
             shards: values.integer("cluster.shards")? as u32,
             sealing_key: values.text("cluster.sealing_key").parse().ok(),
         })

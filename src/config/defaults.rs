@@ -156,12 +156,20 @@ pub const FIELDS: &[Field] = &[
         doc: "PEM file with the private key of `listeners.tls_cert`.",
     },
     Field {
+        key: "listeners.default_broker",
+        kind: Kind::Brokers,
+        default: "",
+        doc: "The broker, as `BROKER.NAMESPACE`, for clients that name none by their host name or their credential. Its \
+              logins and certificates then work without a host name. With an address and `=` before it, it is only for \
+              that listener.",
+    },
+    Field {
         key: "listeners.proxy",
         kind: Kind::Listeners,
         default: "off",
-        doc: "Those of the addresses above that clients reach through a proxy with the PROXY protocol, version 2. \
+        doc: "Those of the addresses above that clients reach through a proxy with the PROXY protocol, version 1 or 2. \
               Each connection there must begin with a PROXY header, and logs and limits use the client address in \
-              it. Version 1 is refused. Connections to other addresses have no such header.",
+              it. Connections to other addresses have no such header.",
     },
     Field {
         key: "listeners.proxy_from",

@@ -57,6 +57,8 @@ pub enum Kind {
     Listeners,
     /// Up to [`MAX_LISTED`] [`Network`]s, separated by commas; may be empty.
     Networks,
+    /// Up to [`MAX_LISTED`] times `BROKER.NAMESPACE` or `IP:port=BROKER.NAMESPACE`; may be empty.
+    Brokers,
     /// `host:port`, or empty.
     Endpoint,
     /// Up to [`MAX_LISTED`] times `host:port`, separated by commas; may be empty.
@@ -100,6 +102,9 @@ impl Field {
             Kind::Address => text.parse::<SocketAddr>().is_ok(),
             Kind::Listener => text == "off" || text.parse::<SocketAddr>().is_ok(),
             Kind::Listeners => text == "off" || is_list::<SocketAddr>(text),
+            Kind::Brokers => {
+                text.is_empty() || listed(text).count() <= MAX_LISTED && listed(text).all(|it| broker_at(it).is_some())
+            }
             Kind::Networks => text.is_empty() || is_list::<Network>(text),
             Kind::Endpoint => text.is_empty() || is_endpoint(text),
             Kind::Endpoints => text.is_empty() || listed(text).count() <= MAX_LISTED && listed(text).all(is_endpoint),
@@ -125,7 +130,7 @@ fn is_list<T: FromStr>(text: &str) -> bool {
 impl Kind {
     /// Whether a settings file may give a list.
     pub fn is_list(&self) -> bool {
-        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints)
+        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints | Kind::Brokers)
     }
 
     /// What exactly is wrong with an address or with a host and port, if it is a known mistake in a single value.
@@ -172,6 +177,9 @@ impl Kind {
                 "a list of up to {MAX_LISTED} addresses such as 0.0.0.0:PORT or [::]:PORT (an array, or a text with \
                  commas), or \"off\""
             ),
+            Kind::Brokers => format!(
+                "a list of up to {MAX_LISTED} brokers such as hello.demo or 0.0.0.0:1883=hello.demo (an array, or a text with commas)"
+            ),
             Kind::Networks => {
                 format!(
                     "a list of up to {MAX_LISTED} networks such as 10.0.0.0/8 or 2001:db8::/32 (an array, or a text with commas)"
@@ -187,6 +195,15 @@ impl Kind {
             Kind::KeySource => "`file:PATH`, `env:NAME` or `command:PROGRAM ARGUMENTS`".into(),
         }
     }
+}
+
+/// Splits a value of a [`Kind::Brokers`].
+pub(super) fn broker_at(text: &str) -> Option<(Option<SocketAddr>, &str)> {
+    let (at, broker) = match text.split_once('=') {
+        Some((at, broker)) => (Some(at.trim().parse().ok()?), broker.trim()),
+        None => (None, text),
+    };
+    (is_domain(broker) && broker.split('.').count() == 2).then_some((at, broker))
 }
 
 fn is_domain(text: &str) -> bool {

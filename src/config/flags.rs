@@ -38,6 +38,7 @@ impl Args for Flags {
                 Kind::Address => "ADDRESS",
                 Kind::Listener => "ADDRESS|off",
                 Kind::Listeners => "ADDRESS,...|off",
+                Kind::Brokers => "[ADDRESS=]BROKER.NAMESPACE,...",
                 Kind::Networks => "NETWORK,...",
                 Kind::Endpoint => "HOST:PORT",
                 Kind::Endpoints => "HOST:PORT,...",

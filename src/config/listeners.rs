@@ -1,9 +1,11 @@
 //! Section `listeners`.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::error::ConfigError;
+use super::field::broker_at;
 use super::network::Network;
 use super::values::Values;
 
@@ -24,6 +26,8 @@ pub struct ListenersConfig {
     pub proxy: Vec<SocketAddr>,
     /// `listeners.proxy_from`: the networks that may connect there.
     pub proxy_from: Vec<Network>,
+    /// `listeners.default_broker`: host names of brokers, each for one address or for all others.
+    pub default_brokers: BTreeMap<Option<SocketAddr>, String>,
 }
 
 /// A certificate chain and its key, PEM.
@@ -47,7 +51,8 @@ impl ListenersConfig {
                 return Err(values.refuse("listeners.tls_key", "needs listeners.tls_cert as well".into()));
             }
         };
-        let config = Self {
+        let mut config = Self {
+            default_brokers: BTreeMap::new(),
             mqtt: values.listeners("listeners.mqtt")?,
             mqtts: values.listeners("listeners.mqtts")?,
             ws: values.listeners("listeners.ws")?,
@@ -57,6 +62,7 @@ impl ListenersConfig {
             proxy_from: values.networks("listeners.proxy_from")?,
         };
         config.check_proxy(values)?;
+        config.read_default_brokers(values)?;
         Ok(config)
     }
 
@@ -70,9 +76,30 @@ impl ListenersConfig {
         ]
     }
 
+    /// The host name of the broker for those clients at `address` that name none.
+    pub fn default_broker(&self, address: SocketAddr) -> Option<&str> {
+        [Some(address), None].iter().find_map(|at| self.default_brokers.get(at)).map(String::as_str)
+    }
+
+    fn listens(&self, at: &SocketAddr) -> bool {
+        self.all().iter().any(|(_, all)| all.contains(at))
+    }
+
+    fn read_default_brokers(&mut self, values: &Values) -> Result<(), ConfigError> {
+        const KEY: &str = "listeners.default_broker";
+        for (at, broker) in values.texts(KEY).iter().filter_map(|text| broker_at(text)) {
+            if let Some(at) = at.filter(|at| !self.listens(at)) {
+                return Err(values.refuse(KEY, format!("no listener has the address {at}")));
+            }
+            if self.default_brokers.insert(at, format!("{broker}.{}", values.text("node.domain"))).is_some() {
+                return Err(values.refuse(KEY, "it names two brokers for one listener".into()));
+            }
+        }
+        Ok(())
+    }
+
     fn check_proxy(&self, values: &Values) -> Result<(), ConfigError> {
-        let listens = |at: &SocketAddr| self.all().iter().any(|(_, all)| all.contains(at));
-        if let Some(at) = self.proxy.iter().find(|at| !listens(at)) {
+        if let Some(at) = self.proxy.iter().find(|at| !self.listens(at)) {
             return Err(values.refuse("listeners.proxy", format!("no listener has the address {at}")));
         }
         if !self.proxy.is_empty() && self.proxy_from.is_empty() {

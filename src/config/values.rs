@@ -102,8 +102,8 @@ impl Values {
         if self.text(key).is_empty() { Ok(Vec::new()) } else { self.list(key) }
     }
 
-    /// The value of a [`Kind::Endpoints`](super::Kind::Endpoints).
-    pub(super) fn endpoints(&self, key: &'static str) -> Vec<String> {
+    /// The value of a [`Kind::Endpoints`](super::Kind::Endpoints) or another list.
+    pub(super) fn texts(&self, key: &'static str) -> Vec<String> {
         listed(self.text(key)).filter(|value| !value.is_empty()).map(str::to_owned).collect()
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt as _};
+use rookery_cluster::handle::RefusalsWanted;
 use rookery_cluster::ids::{BrokerId, CellId, LogIndex, NodeId};
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::{Purpose, SharedPeers};
@@ -42,6 +43,8 @@ pub enum Question {
     Retained(BrokerId, Option<String>),
     /// For any node, also outside homes. Answers where the logs of its replicas end: `BTreeMap<GroupId, LogEnd>`.
     LogEnds,
+    /// For any node. Answers `Vec<SeenRefusal>`.
+    Refusals(RefusalsWanted),
 }
 
 /// This node's answers.

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::Transport;
+use rookery_broker::core::{Applicant, Attempt, Transport};
 use rookery_broker::transport::Movable;
 use rookery_broker::{Counted, Mail, Seats, Source, Tally};
 use rookery_cluster::panics::catch_in;
@@ -20,10 +20,13 @@ use tokio::time::{sleep, timeout_at};
 use super::bind;
 use super::budget::Budget;
 use super::handshake::{Arrived, Shaken, shake};
+use super::lost::Lost;
+use super::naming::Names;
 use super::proxy::read_header;
 use super::tls::ClientTls;
 use super::{Bounds, Failure, ListenerStats, Refusal, Visits, Workers, bytes_of, setting};
 use crate::config::Network;
+use crate::refusals;
 
 /// Pause after an accept error. File descriptors become free when connections end.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -37,6 +40,8 @@ pub(super) struct Listener {
     pub tls: Option<Arc<ClientTls>>,
     /// The networks that proxies with the PROXY protocol connect from. `None`: clients connect directly.
     pub proxies: Option<Arc<[Network]>>,
+    /// The host name of its default broker.
+    pub default_broker: Option<Arc<str>>,
     pub bounds: Bounds,
     pub seats: Arc<Seats>,
     /// Handshakes in progress at all listeners, by source address.
@@ -56,22 +61,10 @@ struct Accepted {
     _handshake: Option<Counted>,
 }
 
-/// Why a connection does not reach a worker.
-enum Lost {
-    Refused(Refusal),
-    Failed(Failure),
-}
-
-impl From<Refusal> for Lost {
-    fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
-    }
-}
-
-impl From<Failure> for Lost {
-    fn from(failure: Failure) -> Self {
-        Self::Failed(failure)
-    }
+/// What is known of a connection's client. The handshakes add to it.
+struct Caller {
+    from: SocketAddr,
+    names: Names,
 }
 
 impl Listener {
@@ -139,14 +132,18 @@ impl Listener {
             match self.admit(socket, from) {
                 Ok(accepted) if self.transport != Transport::Tcp || self.proxies.is_some() => pending.push(accepted),
                 Ok(Accepted { socket, worker, .. }) => {
-                    let adopt = self.adopt(Arrived::tcp(socket), from, Duration::ZERO);
+                    let adopt = self.adopt(Arrived::tcp(socket), &self.caller(from), Duration::ZERO);
                     mail.entry(worker).or_default().extend(adopt);
                 }
-                Err(lost) => self.count(&lost, from),
+                Err(lost) => self.count(&lost, &self.caller(from)),
             }
         }
         mail.into_iter().for_each(|(worker, mail)| self.workers.post(worker, mail));
         pending
+    }
+
+    fn caller(&self, from: SocketAddr) -> Caller {
+        Caller { from, names: Names { default: self.default_broker.clone(), ..Names::default() } }
     }
 
     fn admit(&self, socket: TcpStream, from: SocketAddr) -> Result<Accepted, Lost> {
@@ -177,47 +174,48 @@ impl Listener {
 
     /// Performs the handshakes of a connection and posts it to its worker.
     async fn receive(&self, accepted: Accepted) {
-        let mut from = accepted.from;
+        let mut caller = self.caller(accepted.from);
         let deadline = sleep(self.bounds.deadline).deadline();
-        let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut from)).await;
+        let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut caller)).await;
         match shaken.unwrap_or(Err(Failure::Timeout.into())) {
             Ok((Shaken::Mqtt(arrived), worker)) => {
-                self.hand_over(arrived, from, worker, (deadline - self.bounds.deadline).elapsed());
+                self.hand_over(arrived, &caller, worker, (deadline - self.bounds.deadline).elapsed());
             }
             Ok((Shaken::Hub(visit), _)) => {
                 self.stats.lock().handed_over += 1;
                 if let Some(visits) = &self.visits {
-                    visits(visit, from);
+                    visits(visit, caller.from);
                 }
             }
-            Err(lost) => self.count(&lost, from),
+            Err(lost) => self.count(&lost, &caller),
         }
     }
 
-    /// Returns the connection after its handshakes, and its worker. Sets `from` to the client's address if a proxy
-    /// names it.
-    async fn perform_handshakes(&self, mut accepted: Accepted, from: &mut SocketAddr) -> Result<(Shaken, usize), Lost> {
+    /// Returns the connection after its handshakes, and its worker.
+    async fn perform_handshakes(&self, mut accepted: Accepted, caller: &mut Caller) -> Result<(Shaken, usize), Lost> {
         accepted.socket.attach().map_err(|_| Failure::Gone)?;
         if self.proxies.is_some() {
-            if let Some(client) = read_header(&mut accepted.socket).await? {
-                accepted.from = client;
-                *from = client;
-            }
+            let proxied = read_header(&mut accepted.socket).await?;
+            accepted.from = proxied.from.unwrap_or(accepted.from);
+            (caller.from, caller.names.proxied) = (accepted.from, proxied.server_name);
             accepted = self.count_source(accepted)?;
         }
         let Accepted { socket, worker, _handshake, .. } = accepted;
-        Ok((shake(self.transport, socket, self.tls.as_deref(), self.visits.is_some()).await?, worker))
+        Ok((
+            shake(self.transport, socket, self.tls.as_deref(), self.visits.is_some(), &mut caller.names).await?,
+            worker,
+        ))
     }
 
-    fn hand_over(&self, arrived: Arrived, from: SocketAddr, worker: usize, spent: Duration) {
-        self.workers.post(worker, Vec::from_iter(self.adopt(arrived, from, spent)));
+    fn hand_over(&self, arrived: Arrived, caller: &Caller, worker: usize, spent: Duration) {
+        self.workers.post(worker, Vec::from_iter(self.adopt(arrived, caller, spent)));
     }
 
     /// The mail with which the worker gets the connection.
-    fn adopt(&self, arrived: Arrived, from: SocketAddr, spent: Duration) -> Option<Mail> {
-        let Arrived { mut incoming, server_name, resumed } = arrived;
+    fn adopt(&self, arrived: Arrived, caller: &Caller, spent: Duration) -> Option<Mail> {
+        let Arrived { mut incoming, resumed } = arrived;
         if incoming.park().is_err() {
-            self.count(&Failure::Gone.into(), from);
+            self.count(&Failure::Gone.into(), caller);
             return None;
         }
         {
@@ -225,22 +223,27 @@ impl Listener {
             stats.handed_over += 1;
             stats.resumed += u64::from(resumed);
         }
-        Some(Mail::Adopt { incoming: Box::new(incoming), from, server_name, transport: self.transport, spent })
+        let (from, server_name, is_default) = (caller.from, caller.names.chosen(), caller.names.is_default());
+        Some(Mail::Adopt {
+            incoming: Box::new(incoming),
+            from,
+            server_name,
+            is_default,
+            transport: self.transport,
+            spent,
+        })
     }
 
-    fn count(&self, lost: &Lost, from: SocketAddr) {
-        let listener = setting(self.transport);
-        let mut stats = self.stats.lock();
+    fn count(&self, lost: &Lost, Caller { from, names }: &Caller) {
         match lost {
-            Lost::Refused(refusal) => {
-                tracing::debug!(listener, %from, reason = refusal.label(), "connection refused");
-                *stats.refused.entry(*refusal).or_default() += 1;
-            }
-            Lost::Failed(failure) => {
-                tracing::debug!(listener, %from, reason = failure.label(), "handshake failed");
-                *stats.handshake_failures.entry(*failure).or_default() += 1;
-            }
+            Lost::Refused(refusal) => *self.stats.lock().refused.entry(*refusal).or_default() += 1,
+            Lost::Failed(failure) => *self.stats.lock().handshake_failures.entry(*failure).or_default() += 1,
+            Lost::Tls(_) => *self.stats.lock().handshake_failures.entry(Failure::Tls).or_default() += 1,
         }
+        let Some((kind, why)) = lost.explained() else { return };
+        let detail = names.own.as_deref().unwrap_or(setting(self.transport)).to_owned();
+        let who = Applicant { from: *from, server_name: names.chosen(), broker: None, client: String::new() };
+        self.workers.refused(refusals::Refusal { who, attempt: Attempt::Handshake, kind, why, detail, times: 1 });
     }
 
     /// Counts an accept error. Returns whether to pause.

@@ -1,7 +1,6 @@
 //! The handshakes that turn a socket into a client's stream: TLS, then WebSocket, as the listener requires.
 
 use std::io;
-use std::sync::Arc;
 
 use rookery_broker::core::Transport;
 use rookery_broker::transport::{Incoming, Movable};
@@ -11,6 +10,8 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::Failure;
+use super::lost::Lost;
+use super::naming::Names;
 use super::tls::ClientTls;
 use super::visit::{Stream, Visit};
 use super::websocket::{Request, accept, request};
@@ -18,8 +19,6 @@ use super::websocket::{Request, accept, request};
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {
     pub incoming: Incoming,
-    /// The host name that the client used, from TLS or HTTP; lower case, without a port.
-    pub server_name: Option<Arc<str>>,
     /// Whether the client resumed an earlier TLS session.
     pub resumed: bool,
 }
@@ -27,7 +26,7 @@ pub(super) struct Arrived {
 impl Arrived {
     /// A connection over plain TCP, which needs no handshake.
     pub fn tcp(socket: Movable) -> Self {
-        Self { incoming: Incoming::Tcp(socket), server_name: None, resumed: false }
+        Self { incoming: Incoming::Tcp(socket), resumed: false }
     }
 }
 
@@ -37,37 +36,43 @@ pub(super) enum Shaken {
     Hub(Visit),
 }
 
-/// Performs the handshakes that `transport` requires. With `hubs`, a request for a hub is left to them.
+/// Performs the handshakes that `transport` requires. With `hubs`, a request for a hub is left to them. Adds
+/// the client's host name to `names`.
 pub(super) async fn shake(
     transport: Transport,
     mut socket: Movable,
     tls: Option<&ClientTls>,
     hubs: bool,
-) -> Result<Shaken, Failure> {
+    names: &mut Names,
+) -> Result<Shaken, Lost> {
     let charge = socket.charge().ok_or(Failure::Gone)?.clone();
-    let visit = |stream, read| Visit::new(stream, read, charge.clone()).map(Shaken::Hub).map_err(|_| Failure::Gone);
+    let visit = |stream, read| {
+        Visit::new(stream, read, charge.clone()).map(Shaken::Hub).map_err(|_| Lost::Failed(Failure::Gone))
+    };
     Ok(Shaken::Mqtt(match transport {
         Transport::Tcp | Transport::Http => Arrived::tcp(socket),
         Transport::Tls => {
-            let (stream, server_name) = secure(transport, socket, tls).await?;
+            let stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
-            Arrived { incoming: Incoming::Tls(Box::new(stream)), server_name, resumed }
+            Arrived { incoming: Incoming::Tls(Box::new(stream)), resumed }
         }
         Transport::Ws => {
             let (stream, server_name) = match request(&mut socket, None, hubs).await? {
                 Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Plain(socket), read),
             };
-            Arrived { incoming: Incoming::Ws(Box::new(stream)), server_name, resumed: false }
+            names.own = server_name;
+            Arrived { incoming: Incoming::Ws(Box::new(stream)), resumed: false }
         }
         Transport::Wss => {
-            let (mut stream, server_name) = secure(transport, socket, tls).await?;
+            let mut stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
-            let (stream, server_name) = match request(&mut stream, server_name, hubs).await? {
+            let (stream, server_name) = match request(&mut stream, names.own.clone(), hubs).await? {
                 Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
             };
-            Arrived { incoming: Incoming::Wss(Box::new(stream)), server_name, resumed }
+            names.own = server_name;
+            Arrived { incoming: Incoming::Wss(Box::new(stream)), resumed }
         }
     }))
 }
@@ -76,23 +81,22 @@ async fn secure(
     transport: Transport,
     socket: Movable,
     tls: Option<&ClientTls>,
-) -> Result<(TlsStream<Movable>, Option<Arc<str>>), Failure> {
+    names: &mut Names,
+) -> Result<TlsStream<Movable>, Lost> {
     let tls = tls.ok_or(Failure::Tls)?;
     let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await.map_err(|error| fault(&error))?;
-    let config = tls.config(transport, begun.client_hello().server_name());
-    let stream = begun.into_stream(config).await.map_err(|error| fault(&error))?;
-    let server_name = stream.get_ref().1.server_name().map(|name| name.to_ascii_lowercase().into());
-    Ok((stream, server_name))
+    names.own = begun.client_hello().server_name().map(|name| name.to_ascii_lowercase().into());
+    begun.into_stream(tls.config(transport, names.chosen().as_deref())).await.map_err(|error| fault(&error))
 }
 
 fn resumed(stream: &TlsStream<Movable>) -> bool {
     stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
 }
 
-fn fault(error: &io::Error) -> Failure {
+fn fault(error: &io::Error) -> Lost {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
-        Some(rustls::Error::NoApplicationProtocol) => Failure::Alpn,
-        Some(_) => Failure::Tls,
-        None => Failure::Gone,
+        Some(rustls::Error::NoApplicationProtocol) => Failure::Alpn.into(),
+        Some(error) => Lost::Tls(error.clone()),
+        None => Failure::Gone.into(),
     }
 }

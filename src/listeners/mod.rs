@@ -7,6 +7,8 @@ mod accept;
 mod bind;
 pub(crate) mod budget;
 mod handshake;
+mod lost;
+mod naming;
 pub mod pem;
 pub mod proxy;
 pub mod reload;
@@ -93,6 +95,8 @@ pub trait Workers: Send + Sync + 'static {
     fn count(&self) -> usize;
     /// Posts mail to one of them.
     fn post(&self, worker: usize, mail: Vec<Mail>);
+    /// Takes note of a connection that none of them gets.
+    fn refused(&self, _refusal: crate::refusals::Refusal) {}
 }
 
 impl Workers for Vec<Arc<Mailbox>> {
@@ -175,6 +179,7 @@ impl Listeners {
                 socket: listen(transport, address, tls.is_some())?,
                 tls: tls.clone(),
                 proxies: config.proxy.contains(&address).then(|| proxies.clone()),
+                default_broker: config.default_broker(address).map(Arc::from),
                 bounds,
                 seats: seats.clone(),
                 handshakes: handshakes.clone(),

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 use super::pem::binary;
 use crate::config::TlsFiles;
+use crate::text::tidy_pem;
 
 /// Time between two checks for changes.
 pub const LOOK_EVERY: Duration = Duration::from_secs(2);
@@ -80,8 +81,7 @@ fn read(path: &PathBuf) -> io::Result<String> {
     if count as u64 > MAX_FILE_BYTES {
         return Err(named(path, &io::Error::new(io::ErrorKind::FileTooLarge, "too large for a certificate or key")));
     }
-    // Some editors write a byte-order mark at the start of a file.
-    Ok(text.strip_prefix('\u{FEFF}').map(str::to_owned).unwrap_or(text))
+    Ok(tidy_pem(&text))
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {

@@ -36,8 +36,6 @@ pub enum Failure {
     Gone,
     /// The connection did not begin with a valid PROXY header.
     Proxy,
-    /// The connection began with a PROXY header of version 1.
-    ProxyV1,
     /// The TLS handshake failed, or the client did not speak TLS.
     Tls,
     /// The client's list of protocols (ALPN) does not have that of the listener.
@@ -61,7 +59,6 @@ impl Failure {
             Self::Timeout => "timeout",
             Self::Gone => "gone",
             Self::Proxy => "proxy",
-            Self::ProxyV1 => "proxy_v1",
             Self::Tls => "tls",
             Self::Alpn => "alpn",
             Self::WebSocket => "websocket",

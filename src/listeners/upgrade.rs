@@ -19,8 +19,8 @@ const PATHS: [&str; 2] = ["/", "/mqtt"];
 const HUB_PATHS: [&[u8]; 2] = [b"/client", b"/api/"];
 /// Longest HTTP method that hubs know, with the space behind it.
 const METHOD_BYTES: usize = "OPTIONS ".len();
-/// The subprotocol (MQTT-6.0.0-3).
-const SUBPROTOCOL: &str = "mqtt";
+/// The subprotocol (MQTT-6.0.0-3), and its name in clients of MQTT 3.1.
+const SUBPROTOCOLS: [&str; 2] = ["mqtt", "mqttv3.1"];
 /// The end of a request's headers.
 const END: &[u8] = b"\r\n\r\n";
 
@@ -89,11 +89,9 @@ impl Upgrade {
         }
         // The answer accepts no extension: permessage-deflate would need a window for each connection.
         let mut response: Response = create_response(&request)?;
-        if !offers_mqtt(request.headers()) {
-            return Err(Refused::SUBPROTOCOL);
-        }
+        let chosen = SUBPROTOCOLS.into_iter().find(|it| offers(request.headers(), it)).ok_or(Refused::SUBPROTOCOL)?;
         let name = self.name(request.headers()).map_err(|_| Refused::HOST)?;
-        response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(SUBPROTOCOL));
+        response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(chosen));
         let mut bytes = Vec::new();
         write_response(&mut bytes, &response)?;
         Ok(Answer { response: bytes, verdict: Ok(name) })
@@ -166,9 +164,9 @@ fn refusal(Refused { failure, status, headers, text }: Refused) -> Answer {
     Answer { response: response.into_bytes(), verdict: Err(failure) }
 }
 
-fn offers_mqtt(headers: &HeaderMap) -> bool {
+fn offers(headers: &HeaderMap, subprotocol: &str) -> bool {
     let lines = headers.get_all(SEC_WEBSOCKET_PROTOCOL).into_iter().filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(',')).any(|offered| offered.trim() == SUBPROTOCOL)
+    lines.flat_map(|line| line.split(',')).any(|offered| offered.trim() == subprotocol)
 }
 
 /// The name in the Host header without its port, in lower case; `None` without the header.
@@ -229,7 +227,7 @@ mod tests {
         for (request, status, failure) in [
             (GOOD.replace("/mqtt", "/other"), "404", Failure::Path),
             (GOOD.replace("/mqtt", "/mqtt/"), "404", Failure::Path),
-            (GOOD.replace("x, mqtt", "mqttv3.1"), "400", Failure::Subprotocol),
+            (GOOD.replace("x, mqtt", "stomp"), "400", Failure::Subprotocol),
             (GOOD.replace("x, mqtt", "MQTT"), "400", Failure::Subprotocol),
             (without("Sec-WebSocket-Protocol: x, mqtt\r\n"), "400", Failure::Subprotocol),
             (GOOD.replace("a.b.example", ""), "400", Failure::Host),
@@ -255,6 +253,12 @@ mod tests {
             let expected = Answer { response: Vec::new(), verdict: Err(Failure::WebSocket) };
             assert_eq!(answer(no_http, None), expected);
         }
+    }
+
+    #[test]
+    fn a_client_of_mqtt_31_gets_its_own_subprotocol() {
+        let text = String::from_utf8(answer(&GOOD.replace("x, mqtt", "mqttv3.1"), None).response).unwrap();
+        assert!(text.starts_with("HTTP/1.1 101 ") && text.contains(": mqttv3.1\r\n"), "{text}");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus, LogEnd};
 use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::handle::{ClientsAsked, ClientsFound, RefusalsWanted, SeenRefusal};
 use rookery_cluster::ids::{CellId, GroupId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
@@ -186,6 +186,13 @@ impl ClusterView for Admin {
 
     fn log_ends(&self, node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
         Box::pin(self.home_calls.ask(node, CellId::CLUSTER, &Question::LogEnds))
+    }
+
+    fn refusals(&self, node: NodeId, wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
+        Box::pin(async move {
+            let question = Question::Refusals(wanted);
+            tokio::time::timeout(clients::ANSWER, self.home_calls.ask(node, CellId::CLUSTER, &question)).await.ok()?
+        })
     }
 
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::services::{NodeServices, Parts};
 use crate::homes::{self, Proxy};
 use crate::listeners;
+use crate::refusals::Refusal;
 
 pub struct Cells {
     current: watch::Sender<Current>,
@@ -113,6 +114,10 @@ impl homes::Workers for Cells {
 impl listeners::Workers for Arc<Cells> {
     fn count(&self) -> usize {
         self.cluster().workers
+    }
+
+    fn refused(&self, refusal: Refusal) {
+        self.cluster().admission.note_refusal(refusal);
     }
 
     fn post(&self, worker: usize, mail: Vec<Mail>) {

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::services::NodeServices;
 
 /// How long a node may take to answer. The others' answers do not wait for it any longer.
-const ANSWER: Duration = Duration::from_secs(3);
+pub(super) const ANSWER: Duration = Duration::from_secs(3);
 /// How long a node may take to end a session without a connection: it claims the client ID.
 const EVICTION: Duration = CLAIM_TIMEOUT.saturating_add(Duration::from_secs(1));
 

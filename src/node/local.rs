@@ -36,6 +36,24 @@ pub(super) fn new(cells: &Arc<Cells>, rng: &SharedRng) -> Local {
 }
 
 impl LocalNode {
+    async fn decide(&self, request: &AuthRequest) -> Result<Admitted, Denied> {
+        if let Some(known) = self.cells.cluster().recognise(request) {
+            return Ok(known);
+        }
+        let checked = self.check(request).await;
+        if !checked.as_ref().is_err_and(Denied::depends_on_view) {
+            return checked;
+        }
+        // This may take seconds. Meanwhile, others are checked.
+        let is_current = self.cells.cluster().admission.catch_up().await;
+        match self.check(request).await {
+            Err(denied) if denied.depends_on_view() && !is_current => {
+                Err(Denied::NoAnswer("this node cannot check credentials until it reaches the cluster".to_owned()))
+            }
+            checked => checked,
+        }
+    }
+
     /// Checks a credential on a thread for handshakes, as for a connection.
     async fn check(&self, request: &AuthRequest) -> Result<Admitted, Denied> {
         // The semaphore is never closed.
@@ -47,21 +65,8 @@ impl LocalNode {
 impl Node for LocalNode {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>> {
         Box::pin(async move {
-            if let Some(known) = self.cells.cluster().recognise(&request) {
-                return Ok(known);
-            }
-            let checked = self.check(&request).await;
-            if !checked.as_ref().is_err_and(Denied::depends_on_view) {
-                return checked;
-            }
-            // This may take seconds. Meanwhile, others are checked.
-            let is_current = self.cells.cluster().admission.catch_up().await;
-            match self.check(&request).await {
-                Err(denied) if denied.depends_on_view() && !is_current => {
-                    Err(Denied::NoAnswer("this node cannot check credentials until it reaches the cluster".to_owned()))
-                }
-                checked => checked,
-            }
+            let admitted = self.decide(&request).await;
+            admitted.inspect_err(|denied| _ = self.cells.cluster().admission.refuse(&request, denied))
         })
     }
 

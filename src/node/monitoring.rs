@@ -55,6 +55,12 @@ impl Health for NodeHealth {
         self.admin.features.metrics(page);
         metrics::budgets(&cells.cluster().budgets, page);
         self.ports.get().into_iter().for_each(|ports| ports.metrics(page));
+        let refusals = cells.cluster().admission.refusals.counts().into_iter();
+        page.counters(
+            "rookery_refusals_total",
+            "What clients were refused, by the kind of reason. `rookery client refusals` has the latest cases.",
+            refusals.map(|(what, kind, count)| ([("what", what.name().to_owned()), ("kind", kind.to_owned())], count)),
+        );
         let proxied = "Connections that this node passes on to the home of their broker.";
         page.gauge("rookery_proxied_connections", proxied, cells.proxy.connections());
         cell(&cells.cluster(), page);

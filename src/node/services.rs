@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_broker::budgets::Budgets;
-use rookery_broker::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, View};
+use rookery_broker::core::{
+    Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View,
+};
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Answer, Mail, Mailbox, Services, SharedQuota};
 use rookery_cluster::claims::{Claims, LocalShards};
@@ -235,6 +237,10 @@ impl Services for NodeServices {
 
     fn authenticate(self: Arc<Self>, answer: Arc<Mailbox>, conn: ConnKey, request: AuthRequest) {
         self.admission.clone().check_later(answer, conn, request, false);
+    }
+
+    fn refused(&self, refusal: Refusal) {
+        self.admission.note_refusal(refusal.into());
     }
 
     fn pass(&self, incoming: Box<Incoming>, passed: Box<Passed>) {

@@ -35,6 +35,7 @@ pub use reqwest::Method;
 pub use shown::without_secrets;
 
 use crate::config::OutboundConfig;
+use crate::text::tidy_pem;
 use body::Body;
 use names::CheckedNames;
 
@@ -254,7 +255,7 @@ pub fn authorities(config: &OutboundConfig) -> Result<Vec<Certificate>, String> 
     let Some(file) = &config.ca else { return Ok(Vec::new()) };
     let refuse = |problem: String| format!("outbound.ca: {}: {problem}", file.display());
     let pem = std::fs::read(file).map_err(|error| refuse(error.to_string()))?;
-    let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+    let found = Certificate::from_pem_bundle(tidy_pem(&String::from_utf8_lossy(&pem)).as_bytes()).unwrap_or_default();
     let usable = !found.is_empty() && Client::builder().tls_certs_only(found.clone()).build().is_ok();
     usable.then_some(found).ok_or_else(|| refuse("it has no valid certificates in PEM".to_owned()))
 }

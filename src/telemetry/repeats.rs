@@ -17,7 +17,7 @@ pub(super) const TARGET: &str = "rookery::log";
 /// all.
 const OWN: &str = "rookery";
 /// Fields that name what a line is about. Lines that differ only in other fields count as repetitions.
-const ABOUT: [&str; 13] = [
+const ABOUT: [&str; 14] = [
     "peer",
     "name",
     "node",
@@ -31,6 +31,7 @@ const ABOUT: [&str; 13] = [
     "client",
     "client_id",
     "file",
+    "refusal",
 ];
 
 /// The repeated lines of this process.

@@ -260,3 +260,23 @@ pub fn refusal<T>(connected: Result<T, ClientError>) -> ReasonCode {
         Err(error) => panic!("was not answered with a CONNACK: {error}"),
     }
 }
+
+/// Stops the only node, changes the text of its settings, and restarts it.
+pub async fn reconfigure(cluster: &mut Cluster, change: impl FnOnce(&str) -> String) {
+    cluster.kill(1).await.expect("dies");
+    let file = cluster.folder().join("node-1.toml");
+    let text = std::fs::read_to_string(&file).expect("dev wrote it");
+    std::fs::write(&file, change(&text)).expect("is written");
+    cluster.restart(1).await.expect("comes up again");
+}
+
+/// Runs a command at node 1, and returns its JSON.
+pub async fn json_of(cluster: &Cluster, words: &str) -> serde_json::Value {
+let said = cluster.cli(1, &Vec::from_iter(words.split_whitespace().chain(["--output", "json"]))).await;
+serde_json::from_str(&said.expect("succeeds")).expect("JSON")
+}
+
+/// Waits until something listens at `at`.
+pub async fn listening(at: SocketAddr) {
+crate::dev::until("a server listens", async || tokio::net::TcpStream::connect(at).await.is_ok()).await.expect("in time");
+}

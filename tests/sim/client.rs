@@ -229,6 +229,7 @@ impl World {
             incoming,
             from,
             server_name: None,
+            is_default: false,
             transport: Transport::Tcp,
             spent: Duration::ZERO,
         });

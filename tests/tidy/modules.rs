@@ -468,8 +468,9 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/listeners",
         &["futures_util", "parking_lot", "rustix", "rustls", "socket2", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, LIMITS, PANICS, PKI, "broker/src", "broker/src/core", "src/config"],
+        &[CLOCK, LIMITS, PANICS, PKI, "broker/src", "broker/src/core", "src/config", "src/refusals", "src/text"],
     ),
+    driver("src/refusals", &["parking_lot"], &[CLOCK, CODEC, HANDLE, IDS, METADATA, "broker/src/core"]),
     driver(
         "src/auth",
         &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
@@ -505,7 +506,11 @@ pub const MODULES: &[Module] = &[
             "src/outbound",
         ],
     ),
-    driver("src/outbound", &["futures_util", "reqwest", "rustix", "tokio"], &[PKI, QUOTA, THREADS, "src/config"]),
+    driver(
+        "src/outbound",
+        &["futures_util", "reqwest", "rustix", "tokio"],
+        &[PKI, QUOTA, THREADS, "src/config", "src/text"],
+    ),
     // Clients inside the node.
     driver(
         "src/local",
@@ -821,6 +826,7 @@ pub const MODULES: &[Module] = &[
             "src/auth",
             "src/features/logins",
             "src/outbound",
+            "src/refusals",
         ],
     ),
     driver(
@@ -1040,6 +1046,7 @@ pub const MODULES: &[Module] = &[
             "broker/src/core",
             "broker/src/mqtt/session",
             "src/admission",
+            HANDLE,
         ],
     ),
     // The composition root connects the drivers, so it may use all of them.
@@ -1103,6 +1110,7 @@ pub const MODULES: &[Module] = &[
             "src/peers",
             "src/replicas",
             "src/telemetry",
+            "src/refusals",
         ],
     ),
     // Programs that are clients of a node.

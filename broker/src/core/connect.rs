@@ -14,6 +14,10 @@ use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, connect};
 
+const NOT_STORED: Ending =
+    Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the session's shard did not store the subscription");
+const SHARD_FULL: Ending =
+    Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of stored subscriptions");
 const NO_MEMORY: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
 
@@ -69,13 +73,18 @@ impl Core {
         // The client may be gone by now.
         let Some(connect) = self.clients.authenticating(key) else { return };
         let version = connect.version;
-        let checked = result
-            .map_err(|reason| Ending::with(reason, "not admitted"))
-            .and_then(|a| connect::check(connect, &a.client, &a.settings, &a.acl).map(|()| a))
-            .and_then(|a| connect::will(connect, &a.settings).map(|will| (a, will)));
-        let (admitted, will) = match checked {
-            Ok(checked) => checked,
-            Err(ending) => return self.fault(key, Fault::Refuse(ending, version), out),
+        let admitted = match result {
+            Ok(admitted) => admitted,
+            // Whoever has checked the credential knows why, and has noted the refusal.
+            Err(reason) => return self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
+        };
+        let checked = connect::check(connect, &admitted.client, &admitted.settings, &admitted.acl);
+        let will = match checked.and_then(|()| connect::will(connect, &admitted.settings)) {
+            Ok(will) => will,
+            Err(ending) => {
+                self.note_unfit_connect(key, &admitted, ending);
+                return self.fault(key, Fault::Refuse(ending, version), out);
+            }
         };
         if self.redirects(&admitted) {
             return self.redirect(key, out);
@@ -87,6 +96,7 @@ impl Core {
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
         let watched = self.describe_connection(key, connect, &admitted);
         if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
+            self.note_unfit_connect(key, &admitted, NO_MEMORY);
             return self.fault(key, Fault::Refuse(NO_MEMORY, version), out);
         }
         let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {
@@ -121,11 +131,11 @@ impl Core {
                 }
             },
             ClaimEvent::Persisted { nonce, token, stored } => {
-                let stored = if stored { Ok(()) } else { Err(ReasonCode::IMPLEMENTATION_SPECIFIC) };
+                let stored = if stored { Ok(()) } else { Err(NOT_STORED) };
                 self.on_persisted(nonce, token, stored, out);
             }
             ClaimEvent::OverQuota { nonce, token } => {
-                self.on_persisted(nonce, token, Err(ReasonCode::QUOTA_EXCEEDED), out);
+                self.on_persisted(nonce, token, Err(SHARD_FULL), out);
             }
             ClaimEvent::Recalled { nonce, subscriptions } => self.on_recalled(nonce, subscriptions, out),
             ClaimEvent::Resumed { nonce, subscriptions, queue } => self.on_resumed(nonce, &subscriptions, *queue, out),
@@ -221,6 +231,9 @@ impl Core {
 
     /// Refuses the CONNECT of a client that waits for its claim. Does nothing if the client is served already, or gone.
     fn refuse_claimed(&mut self, key: ConnKey, ending: Ending, out: &mut Vec<Effect>) {
+        if self.clients.claiming(key).is_some() {
+            self.note_last_refusal(key, ending);
+        }
         if let Some(version) = self.clients.unclaim(key) {
             self.fault(key, Fault::Refuse(ending, version), out);
         }

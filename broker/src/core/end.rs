@@ -122,11 +122,7 @@ impl Core {
     pub(super) fn fault(&mut self, key: ConnKey, fault: Fault, out: &mut Vec<Effect>) {
         match fault {
             Fault::Refuse(ending, version) => self.refuse(key, ending, version, out),
-            Fault::Silent(what) => {
-                tracing::debug!(from = ?self.clients.address(key), what, "connection refused");
-                self.end(key, Ending::with(ReasonCode::PROTOCOL_ERROR, what), out);
-            }
-            Fault::End(ending) => self.end(key, ending, out),
+            Fault::Silent(_) | Fault::End(_) => self.end(key, fault.ending(), out),
             Fault::Decode(error) => match (error.connack, self.clients.progress(key)) {
                 (Some(version), Some(Progress::Greeting)) => self.refuse(key, error.into(), version, out),
                 _ => self.end(key, error.into(), out),

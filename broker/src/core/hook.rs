@@ -20,7 +20,7 @@ use rookery_cluster::limits::MAX_PACKET_BYTES;
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;
 use super::publish::{can_refuse, publish_in};
-use super::{Core, DropReason, Effect, View};
+use super::{Attempt, Core, DropReason, Effect, View};
 use crate::mqtt::codec::{PublishRef, ReasonCode};
 use crate::mqtt::session::{Ending, Message};
 
@@ -134,6 +134,12 @@ impl Core {
         match dropped.zip(message.as_ref()) {
             Some((reason, message)) => self.drop_message(tenant, reason, Missed::From(asked.client()), message),
             None => *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1,
+        }
+        if let (Asked::Message(held), Some(message)) = (&asked, &message)
+            && let Author::Client { conn, .. } = held.author
+            && why != DROPPED
+        {
+            self.note_refusal(conn, Attempt::Publish, why, message.topic);
         }
         if let Some(message) = message.filter(|_| self.traces.are_on()) {
             self.note_step(tenant, asked.client(), (message.topic, 0), "dropped", why.what);

@@ -38,6 +38,7 @@ mod keys;
 mod park;
 mod publish;
 mod read;
+mod refusals;
 mod resume;
 mod retain;
 mod roster;
@@ -81,6 +82,7 @@ use self::ingest::Ingests;
 pub use self::ingest::{IngestBatch, Logged};
 pub use self::inputs::{Effect, Input, Via};
 pub use self::keys::ConnKey;
+pub use self::refusals::{Attempt, Refusal};
 use self::resume::handover::Moves;
 pub use self::resume::handover::{Entrusted, Fetched, Whereabouts};
 pub use self::retain::Retaining;
@@ -96,7 +98,7 @@ pub use self::sys_topics::{Bulletin, Facts, Watched};
 use self::tenants::Tenants;
 pub use self::tenants::{Counts, Figures, Limited, MemoryBudget, MemoryLimit, Quota, Tally, Usage};
 use self::trace::Traces;
-pub use self::view::{Admitted, AuthRequest, Certificate, Passed, Principal, Transport, Unkept, View};
+pub use self::view::{Admitted, Applicant, AuthRequest, Certificate, Passed, Principal, Transport, Unkept, View};
 use self::will::Wills;
 pub use crate::mqtt::codec::QoS;
 use crate::mqtt::codec::ReasonCode;
@@ -126,6 +128,7 @@ pub struct Core {
     held_claims: HeldClaims,
     evictions: Evictions,
     history: History,
+    refusals: Vec<Refusal>,
     traces: Traces,
     system: System,
     /// Tickets of [`Input::Drain`] to be answered with the current step.
@@ -178,6 +181,7 @@ impl Core {
             held_claims: HeldClaims::default(),
             evictions: Evictions::default(),
             history: History::new(seed),
+            refusals: Vec::new(),
             traces: Traces::default(),
             system: System::default(),
             drained: Vec::new(),
@@ -233,6 +237,11 @@ impl Core {
         let key = self.open(now, from, None, transport);
         self.clients.set_admitted(key, admitted, true);
         key
+    }
+
+    /// The connection's server name is not the client's, but that of its listener's default broker.
+    pub fn named_by_default(&mut self, conn: ConnKey) {
+        self.clients.named_by_default(conn);
     }
 
     /// The client showed these certificates (DER) in the TLS handshake, its own one first.
@@ -379,6 +388,11 @@ impl Core {
             || self.notices.are_due()
             || self.ingests.is_due()
             || self.feeds.are_due()
+    }
+
+    /// Whether [`Core::take_refusals`] has any.
+    pub fn has_refusals(&self) -> bool {
+        !self.refusals.is_empty()
     }
 
     /// Whether the driver may read from the connection. Not while it waits for an answer or for credit on a route

@@ -18,7 +18,7 @@ use super::dropped::Missed;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
 use super::tenants::{Matches, Tenant};
-use super::{ConnKey, Core, DropReason};
+use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };
@@ -89,7 +89,10 @@ impl Core {
             Incoming::Doubtful => return self.refuse_publish(now, key, &publish, publish.topic, DOUBTFUL),
         };
         let topic = aliased.as_deref().unwrap_or(publish.topic);
-        if let Err(why) = client.may_publish(topic) {
+        if let Err(why) = client.may_publish(topic)
+            && !(why.reason == ReasonCode::NOT_AUTHORIZED
+                && allow::is_bridge_state(client.id(), topic, publish.payload))
+        {
             return self.refuse_publish(now, key, &publish, topic, why);
         }
         let asks = match &client.settings().hook {
@@ -170,6 +173,7 @@ impl Core {
         topic: &str,
         why: Ending,
     ) -> Result<Taken, Fault> {
+        self.note_refusal(key, Attempt::Publish, why, topic);
         let Some(client) = self.clients.active(key) else { return Ok(Taken::Yes) };
         if self.traces.are_on() {
             let (tenant, id) = (client.tenant(), client.id().clone());

@@ -4,7 +4,7 @@ use bytes::{Buf, BytesMut};
 use rookery_cluster::clock::Moment;
 
 use super::{ConnKey, Core, Effect};
-use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split};
+use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split, split_mqtt_31};
 use crate::mqtt::session::Ending;
 
 /// The rest of a buffer moves to a new one once this much of it was parsed, bytes.
@@ -28,6 +28,16 @@ pub(super) enum Fault {
     Silent(&'static str),
     /// DISCONNECT with a reason, then close.
     End(Ending),
+}
+
+impl Fault {
+    pub fn ending(&self) -> Ending {
+        match *self {
+            Self::Decode(DecodeError { reason, what, .. }) => Ending::with(reason, what),
+            Self::Refuse(ending, _) | Self::End(ending) => ending,
+            Self::Silent(what) => Ending::with(ReasonCode::PROTOCOL_ERROR, what),
+        }
+    }
 }
 
 impl From<DecodeError> for Fault {
@@ -69,6 +79,7 @@ impl Core {
             Some(_) => Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has used up its memory on this node"),
             None => Ending::with(ReasonCode::SERVER_BUSY, "too many connections wait to be admitted at this node"),
         };
+        self.note_last_refusal(key, ending);
         self.end_all(vec![(key, ending)], out);
     }
 
@@ -93,7 +104,9 @@ impl Core {
     fn parse(&mut self, now: Moment, key: ConnKey, bytes: &[u8], out: &mut Vec<Effect>) -> usize {
         let mut used = 0;
         while let Some(limit) = self.clients.readable(key, self.interest_complete) {
-            let result = match split(&bytes[used..], limit) {
+            let framed =
+                split(&bytes[used..], limit).or_else(|error| self.split_loosely(key, &bytes[used..], limit, error));
+            let result = match framed {
                 Ok(None) => break,
                 Ok(Some(frame)) => {
                     let body = frame.body(&bytes[used..]);
@@ -106,12 +119,32 @@ impl Core {
                 Ok((Taken::NotYet, _)) => break,
                 Err(fault) => {
                     self.stats.protocol_errors += 1;
+                    self.note_last_refusal(key, fault.ending());
                     self.fault(key, fault, out);
                     return bytes.len();
                 }
             }
         }
         used
+    }
+
+    /// A second look at bytes that 3.1.1 and 5.0 refuse with `error`.
+    #[cold]
+    fn split_loosely(
+        &self,
+        key: ConnKey,
+        bytes: &[u8],
+        limit: usize,
+        error: DecodeError,
+    ) -> Result<Option<Frame>, DecodeError> {
+        match (self.clients.served(key), bytes) {
+            (Some(client), _) if client.session().dialect.is_mqtt_31 => split_mqtt_31(bytes, limit),
+            (None, [0x16, 3, ..]) => Err(DecodeError { what: "the client speaks TLS at a port without TLS", ..error }),
+            (None, [b'G', b'E', b'T', ..]) => {
+                Err(DecodeError { what: "the client speaks HTTP at a port without WebSocket", ..error })
+            }
+            _ => Err(error),
+        }
     }
 
     fn on_frame(

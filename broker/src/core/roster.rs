@@ -36,7 +36,7 @@ impl Core {
         let connection = line.connected.then(|| SeenConnection {
             from: line.from,
             transport: line.transport.name().to_owned(),
-            version: session.version.name().to_owned(),
+            version: session.dialect.name(session.version).to_owned(),
             keep_alive: session.keep_alive(),
         });
         let subscriptions = if in_full { shown_subscriptions(self.subscriptions(key, client)) } else { Vec::new() };

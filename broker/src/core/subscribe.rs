@@ -17,11 +17,14 @@ use super::clients::{Answer, Client};
 use super::keys::TenantIndex;
 use super::read::Fault;
 use super::tenants::{Interest, Options, is_shared};
-use super::{ConnKey, Core, Effect};
+use super::{Attempt, ConnKey, Core, Effect};
 use crate::mqtt::codec::{
     Packet, PacketId, QoS, ReasonCode, ReasonProperties, Suback, Subscribe, SubscribeFilter, Unsuback, Unsubscribe,
 };
-use crate::mqtt::session::allow;
+use crate::mqtt::session::{Ending, allow};
+
+const UNCONFIRMED: Ending =
+    Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "not every live node confirmed the subscription in time");
 
 /// The open barriers: filters that other workers or nodes do not know yet.
 #[derive(Debug, Default)]
@@ -59,7 +62,7 @@ impl Core {
     pub(super) fn on_subscribe(
         &mut self,
         key: ConnKey,
-        subscribe: Subscribe,
+        mut subscribe: Subscribe,
         out: &mut Vec<Effect>,
     ) -> Result<(), Fault> {
         let Some(client) = self.clients.active(key) else {
@@ -69,6 +72,12 @@ impl Core {
         client.session().check_answer(subscribe.filters.len())?;
         client.check_unused(subscribe.packet_id)?;
         client.may_ask(&subscribe)?;
+        if client.session().dialect.is_bridge {
+            // MQTT 3.1.1 has no options to ask for this.
+            for wanted in &mut subscribe.filters {
+                (wanted.no_local, wanted.retain_as_published) = (!is_shared(&wanted.filter), true);
+            }
+        }
         self.count_and_subscribe(key, subscribe, out);
         Ok(())
     }
@@ -89,7 +98,10 @@ impl Core {
             }
             let replaced = self.tenants[index].options(key, &wanted.filter);
             let held = self.subscribe_one(key, wanted, subscribe.subscription_id, uncounted, out);
-            let (reason, barrier) = held.unwrap_or_else(|refused| (refused, None));
+            let (reason, barrier) = held.unwrap_or_else(|why| {
+                self.note_refusal(key, Attempt::Subscribe, why, &wanted.filter);
+                (why.reason, None)
+            });
             answer.reasons.push(reason);
             let waiter = BarrierWaiter::Suback { conn: key, packet_id, slot, replaced };
             if barrier.is_some_and(|token| !Mutant::DropBarrier.is_on() && self.await_barrier(token, waiter)) {
@@ -106,7 +118,7 @@ impl Core {
     /// Adds one subscription. Returns its reason code, and the barrier that it must wait for.
     ///
     /// # Errors
-    /// The reason code for a refused subscription.
+    /// Why it is refused.
     fn subscribe_one(
         &mut self,
         key: ConnKey,
@@ -114,15 +126,20 @@ impl Core {
         id: Option<u32>,
         uncounted: ReasonCode,
         out: &mut Vec<Effect>,
-    ) -> Result<(ReasonCode, Option<u64>), ReasonCode> {
-        let client = self.clients.active(key).ok_or(ReasonCode::UNSPECIFIED_ERROR)?;
+    ) -> Result<(ReasonCode, Option<u64>), Ending> {
+        let client =
+            self.clients.active(key).ok_or(Ending::with(ReasonCode::UNSPECIFIED_ERROR, "the client is gone"))?;
         if !client.may_have(wanted)? {
             if client.is_uncounted(&wanted.filter) {
-                return Err(uncounted);
+                let what = match uncounted {
+                    ReasonCode::QUOTA_EXCEEDED => "more subscribers than this broker's limit subscribers_per_filter",
+                    _ => "not every live node counted the filter's subscribers in time",
+                };
+                return Err(Ending::with(uncounted, what));
             }
-            if let Err(limit) = self.tenants.check_room(client.tenant(), &wanted.filter) {
+            if let Err((limit, what)) = self.tenants.check_room(client.tenant(), &wanted.filter) {
                 *self.stats.subscriptions_refused.entry(limit).or_default() += 1;
-                return Err(ReasonCode::QUOTA_EXCEEDED);
+                return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
             }
         }
         let most = match client.settings().queue_for(&wanted.filter) {
@@ -220,6 +237,9 @@ impl Core {
                         self.restore_subscription(conn, &barrier.filter, replaced, out);
                         self.persist_unawaited(conn, vec![barrier.filter.clone()], out);
                     }
+                    if !seen {
+                        self.note_refusal(conn, Attempt::Subscribe, UNCONFIRMED, &barrier.filter);
+                    }
                     self.barrier_passed(conn, packet_id, slot, seen);
                 }
                 BarrierWaiter::Import(conn) => imports.push(conn),
@@ -234,7 +254,7 @@ impl Core {
         let was_full = client.has_full_answers();
         let due = client.advance_answer(packet_id, |answer| {
             if !seen {
-                answer.reasons[slot] = ReasonCode::IMPLEMENTATION_SPECIFIC;
+                answer.reasons[slot] = UNCONFIRMED.reason;
             }
         });
         if let Some(due) = due {

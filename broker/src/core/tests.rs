@@ -19,6 +19,7 @@ use crate::mqtt::codec::{
 mod again;
 mod confirm;
 mod costs;
+mod dialects;
 mod drain;
 mod ends;
 mod events;
@@ -29,6 +30,7 @@ mod hook;
 mod ingest;
 mod memory;
 mod qos2;
+mod refusals;
 mod retained;
 mod roster;
 mod sessions;

@@ -23,6 +23,9 @@ impl Core {
         self.next_tick = now + if self.clients.len() == 0 { IDLE_TICK } else { TICK };
         self.calendar.set(now, view.wall());
         let overdue = self.clients.overdue(now, view.wall(), self.interest_complete);
+        for (key, why) in overdue.iter().filter(|(_, why)| why.reason != ReasonCode::KEEP_ALIVE_TIMEOUT) {
+            self.note_last_refusal(*key, *why);
+        }
         self.end_all(overdue, out);
         self.discard_overdue(now, out);
         // An import that is repeated counts on the same messages.

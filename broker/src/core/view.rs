@@ -82,6 +82,8 @@ pub trait View {
 pub struct AuthRequest {
     /// TLS server name or Host header, where there was one.
     pub server_name: Option<Arc<str>>,
+    /// Whether that is the name of the listener's default broker instead.
+    pub is_default: bool,
     /// Client ID as sent, maybe empty.
     pub client_id: String,
     /// User name as sent.
@@ -92,6 +94,15 @@ pub struct AuthRequest {
     pub certificates: Option<Arc<[Bytes]>>,
     /// The client's address, for the log.
     pub from: SocketAddr,
+    /// Shared with the connection, if the check may have to wait for a login server.
+    pub presence: Option<Arc<()>>,
+}
+
+impl AuthRequest {
+    /// Whether the client is known to have hung up.
+    pub fn is_abandoned(&self) -> bool {
+        self.presence.as_ref().is_some_and(|shared| Arc::strong_count(shared) == 1)
+    }
 }
 
 impl std::fmt::Debug for AuthRequest {
@@ -101,6 +112,19 @@ impl std::fmt::Debug for AuthRequest {
             .field("from", &self.from)
             .finish_non_exhaustive()
     }
+}
+
+/// What is known of a client that is refused.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Applicant {
+    /// Its address.
+    pub from: SocketAddr,
+    /// The host name that it has used.
+    pub server_name: Option<Arc<str>>,
+    /// The broker of its credential.
+    pub broker: Option<BrokerId>,
+    /// Its client ID, or nothing.
+    pub client: String,
 }
 
 /// A client whose credentials were checked.

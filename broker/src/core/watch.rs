@@ -24,7 +24,7 @@ impl Core {
         Some(encoded(&json!({
             "address": line.from.to_string(),
             "transport": line.transport.name(),
-            "protocol": connect.version.name(),
+            "protocol": connect.dialect.name(connect.version),
             "credential": cut(&admitted.jti),
             "keep_alive": connect::keep_alive(connect, settings),
         })))

@@ -24,13 +24,16 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
         match item {
             Mail::Cluster(event) => on_cluster(shared, event),
-            Mail::Adopt { mut incoming, from, server_name, transport, spent } => {
+            Mail::Adopt { mut incoming, from, server_name, is_default, transport, spent } => {
                 if let Err(error) = incoming.attach() {
                     tracing::warn!(%error, "a new connection cannot be served");
                     continue;
                 }
                 let accepted = Moment(shared.config.clock.now().0.saturating_sub(spent));
                 let key = shared.core.borrow_mut().open(accepted, from, server_name, transport);
+                if is_default {
+                    shared.core.borrow_mut().named_by_default(key);
+                }
                 if let Some(certificates) = incoming.certificates() {
                     shared.core.borrow_mut().certified(key, certificates);
                 }

@@ -11,8 +11,13 @@ pub const MAX_ACL_FILTERS: usize = 64;
 pub const CLIENT_ID_VARIABLE: &str = "${clientid}";
 /// Begins every variable. [`CLIENT_ID_VARIABLE`] is the only one.
 const VARIABLE: &str = "${";
-/// Topics of the server itself. No client may publish there, whatever its ACL says (MQTT 5 §4.7.2).
+/// Topics of the server itself. No ACL allows publishing there (MQTT 5 §4.7.2).
 const SYSTEM: &str = "$SYS";
+
+/// The client ID in the topic on which a mosquitto bridge reports whether it is connected.
+pub fn bridge_of_state_topic(topic: &str) -> Option<&str> {
+    topic.strip_prefix("$SYS/broker/connection/")?.strip_suffix("/state")
+}
 
 /// One client's rights. A filter covers topics that begin with `$` only if the filter itself begins with `$`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ mod index;
 mod named;
 mod share;
 
-pub use acl::{Acl, BadAcl, CLIENT_ID_VARIABLE, MAX_ACL_FILTERS};
+pub use acl::{Acl, BadAcl, CLIENT_ID_VARIABLE, MAX_ACL_FILTERS, bridge_of_state_topic};
 pub use cover::covers;
 pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,

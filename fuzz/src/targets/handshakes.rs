@@ -42,7 +42,7 @@ pub fn proxy(input: &[u8]) -> Result<(), String> {
             ensure(bytes > input.len(), || format!("{bytes} needed, {} there", input.len()))?;
             ensure(bytes <= 16 + 4096, || format!("{bytes} needed"))
         }
-        Ok(Header::Local | Header::Proxied(_)) => {
+        Ok(Header::Whole(_)) => {
             for end in 0..input.len().min(64) {
                 ensure(parse(&input[..end]).is_ok(), || format!("refused after {end} bytes"))?;
             }
@@ -63,6 +63,7 @@ pub fn proxy_seeds() -> Vec<Vec<u8>> {
         header(&[0x21, 0x11], &[1; 12]),
         header(&[0x21, 0x21], &[2; 36]),
         header(&[0x21, 0x11], &[3; 40]),
+        header(&[0x21, 0], b"\x02\0\x03a.b"),
         b"PROXY TCP4 1.2.3.4 5.6.7.8 9 10\r\n".to_vec(),
     ]
 }

@@ -155,13 +155,19 @@ fn jwk(key: &LoginKey) -> Value {
         LoginAlgorithm::Es256 => {
             json!({"kid": id, "kty": "EC", "crv": "P-256", "x": text(&public[1..33]), "y": text(&public[33..])})
         }
-        LoginAlgorithm::Rs256 => json!({"kid": id, "kty": "RSA", "n": text(public), "e": text(&key.exponent)}),
+        LoginAlgorithm::Es384 => {
+            json!({"kid": id, "kty": "EC", "crv": "P-384", "x": text(&public[1..49]), "y": text(&public[49..])})
+        }
+        LoginAlgorithm::Rs256 | LoginAlgorithm::Ps256 => {
+            json!({"kid": id, "kty": "RSA", "alg": algorithm_name(key.algorithm), "n": text(public), "e": text(&key.exponent)})
+        }
+        LoginAlgorithm::Rsa => json!({"kid": id, "kty": "RSA", "n": text(public), "e": text(&key.exponent)}),
     }
 }
 
 fn check(keys: Vec<LoginKey>, token: &str) -> Result<Verified, Denied> {
     let [issuer, audience, client_claim, topics_claim] = ["us", "fleet", "sub", "topicAcl"].map(str::to_owned);
-    let rules = TokenRules { url: None, keys, issuer, audience, client_claim, topics_claim };
+    let rules = TokenRules { url: None, keys, issuer, audience, client_claim, topics_claim, other_issuers: Vec::new() };
     check_token(&rules, &request(&login(LoginFrom::Tokens(rules.clone())), token), NOW)
 }
 

@@ -1122,6 +1122,67 @@ pub struct CreateJoinTokenReply {
     pub ca_pin: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRefusalsRequest {
+    /// Name or ID; empty: all that the API token covers. Only a token for the whole cluster gets the refusals whose broker
+    /// is not known.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// Name or ID; empty: all.
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    /// Empty: all.
+    #[prost(string, tag = "3")]
+    pub client_id: ::prost::alloc::string::String,
+    /// How many of the latest ones, at most 1,000; 0: 100.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRefusalsReply {
+    /// The latest first.
+    #[prost(message, repeated, tag = "1")]
+    pub refusals: ::prost::alloc::vec::Vec<ClientRefusal>,
+    /// The names of nodes that did not answer.
+    #[prost(string, repeated, tag = "2")]
+    pub absent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The refusals of one client ID and IP address at one node, for the same reason.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientRefusal {
+    /// These three are empty if they are not known.
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub broker: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub node: ::prost::alloc::string::String,
+    /// `handshake`, `connect`, `publish`, `subscribe` or `packet`.
+    #[prost(string, tag = "6")]
+    pub what: ::prost::alloc::string::String,
+    /// The kind of reason, as one word.
+    #[prost(string, tag = "7")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub reason: ::prost::alloc::string::String,
+    /// The topic, filter or host name.
+    #[prost(string, tag = "9")]
+    pub detail: ::prost::alloc::string::String,
+    /// What an operator can do.
+    #[prost(string, tag = "10")]
+    pub advice: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "11")]
+    pub times: u64,
+    /// RFC 3339.
+    #[prost(string, tag = "12")]
+    pub first_on: ::prost::alloc::string::String,
+    #[prost(string, tag = "13")]
+    pub last_on: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TraceRequest {
     /// Name or ID.
     #[prost(string, tag = "1")]
@@ -1415,6 +1476,9 @@ pub struct Login {
     pub publish: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "9")]
     pub subscribe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Further values that `iss` may have, besides `issuer`.
+    #[prost(string, repeated, tag = "10")]
+    pub other_issuers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLoginRequest {
@@ -1427,7 +1491,7 @@ pub struct SetLoginRequest {
     /// The login server to ask at each CONNECT. Give this, `keys_url` or `keys`.
     #[prost(string, tag = "3")]
     pub url: ::prost::alloc::string::String,
-    /// Where the JSON Web Key Set is that verifies clients' tokens (EdDSA, ES256, RS256). It is fetched before the reply.
+    /// Where the JSON Web Key Set is that verifies clients' tokens. It is fetched before the reply.
     #[prost(string, tag = "4")]
     pub keys_url: ::prost::alloc::string::String,
     /// Such a key set itself, JSON.
@@ -1453,6 +1517,9 @@ pub struct SetLoginRequest {
     pub subscribe: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+    /// Further values that `iss` may have, besides `issuer`.
+    #[prost(string, repeated, tag = "16")]
+    pub other_issuers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeLoginRequest {
@@ -6430,6 +6497,31 @@ pub mod clients_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Clients", "Trace"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists what clients were refused lately, and why.
+        pub async fn refusals(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRefusalsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRefusalsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.admin.v1.Clients/Refusals",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.admin.v1.Clients", "Refusals"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -6470,6 +6562,14 @@ pub mod clients_server {
             &self,
             request: tonic::Request<super::TraceRequest>,
         ) -> std::result::Result<tonic::Response<super::TraceReply>, tonic::Status>;
+        /// Lists what clients were refused lately, and why.
+        async fn refusals(
+            &self,
+            request: tonic::Request<super::ListRefusalsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRefusalsReply>,
+            tonic::Status,
+        >;
     }
     /// Clients as the nodes see them now. Each node knows its own clients, so an answer may lack those of a node that does
     /// not answer; it names that node.
@@ -6712,6 +6812,51 @@ pub mod clients_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TraceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.admin.v1.Clients/Refusals" => {
+                    #[allow(non_camel_case_types)]
+                    struct RefusalsSvc<T: Clients>(pub Arc<T>);
+                    impl<
+                        T: Clients,
+                    > tonic::server::UnaryService<super::ListRefusalsRequest>
+                    for RefusalsSvc<T> {
+                        type Response = super::ListRefusalsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRefusalsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Clients>::refusals(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RefusalsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

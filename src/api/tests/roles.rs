@@ -98,6 +98,7 @@ fn one_of_each() -> Vec<Case> {
         Admin "make backup" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into() };
         Admin "" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into(), after };
         Viewer "" clients::actions::list, a::ListClientsRequest { namespace, broker };
+        Viewer "" clients::actions::refusals, a::ListRefusalsRequest { namespace, broker };
         Viewer "" clients::actions::describe, a::DescribeClientRequest { namespace, broker, client_id };
         User "disconnect client" clients::actions::kick, a::KickClientRequest { namespace, broker, client_id };
         User "" clients::actions::trace, a::TraceRequest { namespace, broker, client_id };

@@ -28,7 +28,8 @@ const MOST_TRIED: usize = 8;
 pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis) -> Result<Verified, Denied> {
     let bad = |why: String| Denied::BadClaims(why);
     let (key, claims) = check_signature(rules, asked.password)?;
-    if !rules.issuer.is_empty() && claims.get("iss").and_then(Value::as_str) != Some(rules.issuer.as_str()) {
+    let is_trusted = |issuer: &str| issuer == rules.issuer || rules.other_issuers.iter().any(|it| it == issuer);
+    if !rules.issuer.is_empty() && !claims.get("iss").and_then(Value::as_str).is_some_and(is_trusted) {
         return Err(bad("iss is not the issuer that the broker trusts".into()));
     }
     let is_for_us = |audience: &Value| audience.as_str() == Some(rules.audience.as_str());
@@ -93,16 +94,17 @@ fn check_signature<'a>(rules: &'a TokenRules, token: &str) -> Result<(&'a LoginK
         return Err(Denied::Malformed("its header has `crit`, which is not supported".into()));
     }
     let text = |name: &str| header.get(name).and_then(Value::as_str);
+    let algorithm = text("alg").unwrap_or_default();
     // The key decides the algorithm. The token can only name the same one.
     let fits = |key: &&LoginKey| {
         let named = text("kid").is_none_or(|id| key.id.is_empty() || key.id == id);
-        named && text("alg").is_some_and(|name| has_name(key.algorithm, name))
+        named && has_name(key.algorithm, algorithm)
     };
     let mut fitting = rules.keys.iter().filter(fits).take(MOST_TRIED).peekable();
     // The issuer may have new keys, even under the IDs of old ones.
     let denied =
         if rules.url.is_some() || fitting.peek().is_none() { Denied::UnknownLoginKey } else { Denied::BadSignature };
     let signature = token.signature.bytes()?;
-    let key = fitting.find(|key| verifies(key, token.signed.as_bytes(), &signature)).ok_or(denied)?;
+    let key = fitting.find(|key| verifies(key, algorithm, token.signed.as_bytes(), &signature)).ok_or(denied)?;
     Ok((key, token.claims.json()?))
 }

@@ -16,6 +16,10 @@ const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const RSA: &str = "-jOIarUj_VwJ3g8-LKQxCykrgzzThhEDZ-Ff2LiknkNOsutOU68L8czIp6H--pjaE1n_fplK3KPvE74OjfSKLJq8HudjdUKfgwqDFdbB_ENkQ-kS6lokyuYpD68TqIdIspfLoS0J3_OP3G-aSles75fmPN--LkagQCie1I3afLrelwi4VSpE7MN_QNA7US59aHlZwgwjg7ktPY8XT4qwMfn-rYbbWMvDiYmMFNKbb9VDn66wKW8vWLDbw3r_Xezaximgb5Mmv9apItXk3zlSrQ0BllC8QPgvZn_zuTtZxVt93o8D_z9tFa_3wIZJQeZtuFEDLRYIBcZuEYUrPnrykQ";
 const RSA_TOKEN: &str = "eyJhbGciOiJSUzI1NiIsImtpZCI6InIxIn0.eyJzdWIiOiJkZXYtNyJ9.LwVcvK25AYDQSa_LSzQ0_HqdYyPaVM73QQ5SkoKN7Ke30VXPUbHuAiOChuO5sQci_3wAgOx7R69jnjGpQi3CMPJIrMjbxA_rttYiCOzJMGhxkkwxQKk0E6J02of6bEIDjMwnMAKqIANDsrQQIouAgUHzwG3sE8l8o30ku0Y-fnzlk5WEISolOqeCKnFWZym6NrrjVz64P743FCnfsqDXvZgVGjX1CtO_yvx0akJd115SpCSRRBebzoXlR_STd6j75D2i3aSBvSj0TDPKNxWvdqleP8nUDM069w7DVLuyLgccI2IMZufZcbHVo6_hp7Qxv3UFUo_SyZ8g_kui5ZQ1xw";
 
+/// The same for PS256.
+const PSS: &str = "xlKnDChcaG1LttVZlsiGeL1pCFkBnGd5BzilkT99ai1XiaoHdyUk6sphm6Tq-YHZNX86Ka_1CcQqxSuMlkoLmG0qGL1KuMZNQlnIAOS_3qghnNS5qQvunnxqxHllis6l0OfqHWfiMRWR9QkifrSJlbdcx9D_2PqrFIPXB2PO_aUkLP3U5xIGYmtxM50SLzQXh0-CV6yitxx2lWZvHPa6_5Tzxkhg2LDq2IMzCWkE1h3aUDdma1lV1E_jgkhPL_vsr7JKM5zPPLg-R5lIwEuY3YzZ8wYTHrciJIv1hbKQdXZjAXhJN-nKJRQORryaQmQUYMyTabZZhdPCpDy98zp5fw";
+const PSS_TOKEN: &str = "eyJhbGciOiJQUzI1NiJ9.eyJzdWIiOiJkZXYtNyJ9.TndmL_vgzBkqyTNRNHHksUuD2ldZT-BbahyN_7dcAV6qaSY5aNKzbbcN7TPKe5YeS-HXBDZSPzSTaAeME3u9kyWQanqayBr7aNfheNZrwXm1PYfSMXLuZAMmyeQoMrLHzNwLi4VD50mmFurR4y0FCLAFXXhLxIxmlUKChe0ikcKJI2ytyX3ygZ-lSRfjla4_w5zn8LZ5xWwXfga8O0CRYYf3LKZ1JhHT2f8YFTOBRkPJkcqxP9lgPXZrBcg0IV8KjftS6AsKwGsXR6pZ-OkESNhxMHVhw8BZCsoeIu4GIRcWH02uNeq4-_1UdvVvCs_U8CVHD23S1JJ1XPmOglZvzg";
+
 fn encoded(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
@@ -66,6 +70,7 @@ fn rules(keys: &str) -> TokenRules {
         audience: "fleet".into(),
         client_claim: "sub".into(),
         topics_claim: "topicAcl".into(),
+        other_issuers: vec!["second".into()],
     }
 }
 
@@ -353,4 +358,35 @@ fn members_of_a_header_that_do_not_matter_may_have_any_form() {
     }
     let padded = format!("{}==", issuer.sign(json!({"alg": "EdDSA"}), &claims()));
     assert_eq!(world.check_token("", &padded), Err(Denied::Malformed("a part is not base64url".into())));
+}
+
+#[test]
+fn a_long_token_with_es384_of_the_second_issuer_is_good() {
+    let (random, algorithm) = (SystemRandom::new(), &ring::signature::ECDSA_P384_SHA384_FIXED_SIGNING);
+    let key = EcdsaKeyPair::generate_pkcs8(algorithm, &random).unwrap();
+    let key = EcdsaKeyPair::from_pkcs8(algorithm, key.as_ref(), &random).unwrap();
+    let (x, y) = key.public_key().as_ref()[1..].split_at(48);
+    let set = json!({"kty": "EC", "crv": "P-384", "x": encoded(x), "y": encoded(y)}).to_string();
+    let (mut world, mut claims) = (World::new(), with("iss", json!("second")));
+    world.set_login(LoginFrom::Tokens(rules(&set)));
+    claims["roles"] = json!(vec!["r".repeat(100); 100]);
+    let text = format!("{}.{}", encoded(r#"{"alg":"ES384"}"#), encoded(claims.to_string()));
+    let token = format!("{text}.{}", encoded(key.sign(&random, text.as_bytes()).unwrap()));
+    assert!(world.verify(None, &token).unwrap_err().is_foreign() && world.check_token("", &token).is_ok());
+}
+
+#[test]
+fn an_rsa_key_verifies_ps256_unless_it_is_for_something_else() {
+    let set = |more: &str| format!(r#"{{"kty": "RSA", "n": "{PSS}", "e": "AQAB" {more}}}"#);
+    for (more, is_good) in
+        [("", true), (r#", "alg": "PS256", "key_ops": ["verify"]"#, true), (r#", "alg": "RS256""#, false)]
+    {
+        let (mut world, [issuer, audience]) = (World::new(), <[String; 2]>::default());
+        world.set_login(LoginFrom::Tokens(TokenRules { issuer, audience, ..rules(&set(more)) }));
+        assert_eq!(world.check_token("", PSS_TOKEN).is_ok(), is_good, "{more}");
+    }
+    assert_eq!(login_keys(&set(r#", "key_ops": ["encrypt"]"#)), Ok(Vec::new()));
+    let with_old_nodes = |more| keys_for_level(login_keys(&set(more)).unwrap(), Level::INGESTS_AND_HUBS);
+    assert_eq!(with_old_nodes(""), login_keys(&set(r#", "alg": "RS256""#)).unwrap());
+    assert_eq!(with_old_nodes(r#", "alg": "PS256""#), []);
 }

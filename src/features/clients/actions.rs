@@ -1,12 +1,15 @@
 //! Actions on clients. All live nodes are asked, because each knows its own clients. A node that does not answer is
 //! named, and the answer has what the others know.
 
+use std::cmp::Reverse;
 use std::str::FromStr as _;
 
+use futures_util::future::join_all;
 use rookery_cluster::handle::{
-    CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, SeenClient, TraceWanted, TracedStep,
+    CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
+    TraceWanted, TracedStep, cut,
 };
-use rookery_cluster::ids::{BrokerId, NamespaceId};
+use rookery_cluster::ids::{BrokerId, NamespaceId, NodeId};
 use rookery_cluster::metadata::{Level, Scope};
 use rookery_cluster::topics::{validate_filter, validate_topic};
 use rookery_proto::admin;
@@ -19,38 +22,98 @@ const USUAL: u32 = 100;
 /// Most connections in the description of a client, with the present one.
 const CONNECTS: usize = 10;
 
-pub async fn list(call: Call, r: admin::ListClientsRequest) -> ApiResult<admin::ListClientsReply> {
-    let (namespace, broker) = (Target::optional(&r.namespace), Target::optional(&r.broker));
-    if broker.is_some() && namespace.is_none() {
-        return Err(ApiError::invalid("name the broker's namespace, too"));
+/// Whose clients a list has.
+enum Owners {
+    All,
+    Namespace(Target<NamespaceId>),
+    Broker(BrokerRef),
+}
+
+impl Owners {
+    fn parse(namespace: &str, broker: &str) -> ApiResult<Self> {
+        match (Target::optional(namespace), Target::optional(broker)) {
+            (None, None) => Ok(Self::All),
+            (None, Some(_)) => Err(ApiError::invalid("name the broker's namespace, too")),
+            (Some(namespace), None) => Ok(Self::Namespace(namespace)),
+            (Some(namespace), Some(broker)) => Ok(Self::Broker(BrokerRef { namespace, broker })),
+        }
     }
+
+    /// The brokers that the caller may see, sorted. `None`: the whole cluster.
+    fn brokers(&self, caller: &Caller) -> ApiResult<Option<Vec<BrokerId>>> {
+        let state = &caller.state;
+        let brokers_of = |namespace: NamespaceId| state.brokers_of(namespace).map(|broker| broker.id);
+        let mut brokers: Vec<_> = match self {
+            Self::Broker(broker) => vec![caller.broker(broker)?.id],
+            Self::Namespace(namespace) => brokers_of(caller.namespace(namespace)?.id).collect(),
+            Self::All if caller.scope == Scope::All && caller.grant.namespace.is_none() => return Ok(None),
+            Self::All => state.namespaces().filter(|it| caller.covers(it)).flat_map(|it| brokers_of(it.id)).collect(),
+        };
+        brokers.sort();
+        Ok(Some(brokers))
+    }
+}
+
+pub async fn list(call: Call, r: admin::ListClientsRequest) -> ApiResult<admin::ListClientsReply> {
+    let owners = Owners::parse(&r.namespace, &r.broker)?;
     let (after, most) = part(&r.after, r.limit)?;
     let caller = call.read(Access::VIEWER).await?;
-    let state = &caller.state;
-    let brokers_of = |namespace: NamespaceId| state.brokers_of(namespace).map(|broker| broker.id);
-    let everything = namespace.is_none() && caller.scope == Scope::All;
-    let mut brokers: Vec<_> = match (namespace, broker) {
-        (Some(namespace), Some(broker)) => vec![caller.broker(&BrokerRef { namespace, broker })?.id],
-        (Some(namespace), None) => brokers_of(caller.namespace(&namespace)?.id).collect(),
-        (None, _) if everything => Vec::new(),
-        (None, _) => state.namespaces().filter(|it| caller.covers(it)).flat_map(|it| brokers_of(it.id)).collect(),
-    };
+    let (state, brokers) = (&caller.state, owners.brokers(&caller)?);
     // To the nodes, no broker means all brokers.
-    if brokers.is_empty() && !everything {
+    if brokers.as_ref().is_some_and(Vec::is_empty) {
         return Ok(admin::ListClientsReply::default());
     }
-    brokers.sort();
     let nodes = match r.node.trim() {
         "" => state.live_set().keys().copied().collect(),
         name => vec![caller.node(name)?],
     };
-    let wanted = ClientsWanted { brokers, prefix: r.prefix.into(), after, most };
+    let wanted = ClientsWanted { brokers: brokers.unwrap_or_default(), prefix: r.prefix.into(), after, most };
     let (found, silent) = caller.cluster.clients(nodes, ClientsAsked::List(wanted)).await;
     Ok(admin::ListClientsReply {
         clients: found.clients.into_iter().filter_map(|seen| message(&caller, seen).ok()).collect(),
         next: found.up_to.as_ref().map(position_text).unwrap_or_default(),
         absent: silent.into_iter().map(|node| caller.node_name(node)).collect(),
     })
+}
+
+/// Nodes without a lease are asked too, because they refuse everybody.
+pub async fn refusals(call: Call, r: admin::ListRefusalsRequest) -> ApiResult<admin::ListRefusalsReply> {
+    let (owners, (_, most)) = (Owners::parse(&r.namespace, &r.broker)?, part("", r.limit)?);
+    let caller = call.read(Access::VIEWER).await?;
+    let wanted = RefusalsWanted { brokers: owners.brokers(&caller)?, client: cut(&r.client_id), most };
+    let nodes = Vec::from_iter(caller.state.nodes().map(|node| node.id));
+    let answers = join_all(nodes.iter().map(|node| caller.cluster.refusals(*node, wanted.clone()))).await;
+    let (mut found, mut absent) = (Vec::new(), Vec::new());
+    for (node, answer) in nodes.into_iter().zip(answers) {
+        match answer {
+            Some(refusals) => found.extend(refusals.into_iter().map(|it| (node, it))),
+            None => absent.push(caller.node_name(node)),
+        }
+    }
+    found.sort_by_key(|(_, it)| Reverse(it.last));
+    let refusals = found.into_iter().take(most).map(|(node, it)| refusal(&caller, node, it)).collect();
+    Ok(admin::ListRefusalsReply { refusals, absent })
+}
+
+fn refusal(caller: &Caller, node: NodeId, seen: SeenRefusal) -> admin::ClientRefusal {
+    let SeenRefusal { broker, client, from, what, kind, why, detail, advice, times, first, last } = seen;
+    let records = broker.and_then(|broker| broker_by_id(&caller.state, broker).ok());
+    let (namespace, broker) = records.map(|it| (it.0.name.to_string(), it.1.name.to_string())).unwrap_or_default();
+    admin::ClientRefusal {
+        namespace,
+        broker,
+        client_id: client,
+        address: from.to_string(),
+        node: caller.node_name(node),
+        what,
+        kind,
+        reason: why,
+        detail,
+        advice,
+        times,
+        first_on: rfc3339(first),
+        last_on: rfc3339(last),
+    }
 }
 
 pub async fn describe(call: Call, r: admin::DescribeClientRequest) -> ApiResult<admin::Client> {

@@ -2,7 +2,7 @@
 
 use rookery_proto::admin;
 
-use super::actions::{describe, kick, list, trace};
+use super::actions::{describe, kick, list, refusals, trace};
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, path, query};
 use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, routes};
@@ -22,7 +22,7 @@ view!(admin::Client as "Client", |it| {
     address,
     /// `mqtt`, `mqtts`, `ws`, `wss` or `http`.
     transport,
-    /// `3.1.1` or `5.0`.
+    /// `3.1`, `3.1.1` or `5.0`.
     protocol,
     /// Seconds; 0: off.
     keep_alive,
@@ -73,6 +73,29 @@ view!(admin::ListClientsReply, |it| {
     absent,
 });
 
+view!(admin::ClientRefusal as "ClientRefusal", |it| {
+    last_on: Time,
+    first_on: Time,
+    times,
+    /// `handshake`, `connect`, `publish`, `subscribe` or `packet`.
+    what,
+    client_id, broker, namespace, address, node,
+    /// The kind of reason, as one word.
+    kind,
+    reason,
+    /// The topic, filter or host name.
+    detail,
+    /// What an operator can do.
+    advice,
+});
+
+view!(admin::ListRefusalsReply, |it| {
+    /// The latest first.
+    refusals,
+    /// The names of nodes that did not answer. What they know is missing.
+    absent,
+});
+
 view!(admin::KickClientReply, |it| { disconnected, session_ended });
 
 view!(admin::MessageStep as "MessageStep", |it| {
@@ -104,8 +127,8 @@ view!(admin::TraceReply, |it| {
 const CLIENT: Field = path("client", Kind::Any, "A client ID.");
 const PREFIX: Field = query("prefix", Kind::Text, "Only clients whose IDs begin with this.");
 const NODE: Field = query("node", Kind::Text, "Only clients at this node: its name or number.");
-const LIMIT: Field =
-    query("limit", Kind::Number { min: 1, max: 1000 }, "How many clients to return; 100 if it is not given.");
+const LIMIT: Field = query("limit", Kind::Number { min: 1, max: 1000 }, "How many to return; 100 if it is not given.");
+const REFUSED: Field = query("client_id", Kind::Text, "Only the refusals of this client.");
 const AFTER: Field = query("after", Kind::Text, "`next` of the previous part.");
 
 fn trace_number(text: String) -> ApiResult<u64> {
@@ -118,6 +141,7 @@ pub fn register(catalog: &mut Catalog) {
         describe(DescribeClientRequest) -> Client;
         kick(KickClientRequest) -> KickClientReply;
         trace(TraceRequest) -> TraceReply;
+        refusals(ListRefusalsRequest) -> ListRefusalsReply;
     });
     routes! { catalog, admin:
         /// Lists the clients of all brokers that are connected, or whose sessions wait for them.
@@ -136,6 +160,11 @@ pub fn register(catalog: &mut Catalog) {
             session: query("session", Kind::Word(&["true", "false"]), "Whether its session ends too, also if it is not connected.")
                 => |word: String| ApiResult::Ok(word == "true"),
         });
+        /// Lists what the clients of all brokers were refused lately, and why.
+        GET ACCOUNT_PATH "/refusals", listAllRefusals: refusals(ListRefusalsRequest { client_id: REFUSED, limit: LIMIT });
+        /// Lists what the clients of a broker were refused lately, and why.
+        GET BROKER_PATH "/refusals", listRefusals:
+        refusals(ListRefusalsRequest { namespace: NAMESPACE, broker: BROKER, client_id: REFUSED, limit: LIMIT });
         /// Shows the steps of messages since the previous call. A trace ends 15 seconds after the last one.
         GET BROKER_PATH "/trace", traceMessages: trace(TraceRequest {
             namespace: NAMESPACE, broker: BROKER,

@@ -2,9 +2,13 @@
 
 pub mod trace;
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 use rookery_proto::admin::clients_client::ClientsClient;
-use rookery_proto::admin::{Client, DescribeClientRequest, KickClientRequest, ListClientsRequest};
+use rookery_proto::admin::{
+    Client, DescribeClientRequest, KickClientRequest, ListClientsRequest, ListRefusalsReply, ListRefusalsRequest,
+};
 use serde_json::{Value, json};
 
 use super::api::Described;
@@ -54,6 +58,20 @@ pub enum ClientCommand {
         #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
     },
+    /// Show what clients were refused lately, why, and what you can do.
+    Refusals {
+        /// Only those of this client ID.
+        client_id: Option<String>,
+        /// Only those of this broker.
+        #[arg(long)]
+        broker: Option<String>,
+        /// Only those of this namespace. That leaves out clients whose broker is not known.
+        #[arg(long, visible_alias = "ns")]
+        namespace: Option<String>,
+        /// Show at most so many, the latest first.
+        #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+    },
     /// Describe a client: its node, subscriptions and queue, and how its last ten connections ended.
     Describe {
         #[command(flatten)]
@@ -71,7 +89,8 @@ pub enum ClientCommand {
 
 pub fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
     match command {
-        ClientCommand::List { broker: Some(_), namespace: None, .. } => {
+        ClientCommand::List { broker: Some(_), namespace: None, .. }
+        | ClientCommand::Refusals { broker: Some(_), namespace: None, .. } => {
             return Err(Failure::usage("the namespace of the broker is missing").hint("set --namespace"));
         }
         ClientCommand::List { broker, namespace, node, prefix, limit } => {
@@ -98,6 +117,11 @@ pub fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
             absent.sort();
             absent.dedup();
             list(api.output, &clients, &message.after, &absent);
+        }
+        ClientCommand::Refusals { client_id, broker, namespace, limit } => {
+            let [client_id, broker, namespace] = [client_id, broker, namespace].map(Option::unwrap_or_default);
+            let message = ListRefusalsRequest { namespace, broker, client_id, limit };
+            refusals(api.output, &call!(api, ClientsClient.refusals(message))?);
         }
         ClientCommand::Describe { which: Which { client_id, broker, namespace } } => {
             let message = DescribeClientRequest { namespace, broker, client_id };
@@ -147,6 +171,25 @@ fn list(output: Output, clients: &[Client], next: &str, absent: &[String]) {
             warn(absent);
         }
     }
+}
+
+fn refusals(output: Output, reply: &ListRefusalsReply) {
+    if output == Output::Json {
+        return output::json(reply);
+    }
+    if reply.refusals.is_empty() {
+        tell("no refusals are known");
+    }
+    // One paragraph for each reason, since a whole fleet is often refused for the same one.
+    let mut shown = BTreeSet::new();
+    for first in reply.refusals.iter().filter(|it| shown.insert((&it.what, &it.reason))) {
+        let same = reply.refusals.iter().filter(|it| (&it.what, &it.reason) == (&first.what, &first.reason));
+        output::print(&format!("{} refused: {}\n{}", first.what, plain(&first.reason), first.advice));
+        let columns = ["last_on", "times", "client_id", "broker", "namespace", "address", "node", "detail"];
+        output::list(output, &columns, &Vec::from_iter(same.cloned()));
+        output::print("");
+    }
+    warn(&reply.absent);
 }
 
 fn warn(absent: &[String]) {

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use hyper::upgrade::OnUpgrade;
 use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{
-    Connack, Connect, ConnectReturnCode, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
+    Connack, Connect, ConnectReturnCode, Dialect, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
 };
 use rookery_broker::{ClientsAnswer, Mail};
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
@@ -110,7 +110,10 @@ async fn read_connect(
     };
     let bytes = input.split_to(frame.total);
     match decode(None, Sender::Client, frame.first_byte, frame.body(&bytes)) {
-        Ok(Packet::Connect(connect)) => Ok(*connect),
+        Ok(Packet::Connect(connect)) if connect.dialect == Dialect::default() => Ok(*connect),
+        Ok(Packet::Connect(_)) => {
+            Err((Some((Version::V311, ReasonCode::UNSUPPORTED_VERSION)), "a hub serves neither MQTT 3.1 nor bridges"))
+        }
         Ok(_) => Err((None, "the first packet is not a CONNECT")),
         Err(error) => Err((error.connack.map(|version| (version, error.reason)), error.what)),
     }

@@ -7,14 +7,15 @@ use super::fetch::fetch_keys;
 use crate::api::filters::check_rights;
 use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, broker_gone};
-use crate::auth::{algorithm_name, login_keys};
+use crate::auth::{algorithm_name, keys_for_level, login_keys};
 
 /// The claim that is the client ID, unless the caller names another one.
 const CLIENT_CLAIM: &str = "sub";
 /// The claim with the topics, unless the caller names another one. Rookery's own tokens have it too.
 const TOPICS_CLAIM: &str = "topicAcl";
 /// Only new rules need a key: later, an issuer may withdraw all its keys.
-const NO_KEY: &str = "the key set has no public key for EdDSA, ES256 or RS256 (with 2048 to 4096 bits)";
+const NO_KEY: &str =
+    "the key set has no public key for EdDSA, ES256, ES384, RS256 or PS256 (RSA with 2048 to 4096 bits)";
 
 pub async fn describe(call: Call, r: admin::DescribeLoginRequest) -> ApiResult<admin::Login> {
     let target = BrokerRef::parse(&r.namespace, &r.broker)?;
@@ -57,6 +58,7 @@ async fn complete(caller: &Caller, rules: &mut LoginRules) -> ApiResult<()> {
         let fetched = fetch_keys(&caller.outbound, url).await;
         rules.keys = fetched.map_err(|why| ApiError::invalid(format!("keys_url: {why}")))?;
     }
+    rules.keys = keys_for_level(std::mem::take(&mut rules.keys), caller.state.level());
     if rules.keys.is_empty() {
         return Err(ApiError::invalid(NO_KEY).in_field(if rules.url.is_some() { "keys_url" } else { "keys" }));
     }
@@ -72,6 +74,7 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
         issuer,
         audience,
         client_id_claim,
+        other_issuers,
         topics_claim,
         publish,
         subscribe,
@@ -80,6 +83,9 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
     let [url, keys_url, keys] = [url, keys_url, keys].map(|text| text.trim().to_owned());
     if [&url, &keys_url, &keys].iter().filter(|text| !text.is_empty()).count() != 1 {
         return Err(ApiError::invalid("give one of url, keys_url and keys"));
+    }
+    if other_issuers.iter().any(|other| other.is_empty() || issuer.is_empty()) {
+        return Err(ApiError::invalid("with other_issuers, neither issuer nor one of them may be empty"));
     }
     let about_tokens = client_id_claim.is_some() || [&issuer, &audience, &topics_claim].iter().any(|it| !it.is_empty());
     let from = if !url.is_empty() {
@@ -96,6 +102,7 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
             url: Some(keys_url).filter(|url| !url.is_empty()),
             issuer,
             audience,
+            other_issuers,
             client_claim: client_id_claim.unwrap_or_else(|| CLIENT_CLAIM.to_owned()),
             topics_claim: if topics_claim.is_empty() { TOPICS_CLAIM.to_owned() } else { topics_claim },
         })
@@ -115,14 +122,17 @@ fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<admin::Login> {
     let name = |text: String| if text.contains("://") { caller.shown_url(&text) } else { text };
     Ok(match from {
         LoginFrom::Url(url) => admin::Login { url: caller.shown_url(&url), ..topics },
-        LoginFrom::Tokens(TokenRules { url, keys, issuer, audience, client_claim, topics_claim }) => admin::Login {
-            keys_url: caller.shown_url(&url.unwrap_or_default()),
-            keys: keys.iter().map(|key| format!("{} {}", algorithm_name(key.algorithm), key.id)).collect(),
-            issuer: name(issuer),
-            audience: name(audience),
-            client_id_claim: client_claim,
-            topics_claim,
-            ..topics
-        },
+        LoginFrom::Tokens(TokenRules { url, keys, issuer, audience, client_claim, topics_claim, other_issuers }) => {
+            admin::Login {
+                keys_url: caller.shown_url(&url.unwrap_or_default()),
+                keys: keys.iter().map(|key| format!("{} {}", algorithm_name(key.algorithm), key.id)).collect(),
+                issuer: name(issuer),
+                other_issuers: other_issuers.into_iter().map(name).collect(),
+                audience: name(audience),
+                client_id_claim: client_claim,
+                topics_claim,
+                ..topics
+            }
+        }
     })
 }

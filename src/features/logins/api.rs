@@ -16,7 +16,7 @@ view!(admin::Login as "Login", |it| {
     keys_url,
     /// The algorithm and the ID of each key.
     keys,
-    issuer, audience, client_id_claim, topics_claim, publish, subscribe,
+    issuer, other_issuers, audience, client_id_claim, topics_claim, publish, subscribe,
 });
 
 pub fn register(catalog: &mut Catalog) {
@@ -36,6 +36,7 @@ pub fn register(catalog: &mut Catalog) {
             keys_url: body("keys_url", Kind::Text, "Where the JSON Web Key Set is that verifies clients' tokens."),
             keys: body("keys", Kind::Text, "Such a key set itself, as a text."),
             issuer: body("issuer", Kind::Text, "The `iss` that tokens must have. With `keys_url`, this or `audience` is needed."),
+            other_issuers: body("other_issuers", Kind::Texts, "Further values that `iss` may have."),
             audience: body("audience", Kind::Text, "What the `aud` of tokens must contain."),
             client_id_claim: body("client_id_claim", Kind::Text,
                 "The claim that is the client ID; `sub` if it is not given. Empty: clients choose their client IDs."),

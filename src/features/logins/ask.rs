@@ -5,19 +5,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::metadata::LoginFrom;
 
-use super::Waiting;
+use super::quotas::TURN;
 use crate::auth::{Denied, LoginRequest, ServerAnswer, question, read_answer};
-use crate::outbound::{Method, Outbound, Request, Response};
+use crate::outbound::{Method, Outbound, OutboundError, Request, Response};
 
-/// How long a client may wait until the server is asked.
-const TURN: Duration = Duration::from_secs(4);
 /// Time limit for the answer. It does not include [`TURN`]: otherwise, when many clients reconnect at once, those that
 /// waited would have no time left for their request.
 const ANSWER: Duration = Duration::from_secs(5);
-/// The longest time that [`ask`] takes.
-pub const LONGEST_ASK: Duration = TURN.saturating_add(ANSWER);
+/// The longest time for a client's turn and the answer.
+pub const LONGEST_ASK: Duration = TURN.saturating_add(ANSWER.saturating_mul(2));
 /// Largest answer, bytes.
 const MOST: usize = 16 << 10;
+/// Shortest time for which an answer is remembered, unless it forbids that.
+const LEAST_AGE: Duration = Duration::from_secs(5);
 /// Longest time for which an answer is remembered.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 
@@ -27,7 +27,6 @@ const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Why there is no answer, for the log.
 pub async fn ask(
     outbound: &Outbound,
-    waiting: &Waiting,
     asked: &LoginRequest<'_>,
     broker: &str,
 ) -> Result<(ServerAnswer, Duration), String> {
@@ -42,11 +41,15 @@ pub async fn ask(
         most: MOST,
         holder: None,
     };
-    let turn = tokio::time::timeout(TURN, waiting.turn()).await;
-    let _turn = turn.map_err(|_| "too many clients wait for the login server".to_owned())?;
-    let answer = outbound.send(request).await.map_err(|error| error.to_string())?;
+    let mut answer = outbound.send(request.clone()).await;
+    if matches!(answer, Err(OutboundError::Failed { .. })) {
+        // Servers close idle connections, sometimes just when a request is on its way.
+        answer = outbound.send(request).await;
+    }
+    let answer = answer.map_err(|error| error.to_string())?;
     let decided = match answer.status {
         200 => read_answer(asked, &answer.body)?,
+        204 => read_answer(asked, br#"{"result": "allow"}"#)?,
         401 | 403 => Err(Denied::LoginRefused),
         status => return Err(format!("the login server answered with status {status}")),
     };
@@ -57,11 +60,11 @@ pub async fn ask(
 fn max_age(answer: &Response) -> Duration {
     let control = answer.header("cache-control").unwrap_or_default().to_ascii_lowercase();
     let mut rules = control.split(',').map(str::trim);
-    if rules.clone().any(|rule| rule == "no-store" || rule == "no-cache") {
+    if rules.clone().any(|rule| matches!(rule, "no-store" | "no-cache" | "max-age=0")) {
         return Duration::ZERO;
     }
     let seconds = rules.find_map(|rule| rule.strip_prefix("max-age=")?.parse().ok());
-    seconds.map_or(Duration::ZERO, Duration::from_secs).min(MAX_AGE)
+    seconds.map_or(LEAST_AGE, Duration::from_secs).clamp(LEAST_AGE, MAX_AGE)
 }
 
 #[cfg(test)]
@@ -74,7 +77,7 @@ mod tests {
             let headers = vec![("cache-control".to_owned(), control.to_owned())];
             max_age(&Response { status: 200, headers, body: Bytes::new() }).as_secs()
         };
-        assert_eq!([age("max-age=60"), age("private, Max-Age=5"), age(""), age("max-age=x")], [60, 5, 0, 0]);
+        assert_eq!([age("max-age=60"), age("private, Max-Age=5"), age(""), age("max-age=x")], [60, 5, 5, 5]);
         assert_eq!([age("no-store, max-age=60"), age("max-age=99999999")], [0, MAX_AGE.as_secs()]);
     }
 }

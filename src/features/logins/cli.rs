@@ -20,9 +20,9 @@ pub struct LoginRules {
     /// Accept tokens that these keys verify: the URL or the file of a JSON Web Key Set.
     #[arg(long, value_name = "URL|FILE")]
     keys: Option<String>,
-    /// The issuer (`iss`) that tokens must have. With the URL of a key set, this or --audience is needed.
+    /// The issuer (`iss`) that tokens must have; may be repeated. With the URL of a key set, this or --audience is needed.
     #[arg(long, value_name = "TEXT", requires = "keys")]
-    issuer: Option<String>,
+    issuer: Vec<String>,
     /// What the audience (`aud`) of tokens must contain.
     #[arg(long, value_name = "TEXT", requires = "keys")]
     audience: Option<String>,
@@ -69,7 +69,8 @@ pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failu
             url: ask.unwrap_or_default(),
             keys_url,
             keys,
-            issuer: issuer.unwrap_or_default(),
+            issuer: issuer.first().cloned().unwrap_or_default(),
+            other_issuers: issuer.into_iter().skip(1).collect(),
             audience: audience.unwrap_or_default(),
             client_id_claim,
             topics_claim: topics_claim.unwrap_or_default(),

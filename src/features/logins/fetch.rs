@@ -13,13 +13,13 @@ use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outc
 use tokio::sync::{Mutex as AsyncMutex, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::auth::login_keys;
+use crate::auth::{keys_for_level, login_keys};
 use crate::outbound::{Method, Outbound, Request};
 
 /// How often the node that leads the metadata fetches all key sets.
 const EVERY: Duration = Duration::from_secs(300);
 /// A token with an unknown key makes a node fetch the set of its broker, but not more often than this.
-const AGAIN: Duration = Duration::from_secs(30);
+const AGAIN: Duration = Duration::from_secs(2);
 /// Key sets that are fetched at a time, each for another namespace.
 const AT_ONCE: usize = 8;
 /// Time limit for one.
@@ -60,9 +60,10 @@ impl KeySets {
         Self { outbound, metadata, clock, fetched: Mutex::default(), turns: Semaphore::new(AT_ONCE) }
     }
 
-    /// Fetches the set of `broker` because a token has an unknown key, unless that was just done. Many clients share one
-    /// request. Returns when this node has the new keys.
+    /// Fetches the set of `broker` because a token has an unknown key. Many clients share one request, which begins
+    /// after they came. Returns when this node has the new keys.
     pub async fn find_new_key(&self, broker: BrokerId) {
+        let came = self.clock.now();
         let last = {
             let mut fetched = self.fetched.lock();
             let view = self.metadata.view();
@@ -70,7 +71,8 @@ impl KeySets {
             fetched.entry(broker).or_default().clone()
         };
         let mut last = last.lock().await;
-        if last.is_none_or(|at| self.clock.now().since(at) >= AGAIN) {
+        if last.is_none_or(|at| at < came) {
+            tokio::time::sleep(last.map_or(Duration::ZERO, |at| (at + AGAIN).since(self.clock.now()))).await;
             *last = Some(self.clock.now());
             self.refresh(broker).await;
         }
@@ -108,7 +110,7 @@ impl KeySets {
         let LoginFrom::Tokens(rules) = &login.rules.from else { return };
         let Some(url) = &rules.url else { return };
         let keys = match fetch_keys(&self.outbound, url).await {
-            Ok(keys) => keys,
+            Ok(keys) => keys_for_level(keys, self.metadata.view().level()),
             Err(why) => {
                 return tracing::warn!(%broker, %why, "cannot fetch the key set for a broker's logins; the last one stays");
             }

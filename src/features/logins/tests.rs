@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{Login, LoginFrom, LoginRules};
-use rookery_cluster::quota::Holder;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -17,6 +16,8 @@ async fn login_server(answer: String) -> (SocketAddr, JoinSet<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (at, mut task) = (listener.local_addr().unwrap(), JoinSet::new());
     task.spawn(async move {
+        // As if it had just closed an idle connection.
+        drop(listener.accept().await);
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut got: Vec<u8> = Vec::new();
         while !got.ends_with(b"}") {
@@ -40,22 +41,22 @@ async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
         certificate: None,
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
-    let waiting = LoginQuotas::default().enter(Holder::NODE).unwrap();
-    ask(&to_loopback(), &waiting, &asked, "hello.demo").await
+    ask(&to_loopback(), &asked, "hello.demo").await
 }
 
 #[tokio::test]
 async fn a_login_server_decides_and_everything_else_is_no_answer() {
     let (verified, age) = answer_to(ok(r#"{"result": "allow"}"#)).await.unwrap();
-    assert_eq!((&*verified.unwrap().client_id, age), ("dev-7", Duration::ZERO));
+    assert_eq!((&*verified.unwrap().client_id, age), ("dev-7", Duration::from_secs(5)));
     let remembered = "HTTP/1.1 200 OK\r\nCache-Control: max-age=60\r\nContent-Length: 18\r\n\r\n{\"result\": \"deny\"}";
     assert_eq!(answer_to(remembered.into()).await, Ok((Err(Denied::LoginRefused), Duration::from_secs(60))));
     let status = |status: &str| format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n");
-    assert_eq!(answer_to(status("403 Forbidden")).await, Ok((Err(Denied::LoginRefused), Duration::ZERO)));
+    assert_eq!(answer_to(status("403 Forbidden")).await, Ok((Err(Denied::LoginRefused), Duration::from_secs(5))));
+    let (allowed, age) = answer_to(status("204 No Content\r\nCache-Control: no-store")).await.unwrap();
+    assert!(allowed.is_ok() && age.is_zero());
     for (answer, why) in [
         (status("500 Oops"), "the login server answered with status 500"),
         (status("302 Found"), "the login server answered with status 302"),
-        (status("204 No Content"), "the login server answered with status 204"),
         (ok("<html>"), "the answer is not JSON"),
         (ok("{}"), "the answer's `result` is neither \"allow\" nor \"deny\""),
     ] {

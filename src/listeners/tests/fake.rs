@@ -212,6 +212,8 @@ impl Services for Fake {
         answer.post(Mail::Authenticated { conn, result });
     }
 
+    fn refused(&self, _: rookery_broker::core::Refusal) {}
+
     fn ask_hook(self: Arc<Self>, answer: Arc<Mailbox>, messages: Vec<HookMessage>) {
         answer
             .post(Mail::Hooked(messages.into_iter().map(|message| (message.token, Verdict::Publish(None))).collect()));

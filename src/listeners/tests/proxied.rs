@@ -16,9 +16,9 @@ fn world(bounds: Bounds) -> World {
         mqtts: both.clone(),
         ws: both.clone(),
         wss: both.clone(),
-        tls: None,
         proxy: vec![both[1]],
         proxy_from: vec![PROXY.parse().unwrap()],
+        ..ListenersConfig::default()
     };
     World::of(&config, 1, Settings::default(), bounds)
 }
@@ -104,12 +104,10 @@ async fn it_comes_before_tls_and_websocket() {
 #[tokio::test]
 async fn what_is_no_header_closes_and_is_counted() {
     let world = world(Bounds::new(1000));
-    for (n, garbage) in (1..).zip([&b""[..], b"\r\n\r\n\0\r\nQUIX", &header(0x21, 0x12, &[0; 12])]) {
+    for (n, garbage) in (1..).zip([&b""[..], b"\r\n\r\n\0\r\nQUIX", &header(0x21, 0x41, &[0; 12])]) {
         assert!(connected(&world, garbage).await.is_none());
         until(|| world.failures(Transport::Tcp, Failure::Proxy) == n).await;
     }
-    assert!(connected(&world, b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n").await.is_none());
-    until(|| world.failures(Transport::Tcp, Failure::ProxyV1) == 1).await;
     let mut cut = from_proxy(&world, Transport::Wss).await;
     cut.write_all(&of("192.0.2.7:4660")[..20]).await.unwrap();
     drop(cut);

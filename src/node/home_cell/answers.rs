@@ -59,6 +59,7 @@ impl Answers for HomeAnswers {
                         view.groups().filter_map(|it| Some((it, self.groups.log_end(it)?))),
                     )))
                 }
+                Question::Refusals(wanted) => Some(encode(&self.cells.cluster().admission.refusals.list(&wanted))),
                 Question::Retained(broker, after) => {
                     let services = serving().filter(|services| services.store.complete())?;
                     Some(encode(&backup::retained(&services.store, broker, after)))

@@ -1,5 +1,6 @@
 //! The client libraries under test, and what each of them cannot do.
 
+mod bridges;
 mod examples;
 mod matrix;
 mod mosquitto;

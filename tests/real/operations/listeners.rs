@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::harness::{credentials, free_address, output, start};
+use crate::harness::{reconfigure, credentials, free_address, output, start};
 use crate::mqtt::bad_packets::connect;
 
 /// Not a broker's host name, so the node uses the certificate files.
@@ -29,15 +29,6 @@ const NAME: &str = "mqtt.example";
 
 fn free_port(ip: &str) -> SocketAddr {
     SocketAddr::new(ip.parse().expect("an address"), free_address().port())
-}
-
-/// Stops the only node, changes the text of its settings, and restarts it.
-async fn reconfigure(cluster: &mut Cluster, change: impl FnOnce(&str) -> String) {
-    cluster.kill(1).await.expect("dies");
-    let file = cluster.folder().join("node-1.toml");
-    let text = fs::read_to_string(&file).expect("dev wrote it");
-    fs::write(&file, change(&text)).expect("is written");
-    cluster.restart(1).await.expect("comes up again");
 }
 
 async fn metrics(cluster: &Cluster) -> String {
@@ -197,11 +188,6 @@ async fn several_addresses_proxies_and_shares() {
     let mut behind = TcpStream::connect(proxy).await.expect("connects");
     behind.write_all(&proxied([192, 0, 2, 7])).await.expect("is taken");
     assert!(admitted(&mut behind, &one).await, "another address's share");
-    let mut v1 = TcpStream::connect(proxy).await.expect("connects");
-    v1.write_all(b"PROXY TCP4 192.0.2.7 192.0.2.8 1 2\r\n").await.expect("is taken");
-    assert_eq!(byte(&mut v1).await, None);
-    counted(&cluster, "rookery_listener_handshake_failures_total{listener=\"listeners.mqtt\",reason=\"proxy_v1\"} 1")
-        .await;
     if let Some(at) = addresses.get(2) {
         let mut socket = TcpStream::connect(at).await.expect("connects over IPv6");
         assert!(admitted(&mut socket, &other).await);

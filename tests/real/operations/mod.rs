@@ -6,4 +6,6 @@ mod bench;
 mod dev_folder;
 mod listeners;
 mod log;
+mod proxies;
+mod refusals;
 mod threads;

@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::cut;
 use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
 
 use super::connection::{Claiming, Conn, Importing, Phase};
 use super::{Client, Clients};
 use crate::core::keys::ConnKey;
-use crate::core::view::{Admitted, AuthRequest, Passed};
+use crate::core::view::{Admitted, Applicant, AuthRequest, Passed};
 use crate::mqtt::codec::{Connect, Packet, Version, encode};
 
 /// A connection's phase, as far as it matters for ending the connection.
@@ -79,6 +80,27 @@ impl Clients {
         }
     }
 
+    /// See [`AuthRequest::is_default`].
+    pub fn named_by_default(&mut self, key: ConnKey) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.is_default = true;
+        }
+    }
+
+    /// What is known of the connection's client; `None` if the connection has ended.
+    pub fn applicant(&self, key: ConnKey) -> Option<Applicant> {
+        let conn = self.conn(key)?;
+        let admitted = match &conn.phase {
+            Phase::Parked(_) | Phase::Closing => return None,
+            Phase::Greeting(admitted) => admitted.as_deref(),
+            Phase::Claiming(claiming) => Some(&claiming.admitted),
+            Phase::Authenticating(_) | Phase::Importing(_) | Phase::Active(_) => conn.client().map(Client::admitted),
+        };
+        let client = admitted.map(|it| &*it.client).or(conn.connect().map(|it| it.client_id.as_str()));
+        let (broker, client) = (admitted.map(|it| it.broker), cut(client.unwrap_or_default()));
+        Some(Applicant { from: conn.from, server_name: conn.server_name.clone(), broker, client })
+    }
+
     /// The client showed these certificates in the TLS handshake.
     pub fn certified(&mut self, key: ConnKey, certificates: Arc<[Bytes]>) {
         if let Some(conn) = self.conn_mut(key) {
@@ -102,8 +124,11 @@ impl Clients {
             conn.phase = Phase::Authenticating(Box::new(connect));
             return Some(Credentials::Checked(admitted));
         }
+        conn.presence = conn.server_name.as_ref().map(|_| Arc::new(()));
         let request = AuthRequest {
             server_name: conn.server_name.clone(),
+            is_default: conn.is_default,
+            presence: conn.presence.clone(),
             client_id: connect.client_id.clone(),
             user_name: connect.user_name.clone(),
             password: connect.password.clone(),
@@ -147,7 +172,8 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now, listens: false };
+                conn.presence = None;
+                let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now };
                 conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;
             }

@@ -17,7 +17,7 @@ use crate::mqtt::session::OutBuffer;
 /// Bytes of acknowledgements and other answers that may wait for a client, above the limit for messages: about one
 /// turn's worth.
 const REPLY_BYTES: usize = 1 << 20;
-/// Largest CONNECT, bytes. Enough for a token (4,096), a user name, a client ID and a will with a payload of 64 KiB.
+/// Largest CONNECT, bytes. Enough for a token (16 KiB), a user name, a client ID and a will with a payload of 64 KiB.
 const MAX_CONNECT: usize = 128 << 10;
 
 /// A connection of this worker, or a session without one.
@@ -26,6 +26,11 @@ pub(super) struct Conn {
     pub key: ConnKey,
     pub from: SocketAddr,
     pub server_name: Option<Arc<str>>,
+    /// See [`AuthRequest`](crate::core::AuthRequest) for these two.
+    pub is_default: bool,
+    pub presence: Option<Arc<()>>,
+    /// Set after a long wait for the CONNACK. The worker then reads the socket, to notice if the client hangs up.
+    pub listens: bool,
     /// Until the CONNECT comes.
     pub certificates: Option<Arc<[Bytes]>>,
     pub transport: Transport,
@@ -77,8 +82,6 @@ pub(super) struct Claiming {
     /// The size of the will in the claim.
     pub will_bytes: usize,
     pub since: Moment,
-    /// Set after a long wait. The worker then reads the socket, to notice if the client hangs up.
-    pub listens: bool,
 }
 
 /// A client whose session is on its way here.
@@ -164,6 +167,9 @@ impl Conn {
             key,
             from,
             server_name,
+            is_default: false,
+            presence: None,
+            listens: false,
             certificates: None,
             transport,
             is_local: false,
@@ -221,7 +227,7 @@ impl Conn {
 
     /// Whether the worker reads only to notice that the client hangs up. If data comes, it keeps that and stops reading.
     pub fn listens(&self) -> bool {
-        matches!(&self.phase, Phase::Claiming(claiming) if claiming.listens) && self.unread.is_empty()
+        self.listens && matches!(self.phase, Phase::Authenticating(_) | Phase::Claiming(_)) && self.unread.is_empty()
     }
 
     /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.

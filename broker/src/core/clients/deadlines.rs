@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::limits::{CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM, CONNECT_DEADLINE, PUBLISH_TIMEOUT};
+use rookery_cluster::limits::{
+    CHECK_DEADLINE, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM, CONNECT_DEADLINE, PUBLISH_TIMEOUT,
+};
 
 use super::Clients;
 use super::connection::{Conn, Phase};
@@ -16,6 +18,8 @@ const CLAIM_GRACE: Duration = Duration::from_secs(2);
 /// After this wait for a claim, the worker watches whether the client is still there. Not earlier, because a device may
 /// send its packets and close without waiting for an answer.
 const LISTEN_AFTER: Duration = Duration::from_secs(10);
+/// The same while its credential is checked, so that no login server is asked about a client that has given up.
+const LISTEN_IN_CHECK_AFTER: Duration = Duration::from_secs(4);
 const _: () = assert!(LISTEN_AFTER.as_secs() < CLAIM_TIMEOUT.as_secs());
 /// How long a client without a keep-alive may be unreachable, if its tenant's settings do not limit the keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(3600 * 3 / 2);
@@ -44,14 +48,16 @@ impl Watch {
 
 impl Clients {
     /// The connections that must end now, and why. `serving`: clients may publish on this node.
-    /// Also begins to listen to those that have waited long for their claims.
+    /// Also begins to listen to those that have waited long for their CONNACK.
     pub fn overdue(&mut self, now: Moment, wall: UnixMillis, serving: bool) -> Vec<(ConnKey, Ending)> {
         let (mut ending, mut woken) = (Vec::new(), Vec::new());
         for (_, conn) in &mut self.table {
-            if let Phase::Claiming(claiming) = &mut conn.phase
-                && now.since(claiming.since) >= LISTEN_AFTER
-                && !std::mem::replace(&mut claiming.listens, true)
-            {
+            let waits_long = match &conn.phase {
+                Phase::Authenticating(_) => now.since(conn.opened) >= LISTEN_IN_CHECK_AFTER,
+                Phase::Claiming(claiming) => now.since(claiming.since) >= LISTEN_AFTER,
+                _ => false,
+            };
+            if waits_long && !std::mem::replace(&mut conn.listens, true) {
                 woken.push(conn.key);
             }
             ending.extend(overdue(conn, now, wall, serving).map(|why| (conn.key, why)));
@@ -74,7 +80,12 @@ impl Clients {
 
 fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<Ending> {
     let client = match &conn.phase {
-        Phase::Greeting(_) | Phase::Authenticating(_) => {
+        Phase::Authenticating(_) => {
+            let late = now.since(conn.opened) >= CONNECT_DEADLINE + CHECK_DEADLINE;
+            return late
+                .then_some(Ending::with(ReasonCode::SERVER_UNAVAILABLE, "the credential was not checked in time"));
+        }
+        Phase::Greeting(_) => {
             let late = now.since(conn.opened) >= CONNECT_DEADLINE;
             return late.then_some(Ending::with(ReasonCode::MAXIMUM_CONNECT_TIME, "no CONNECT arrived in time"));
         }

@@ -86,20 +86,28 @@ impl Client {
 
     /// Checks whether the client may have this subscription. Returns whether it already has, or the reason code for
     /// SUBACK. Limits on the number of subscribers are checked elsewhere.
-    pub fn may_have(&self, wanted: &SubscribeFilter) -> Result<bool, ReasonCode> {
-        let parsed = validate_filter(&wanted.filter).map_err(|_| ReasonCode::TOPIC_FILTER_INVALID)?;
+    pub fn may_have(&self, wanted: &SubscribeFilter) -> Result<bool, Ending> {
+        let invalid = |what| Ending::with(ReasonCode::TOPIC_FILTER_INVALID, what);
+        let parsed = validate_filter(&wanted.filter).map_err(|_| invalid("this is not a valid topic filter"))?;
         if parsed.share.is_some() && !self.admitted.settings.shared() {
-            return Err(ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED);
+            return Err(Ending::with(
+                ReasonCode::SHARED_SUBSCRIPTIONS_NOT_SUPPORTED,
+                "this broker has no shared subscriptions",
+            ));
         }
         if self.durable().is_some() && wanted.filter.len() > MAX_KEPT_FILTER_BYTES {
-            return Err(ReasonCode::TOPIC_FILTER_INVALID);
+            return Err(invalid("the filter is too long to be stored with a session"));
         }
         allow::filter(&wanted.filter, &parsed, &self.admitted.settings, &self.admitted.acl)?;
         let known = self.has_filter(&wanted.filter);
         let is_replay = |filter: &str| matches!(self.admitted.settings.queue_for(filter), Some((_, Some(_))));
         let has_all_replays = is_replay(&wanted.filter) && self.filters().filter(|it| is_replay(it)).count() >= REPLAYS;
         if !known && (has_all_replays || self.filters.len() >= self.admitted.settings.max_subscriptions) {
-            return Err(ReasonCode::QUOTA_EXCEEDED);
+            let what = match has_all_replays {
+                true => "too many replays on one connection",
+                false => "more subscriptions than this broker's limit subscriptions_per_client",
+            };
+            return Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, what));
         }
         Ok(known)
     }

@@ -127,11 +127,6 @@ impl Clients {
         self.claims.len()
     }
 
-    /// The client's address.
-    pub fn address(&self, key: ConnKey) -> Option<SocketAddr> {
-        self.conn(key).map(|conn| conn.from)
-    }
-
     /// Whether the connection still exists.
     pub fn is_open(&self, key: ConnKey) -> bool {
         self.conn(key).is_some()

@@ -232,7 +232,6 @@ impl Clients {
         elsewhere: &BTreeMap<Transport, String>,
     ) {
         let Some(conn) = self.conn_mut(key) else { return };
-        tracing::debug!(from = %conn.from, reason = %ending.reason, what = ending.what, "connect refused");
         let _first_that_fits = [elsewhere.get(&conn.transport).map(String::as_str), None].into_iter().any(|to| {
             let (packet, most) = connect::refusal(ending, conn.connect(), to);
             conn.write_within(version, packet, most)

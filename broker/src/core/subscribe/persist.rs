@@ -7,9 +7,11 @@ use rookery_cluster::handle::{Membership, SubscriptionChanges};
 use rookery_cluster::ids::Nonce;
 
 use super::{ConnKey, Core, Effect};
+use crate::core::Attempt;
 use crate::core::clients::Persisting;
 use crate::core::tenants::{Options, is_shared};
-use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
+use crate::mqtt::codec::{PacketId, QoS};
+use crate::mqtt::session::Ending;
 
 impl Core {
     /// Sends the current subscriptions to `filters` to the session's shard, if the session may outlive its connection.
@@ -70,7 +72,7 @@ impl Core {
         &mut self,
         nonce: Nonce,
         token: u64,
-        stored: Result<(), ReasonCode>,
+        stored: Result<(), Ending>,
         out: &mut Vec<Effect>,
     ) {
         // The client may be gone by now.
@@ -82,11 +84,12 @@ impl Core {
             refused = stored.is_err() && !answer.unsubscribe;
             if let Err(why) = stored {
                 let granted = answer.reasons.iter_mut().filter(|reason| !reason.is_error());
-                granted.for_each(|reason| *reason = why);
+                granted.for_each(|reason| *reason = why.reason);
             }
         });
         self.clients.resume(key);
-        if refused {
+        if let Some(why) = stored.err().filter(|_| refused) {
+            filters.iter().for_each(|(filter, _)| self.note_refusal(key, Attempt::Subscribe, why, filter));
             self.undo_subscribe(key, filters, out);
         }
         if let Some(due) = due {

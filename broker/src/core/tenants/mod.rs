@@ -275,12 +275,16 @@ impl Tenants {
     /// Checks that the tenant has room for a new subscription of `filter`.
     ///
     /// # Errors
-    /// The label of the counter for the limit that it has reached.
-    pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), &'static str> {
+    /// The label of the counter for the limit that it has reached, and the same for people.
+    pub fn check_room(&mut self, tenant: TenantIndex, filter: &str) -> Result<(), (&'static str, &'static str)> {
         if !self.may_keep(self.table[tenant].broker(), kept_bytes::of_subscription(filter)) {
-            return Err("memory");
+            return Err(("memory", "the broker has used up its memory on this node"));
         }
-        if self.table[tenant].takes_shape(filter) { Ok(()) } else { Err("shapes") }
+        if self.table[tenant].takes_shape(filter) {
+            Ok(())
+        } else {
+            Err(("shapes", "the broker has too many shapes of filters with +"))
+        }
     }
 
     /// Whether the broker's share of the node's memory has room for `more` bytes that last.

@@ -16,6 +16,8 @@ use super::{DecodeError, EncodeError, MessageProperties, QoS, ReasonCode, UserPr
 pub struct Connect {
     /// The protocol version of the connection.
     pub version: Version,
+    /// Only with [`Version::V311`].
+    pub dialect: Dialect,
     /// Clean Start in version 5, Clean Session in 3.1.1.
     pub clean_start: bool,
     /// Seconds; 0 turns it off.
@@ -30,6 +32,22 @@ pub struct Connect {
     pub password: Option<Bytes>,
     /// Version 5 only.
     pub properties: ConnectProperties,
+}
+
+/// How a client differs from MQTT 3.1.1, whose packets it shares.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Dialect {
+    /// It speaks MQTT 3.1.
+    pub is_mqtt_31: bool,
+    /// It is another broker, and says so as mosquitto does: by the high bit of the protocol level.
+    pub is_bridge: bool,
+}
+
+impl Dialect {
+    /// The name of the protocol, for administrators and in events.
+    pub const fn name(self, version: Version) -> &'static str {
+        if self.is_mqtt_31 { "3.1" } else { version.name() }
+    }
 }
 
 /// The properties of a CONNECT (3.1.2.11).
@@ -77,6 +95,7 @@ impl Connect {
     pub fn new(version: Version, client_id: impl Into<String>) -> Self {
         Self {
             version,
+            dialect: Dialect::default(),
             clean_start: true,
             keep_alive: 0,
             client_id: client_id.into(),
@@ -92,6 +111,7 @@ impl fmt::Debug for Connect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connect")
             .field("version", &self.version)
+            .field("dialect", &self.dialect)
             .field("clean_start", &self.clean_start)
             .field("keep_alive", &self.keep_alive)
             .field("client_id", &self.client_id)
@@ -119,6 +139,9 @@ impl fmt::Debug for ConnectProperties {
     }
 }
 
+/// In the protocol level.
+const BRIDGE: u8 = 1 << 7;
+
 const CLEAN_START: u8 = 1 << 1;
 const WILL: u8 = 1 << 2;
 const WILL_QOS_SHIFT: u8 = 3;
@@ -128,16 +151,16 @@ const USER_NAME: u8 = 1 << 7;
 
 impl Connect {
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let version = read_version(r)?;
-        Self::read_rest(r, version).map_err(|error| match version {
+        let (version, dialect) = read_version(r)?;
+        Self::read_rest(r, version, dialect).map_err(|error| match version {
             Version::V5 => DecodeError { connack: Some(Version::V5), ..error },
             Version::V311 => error,
         })
     }
 
-    fn read_rest(r: &mut Reader<'_>, version: Version) -> Result<Self, DecodeError> {
+    fn read_rest(r: &mut Reader<'_>, version: Version, dialect: Dialect) -> Result<Self, DecodeError> {
         let flags = read_flags(r, version)?;
-        let mut connect = Self::new(version, "");
+        let mut connect = Self { dialect, ..Self::new(version, "") };
         connect.clean_start = flags & CLEAN_START != 0;
         connect.keep_alive = r.u16()?;
         if version == Version::V5 {
@@ -147,10 +170,12 @@ impl Connect {
         if flags & WILL != 0 {
             connect.will = Some(Will::read(r, version, flags)?);
         }
-        if flags & USER_NAME != 0 {
+        // MQTT 3.1 lets the packet end although the flags announce these two.
+        let has = |flag: u8, r: &Reader<'_>| flags & flag != 0 && !(dialect.is_mqtt_31 && r.is_empty());
+        if has(USER_NAME, r) {
             connect.user_name = Some(r.text()?.into());
         }
-        if flags & PASSWORD != 0 {
+        if has(PASSWORD, r) {
             connect.password = Some(Bytes::copy_from_slice(r.binary()?));
         }
         r.end()?;
@@ -165,8 +190,14 @@ impl Connect {
         if self.version == Version::V311 && self.password.is_some() && self.user_name.is_none() {
             return Err(EncodeError::Invalid("a password without a user name"));
         }
-        put_text(out, "MQTT")?;
-        out.put_u8(if self.version == Version::V5 { 5 } else { 4 });
+        let bridge = if self.dialect.is_bridge { BRIDGE } else { 0 };
+        let (name, level) = match self.version {
+            Version::V5 => ("MQTT", 5),
+            Version::V311 if self.dialect.is_mqtt_31 => ("MQIsdp", 3 | bridge),
+            Version::V311 => ("MQTT", 4 | bridge),
+        };
+        put_text(out, name)?;
+        out.put_u8(level);
         out.put_u8(self.flags());
         out.put_u16(self.keep_alive);
         if self.version == Version::V5 {
@@ -196,20 +227,21 @@ impl Connect {
     }
 }
 
-/// Protocol name and level (3.1.2.1, 3.1.2.2). Levels below 4, MQTT 3.1 with its old name, and bridges (high bit set)
-/// get a refusal in the format of 3.1.1; levels above 5 get one in the format of 5.0. Any other name is not MQTT and
-/// gets no answer.
-fn read_version(r: &mut Reader<'_>) -> Result<Version, DecodeError> {
+/// Protocol name and level (3.1.2.1, 3.1.2.2). Levels from 6 to 127 are refused in the format of 5.0, and other unknown
+/// levels in that of 3.1.1. Any other name is not MQTT and gets no answer.
+fn read_version(r: &mut Reader<'_>) -> Result<(Version, Dialect), DecodeError> {
     let name = r.binary()?;
     let level = r.u8()?;
     let answer = match (name, level) {
-        (b"MQTT", 4) => return Ok(Version::V311),
-        (b"MQTT", 5) => return Ok(Version::V5),
+        (b"MQTT", 4 | 0x84) | (b"MQIsdp", 3 | 0x83) => {
+            return Ok((Version::V311, Dialect { is_mqtt_31: name == b"MQIsdp", is_bridge: level & BRIDGE != 0 }));
+        }
+        (b"MQTT", 5) => return Ok((Version::V5, Dialect::default())),
         (b"MQTT", 0..4 | 0x80..) | (b"MQIsdp", _) => Some(Version::V311),
         (b"MQTT", _) => Some(Version::V5),
         _ => None,
     };
-    let error = DecodeError::with(ReasonCode::UNSUPPORTED_VERSION, "neither MQTT 3.1.1 nor MQTT 5.0");
+    let error = DecodeError::with(ReasonCode::UNSUPPORTED_VERSION, "the protocol is not MQTT 3.1, 3.1.1 or 5.0");
     Err(DecodeError { connack: answer, ..error })
 }
 

@@ -32,9 +32,28 @@ impl Frame {
 /// # Errors
 /// 0x81 for a reserved type, wrong flags (2.1.3) or a length not in its shortest form; 0x95 for a packet over the limit.
 pub fn split(buf: &[u8], max_packet: usize) -> Result<Option<Frame>, DecodeError> {
-    let Some((&first_byte, rest)) = buf.split_first() else { return Ok(None) };
+    buf.first().map_or(Ok(None), |first_byte| split_as(*first_byte, buf, max_packet))
+}
+
+/// As [`split`], for a client of MQTT 3.1. That version reserves no flags, and sets DUP in any packet that it repeats.
+/// The frame has the first byte that 3.1.1 would have.
+///
+/// # Errors
+/// The same, but for flags.
+pub fn split_mqtt_31(buf: &[u8], max_packet: usize) -> Result<Option<Frame>, DecodeError> {
+    let Some(&sent) = buf.first() else { return Ok(None) };
+    let first_byte = match PacketType::of(sent).and_then(|kind| kind.fixed_flags()) {
+        Some(flags) => sent & 0xf0 | flags,
+        None if sent & 0b0110 == 0 => sent & !0b1000,
+        None => sent,
+    };
+    split_as(first_byte, buf, max_packet)
+}
+
+#[inline]
+fn split_as(first_byte: u8, buf: &[u8], max_packet: usize) -> Result<Option<Frame>, DecodeError> {
     check_first_byte(first_byte)?;
-    let Some((remaining, len)) = varint(rest)? else { return Ok(None) };
+    let Some((remaining, len)) = varint(&buf[1..])? else { return Ok(None) };
     let body_at = 1 + len;
     let total = body_at + remaining as usize;
     if total > max_packet {

@@ -26,10 +26,10 @@ mod wire;
 pub use ack::{Ack, ReasonProperties};
 pub use auth::{Auth, AuthProperties};
 pub use connack::{Connack, ConnackProperties};
-pub use connect::{Connect, ConnectProperties, Will};
+pub use connect::{Connect, ConnectProperties, Dialect, Will};
 pub use disconnect::{Disconnect, DisconnectProperties};
 pub use error::{DecodeError, EncodeError};
-pub use frame::{Frame, MOST_HEADER, packet_len, split};
+pub use frame::{Frame, MOST_HEADER, packet_len, split, split_mqtt_31};
 pub use packet::{decode, encode, encode_within};
 pub use publish::{MessageProperties, PayloadFormat, Publish};
 pub use publish_ref::{

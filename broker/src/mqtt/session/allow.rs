@@ -1,7 +1,9 @@
 //! Checks of packets against their broker's limits and the client's token.
 
 use rookery_cluster::ids::is_generated_client_id;
-use rookery_cluster::topics::{Acl, NamedQueue, ParsedFilter, Partition, QueueFilter, ReplayFrom, validate_topic};
+use rookery_cluster::topics::{
+    Acl, NamedQueue, ParsedFilter, Partition, QueueFilter, ReplayFrom, bridge_of_state_topic, validate_topic,
+};
 
 use super::{Ending, Settings, WillPolicy};
 use crate::mqtt::codec::{ConnackProperties, Connect, PublishRef, QoS, ReasonCode, Subscribe, Will};
@@ -81,7 +83,7 @@ pub(super) fn names(connect: &Connect, client_id: &str, settings: &Settings) -> 
 /// # Errors
 /// 0x9B: its QoS is not available. 0x9A: retained messages are not available. 0x90: the topic is too long, too deep or
 /// not a topic name. 0x87: the token does not allow the topic.
-pub(super) fn will(will: &Will, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
+pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     if settings.wills == WillPolicy::Ignore {
         return Ok(());
     }
@@ -97,7 +99,17 @@ pub(super) fn will(will: &Will, settings: &Settings, acl: &Acl) -> Result<(), En
     if validate_topic(&will.topic).is_err() {
         return Err(Ending::with(ReasonCode::TOPIC_NAME_INVALID, "will topic is not a valid topic name"));
     }
-    topic(&will.topic, settings, acl)
+    topic_of_broker(&will.topic, settings)?;
+    if acl.may_publish(&will.topic) || is_bridge_state(client, &will.topic, &will.payload) {
+        return Ok(());
+    }
+    Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow the topic of the will"))
+}
+
+/// Whether this is the message with which a mosquitto bridge says that it is connected or gone. Every client may
+/// publish that about itself, because a bridge does so by default.
+pub fn is_bridge_state(client: &str, topic: &str, payload: &[u8]) -> bool {
+    bridge_of_state_topic(topic) == Some(client) && matches!(payload, b"0" | b"1" | b"")
 }
 
 /// Checks a PUBLISH against what the broker allows.
@@ -183,18 +195,24 @@ pub fn subscribe(subscribe: &Subscribe, settings: &Settings) -> Result<(), Endin
 /// # Errors
 /// The reason code for SUBACK. 0x8F: it is too long or too deep, or it names a queue or a place that does not exist.
 /// 0x87: the token does not allow every topic that it matches.
-pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> Result<(), ReasonCode> {
+pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     let begins_nowhere = |(queue, from): (&NamedQueue, Option<&str>)| {
         from.is_some_and(|from| ReplayFrom::parse(from, queue.partitions).is_none())
     };
     let queue = settings.queue_for(text);
-    if !fits(text, settings) || Partition::parse(text).is_some() || queue.is_some_and(begins_nowhere) {
-        return Err(ReasonCode::TOPIC_FILTER_INVALID);
+    let invalid = |what| Err(Ending::with(ReasonCode::TOPIC_FILTER_INVALID, what));
+    if !fits(text, settings) {
+        return invalid("filter longer than this broker's limit topic_bytes, or with more slashes than topic_slashes");
+    }
+    if Partition::parse(text).is_some() || queue.is_some_and(begins_nowhere) {
+        return invalid("the filter names no place in a queue that a client can read");
     }
     match may_subscribe(text, parsed, settings, acl) {
         true => Ok(()),
-        false if queue.is_none() && QueueFilter::parse(text).is_some() => Err(ReasonCode::TOPIC_FILTER_INVALID),
-        false => Err(ReasonCode::NOT_AUTHORIZED),
+        false if queue.is_none() && QueueFilter::parse(text).is_some() => {
+            invalid("the broker has no queue of this name")
+        }
+        false => Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow all topics of this filter")),
     }
 }
 

@@ -44,7 +44,7 @@ fn check_size(connect: &Connect, client_id: &str, settings: &Settings) -> Result
 pub fn check(connect: &Connect, client_id: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     check_size(connect, client_id, settings)?;
     allow::names(connect, client_id, settings)?;
-    connect.will.as_ref().map_or(Ok(()), |will| allow::will(will, settings, acl))
+    connect.will.as_ref().map_or(Ok(()), |will| allow::will(will, client_id, settings, acl))
 }
 
 /// The keep-alive of the connection, seconds (Server Keep Alive, MQTT 5 §3.2.2.3.14). In MQTT 3.1.1 the server cannot
@@ -102,7 +102,8 @@ pub fn will(connect: &Connect, settings: &Settings) -> Result<Option<(Bytes, u32
 
 /// The CONNACK that admits the client.
 pub fn connack(connect: &Connect, client_id: &str, settings: &Settings, session_present: bool) -> Packet {
-    let mut connack = Connack::new(session_present, ReasonCode::SUCCESS);
+    // In MQTT 3.1, the byte for Session Present is reserved.
+    let mut connack = Connack::new(session_present && !connect.dialect.is_mqtt_31, ReasonCode::SUCCESS);
     if connect.version == Version::V5 {
         connack.properties = properties(connect, client_id, settings);
     }

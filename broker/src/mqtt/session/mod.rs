@@ -60,7 +60,7 @@ pub use unsent::Unsent;
 use self::alias::{InboundAliases, OutboundAliases};
 use self::keepalive::KeepAlive;
 use self::window::SendWindow;
-use crate::mqtt::codec::{Connect, PacketId, ReasonCode, Version};
+use crate::mqtt::codec::{Connect, Dialect, PacketId, ReasonCode, Version};
 use crate::rare::Rare;
 
 /// The state of one admitted client.
@@ -70,12 +70,16 @@ pub struct Session {
     pub client: ClientId,
     /// Protocol version of the connection.
     pub version: Version,
+    /// How the client differs from that version.
+    pub dialect: Dialect,
     /// The client's publishes that are not acknowledged yet, in the order of arrival.
     pub acks: PendingAcks,
     /// Whether reason strings and user properties may be sent outside CONNACK, DISCONNECT and PUBLISH
     /// (MQTT 5 §3.1.2.11.7).
     pub wants_problem_information: bool,
     receive_maximum: u16,
+    /// Whether the client has exceeded that, and is slowed down instead of disconnected.
+    overruns: bool,
     aliases: InboundAliases,
     aliases_out: OutboundAliases,
     /// Packet identifiers of QoS 2 publishes whose PUBREL has not come.
@@ -101,9 +105,11 @@ impl Session {
         Self {
             client,
             version: connect.version,
+            dialect: connect.dialect,
             acks: PendingAcks::default(),
             wants_problem_information: connect.properties.request_problem_information.unwrap_or(true),
             receive_maximum: settings.receive_maximum,
+            overruns: false,
             aliases: InboundAliases::new(settings.topic_alias_maximum),
             aliases_out: OutboundAliases::new(connect),
             received: Rare::default(),

@@ -87,7 +87,7 @@ impl Session {
 
     /// A further connection begins, with the limits of its CONNECT. [`Session::resume`] sends the queue after CONNACK.
     pub fn reconnect(&mut self, connect: &Connect, settings: &Settings, now: Moment) {
-        self.version = connect.version;
+        (self.version, self.dialect, self.overruns) = (connect.version, connect.dialect, false);
         self.acks.wait_anew(now);
         self.wants_problem_information = connect.properties.request_problem_information.unwrap_or(true);
         self.receive_maximum = settings.receive_maximum;

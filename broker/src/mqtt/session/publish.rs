@@ -52,10 +52,15 @@ impl Session {
         let doubtful = publish.packet_id.is_some_and(|id| self.doubtful.remove(&id)) && publish.dup;
         let takes_room = publish.qos != QoS::AtMostOnce && again.is_none();
         if takes_room && self.version == Version::V5 && self.unacknowledged() >= usize::from(self.receive_maximum) {
-            return Err(Ending::with(
-                ReasonCode::RECEIVE_MAXIMUM_EXCEEDED,
-                "more unacknowledged publishes than the Receive Maximum in CONNACK",
-            ));
+            // A bridge of mosquitto 2.0 sends its retained and unacknowledged messages at once after each CONNACK. If it
+            // were disconnected, it would never get past them.
+            self.overruns |= publish.retain || publish.dup;
+            if !self.overruns {
+                return Err(Ending::with(
+                    ReasonCode::RECEIVE_MAXIMUM_EXCEEDED,
+                    "more unacknowledged publishes than the Receive Maximum in CONNACK",
+                ));
+            }
         }
         let aliased = match publish.properties.topic_alias {
             Some(alias) => Some(self.aliases.resolve(alias, publish.topic)?),
@@ -150,7 +155,8 @@ impl Session {
     /// further instead. Publishes that wait for PUBREL do not count, because PUBREL comes only if the server reads.
     pub fn paused(&self) -> bool {
         let (most, completions) = (usize::from(self.receive_maximum), self.feed().map(|it| &it.handshakes.completions));
-        self.version == Version::V311 && self.acks.len() >= most || completions.is_some_and(|it| it.len() >= most)
+        (self.version == Version::V311 || self.overruns) && self.acks.len() >= most
+            || completions.is_some_and(|it| it.len() >= most)
     }
 
     /// Since when the client has waited for its oldest PUBACK, PUBREC or PUBCOMP.

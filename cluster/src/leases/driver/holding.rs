@@ -127,20 +127,18 @@ impl Lease {
     async fn await_steady_links(&self, incarnation: Incarnation) {
         self.0.until.store(0, Ordering::Release);
         self.lapsed();
-        // A node that was removed gets no answer any more.
-        let patience = self.0.clock.now() + LEASE_ANSWER;
-        loop {
+        // Otherwise the node was removed, or another process has taken its place.
+        while self.0.meta.newest(incarnation.node) == Some(incarnation) {
             let verdict = self.ask(incarnation).await;
-            let is_unknown = verdict == Verdict::NotLeader && self.0.clock.now() < patience;
-            if !self.note_quarantine(verdict) && !is_unknown {
+            self.note_quarantine(verdict);
+            if !matches!(verdict, Verdict::Quarantined | Verdict::NotLeader) {
                 return;
             }
             tokio::time::sleep(RETRY).await;
         }
     }
 
-    /// Returns whether this node is quarantined.
-    fn note_quarantine(&self, verdict: Verdict) -> bool {
+    fn note_quarantine(&self, verdict: Verdict) {
         let was = self.0.status.borrow().is_quarantined;
         let is = if verdict == Verdict::NotLeader { was } else { verdict == Verdict::Quarantined };
         if is != was {
@@ -152,7 +150,6 @@ impl Lease {
                 false => info!("this node may have a lease again"),
             }
         }
-        is
     }
 
     /// Waits until another node than `known` leads group 0.

@@ -23,12 +23,14 @@ const MAX_EXPONENT_BYTES: usize = 3;
 const MAX_SET_BYTES: usize = 24 << 10;
 /// Longest issuer, audience, key ID, or name of a claim, bytes.
 const MAX_TEXT_BYTES: usize = 512;
+/// Most issuers of one key set.
+const MAX_ISSUERS: usize = 16;
 /// Most bytes of the topic filters.
 const MAX_FILTER_BYTES: usize = 4096;
 
-// One command sets the rules or restores them: URL, four texts, keys and filters, and 1 KiB for their lengths.
+// One command sets the rules or restores them: URL, issuers, three more texts, keys and filters, and 1 KiB for their lengths.
 const _: () = assert!(
-    MAX_URL_BYTES + 4 * MAX_TEXT_BYTES + MAX_SET_BYTES + MAX_FILTER_BYTES + 1024 < MAX_COMMAND_BYTES,
+    MAX_URL_BYTES + (MAX_ISSUERS + 3) * MAX_TEXT_BYTES + MAX_SET_BYTES + MAX_FILTER_BYTES + 1024 < MAX_COMMAND_BYTES,
     "the largest rules must fit into a command"
 );
 
@@ -41,6 +43,12 @@ pub enum LoginAlgorithm {
     Es256,
     /// RSASSA-PKCS1-v1_5 with SHA-256. The key is the modulus.
     Rs256,
+    /// ECDSA with P-384 and SHA-384. The key is a point of 97 bytes, not compressed.
+    Es384,
+    /// RSASSA-PSS with SHA-256. The key is the modulus.
+    Ps256,
+    /// An RSA key that names no algorithm. It verifies both RS256 and PS256.
+    Rsa,
 }
 
 /// A public key that verifies clients' tokens.
@@ -71,6 +79,8 @@ pub struct TokenRules {
     pub client_claim: String,
     /// The claim with the topics that a token allows.
     pub topics_claim: String,
+    /// Further values that `iss` may have.
+    pub other_issuers: Vec<String>,
 }
 
 /// Who decides about a login.
@@ -114,7 +124,10 @@ impl LoginRules {
                     return invalid("the key set has no usable key".to_owned());
                 }
                 let texts = [&rules.issuer, &rules.audience, &rules.client_claim, &rules.topics_claim];
-                if texts.iter().any(|text| text.len() > MAX_TEXT_BYTES) {
+                if rules.other_issuers.len() >= MAX_ISSUERS {
+                    return invalid(format!("a broker can trust at most {MAX_ISSUERS} issuers"));
+                }
+                if texts.into_iter().chain(&rules.other_issuers).any(|text| text.len() > MAX_TEXT_BYTES) {
                     return invalid(format!("issuer, audience and claims have at most {MAX_TEXT_BYTES} bytes each"));
                 }
                 if rules.url.is_some() && rules.issuer.is_empty() && rules.audience.is_empty() {

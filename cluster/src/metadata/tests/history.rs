@@ -175,8 +175,15 @@ fn rules() -> Vec<Body> {
         exponent: "e".into(),
     };
     let [url, issuer, audience, client_claim, topics_claim] = ["https://id", "i", "a", "c", "t"].map(String::from);
-    let tokens =
-        TokenRules { url: Some(url.clone()), keys: vec![key("a")], issuer, audience, client_claim, topics_claim };
+    let tokens = TokenRules {
+        url: Some(url.clone()),
+        keys: vec![key("a")],
+        issuer,
+        audience,
+        client_claim,
+        topics_claim,
+        other_issuers: Vec::new(),
+    };
     let login = |from| Some(LoginRules { from, publish: texts(&["p"]), subscribe: texts(&["s"]) });
     let commands = [
         RulesChange::SetHookRules {

@@ -124,6 +124,7 @@ fn the_largest_rules_of_a_login_fit_into_a_command() {
             audience: text(),
             client_claim: text(),
             topics_claim: text(),
+            other_issuers: Vec::new(),
         });
         let (publish, subscribe) = (vec!["p".repeat(filter_bytes)], vec!["s".repeat(2048)]);
         let rules = Some(LoginRules { from, publish, subscribe });

@@ -392,10 +392,12 @@ fn a_known_violation_excuses_only_its_own_kind_under_its_own_faults() {
     for other in [known(P5, "lost", "kill-all"), known(P5, "twice", "kill"), known(P4, "lost", "kill")] {
         assert_eq!(outcome(&lost, &other), Outcome::Failed);
     }
-    let external = run(P5, &[]).and(|s| {
-        s.fault("external", &[], Effect::None);
-        s.publish(1, "t", 1, false);
-    });
+    let mut external = lost;
+    for entry in &mut external.entries {
+        if let Event::Fault { kind, .. } = &mut entry.event {
+            *kind = "external".to_owned();
+        }
+    }
     assert_eq!(outcome(&external, &known(P5, "lost", "pause")), Outcome::Ok);
     assert_eq!(outcome(&external, &known(P5, "lost", "upgrade")), Outcome::Failed);
 }

@@ -54,6 +54,8 @@ pub async fn admit(request: &Routed, given: &Given, from: SocketAddr) -> Result<
         user_name: None,
         password: Some(Bytes::copy_from_slice(secret.as_bytes())),
         certificates: None,
+        is_default: false,
+        presence: None,
         from,
     };
     request.service.tools().messages.node().admit(asked).await.map_err(refusal)
@@ -77,8 +79,7 @@ fn refusal(denied: Denied) -> Failure {
     if let Denied::NoAnswer(why) = denied {
         return Failure::new(UNAVAILABLE, why);
     }
-    // The reason is only for the log, as for clients that connect.
-    tracing::debug!(%denied, "a client's credential was refused over HTTP");
+    // Only administrators learn the reason, as for clients that connect.
     Failure::new(CREDENTIAL, "the credential is not valid, or belongs to another broker or client ID")
 }
 

@@ -94,6 +94,7 @@ fn connect(version: Version) -> BoxedStrategy<Packet> {
             let password = if version == Version::V311 && c.4.is_none() { None } else { c.5 };
             Packet::Connect(Box::new(Connect {
                 version,
+                dialect: Default::default(),
                 clean_start: c.0 || c.2.is_empty(),
                 keep_alive: c.1,
                 client_id: c.2,
