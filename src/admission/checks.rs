@@ -151,11 +151,17 @@ impl Admission {
     /// runs again.
     fn conclude(self: Arc<Self>, check: Check) -> Option<(Arc<Mailbox>, Mail)> {
         let result = self.verify(&check.request);
-        if !check.caught_up && result.as_ref().is_err_and(Denied::depends_on_view) {
+        // The default broker's login server must not get a token of another broker whose key is new.
+        let has_token = check.request.password.as_ref().is_some_and(|it| it.starts_with(b"eyJ"));
+        let may_leak = check.request.is_default && has_token && matches!(result, Err(Denied::NotAsked));
+        if !check.caught_up && (may_leak || result.as_ref().is_err_and(Denied::depends_on_view)) {
             let control = self.control.clone();
             // One short task for each waiting connection.
             control.spawn(async move {
-                self.catch_up.run().await;
+                if !self.catch_up.run().await && may_leak {
+                    let result = Err(self.refuse(&check.request, &Denied::Behind));
+                    return check.answer.post(Mail::Authenticated { conn: check.conn, result });
+                }
                 self.enqueue(Check { caught_up: true, ..check });
             });
             return None;

@@ -100,8 +100,9 @@ impl Admission {
                 return self.check_later(answer, conn, request, true);
             }
             let Some(decided) = self.ask_server(broker, &waiting, &request).await else { return };
-            let still_good =
-                |state: &State, _, _: &str, now| decided.and_then(|it| it.still_admitted(state, now).map(|()| it));
+            let still_good = |state: &State, _, _: &str, now| {
+                decided.clone().and_then(|it| it.still_admitted(state, now).map(|()| it))
+            };
             let result = self.check(&request, still_good).map_err(|denied| self.refuse(&request, &denied));
             answer.post(Mail::Authenticated { conn, result });
         });

@@ -101,7 +101,7 @@ impl Admission {
     fn check(
         &self,
         request: &AuthRequest,
-        verify: impl FnOnce(&State, Option<BrokerId>, &str, UnixMillis) -> Result<Verified, Denied>,
+        verify: impl Fn(&State, Option<BrokerId>, &str, UnixMillis) -> Result<Verified, Denied>,
     ) -> Result<Admitted, Denied> {
         let state = self.metadata.view();
         let named = match request.server_name.as_deref().map(|name| broker_of_name(&state, name, &self.domain)) {
@@ -111,11 +111,16 @@ impl Admission {
         };
         // The cluster's own credentials name their broker, and that comes before a listener's default.
         let expected = named.filter(|_| !request.is_default);
-        let may_name_another = request.is_default && request.certificates.is_none() && request.password.is_some();
         let now = self.clock.wall();
         let shown = |broker| certified(&state, broker, request.certificates.as_deref(), now);
         let right_id = |client: &str| request.client_id.is_empty() || request.client_id == client;
-        if let Some(broker) = named.filter(|broker| !may_name_another && !state.auth_type(*broker).has_token()) {
+        let token = std::str::from_utf8(request.password.as_deref().unwrap_or_default());
+        let names_another = |broker| {
+            let does =
+                |token| is_ingest_key(token) || verify(&state, None, token, now).is_ok_and(|it| it.broker != broker);
+            request.is_default && token.is_ok_and(does)
+        };
+        if let Some(broker) = named.filter(|broker| !state.auth_type(*broker).has_token() && !names_another(*broker)) {
             let certified = shown(broker)?;
             return if right_id(&certified.client) {
                 admit_certified(&state, broker, certified)
@@ -123,8 +128,7 @@ impl Admission {
                 Err(Denied::OtherClient)
             };
         }
-        let token = request.password.as_deref().unwrap_or_default();
-        let token = std::str::from_utf8(token).map_err(|_| Denied::Malformed("not text".into()))?;
+        let token = token.map_err(|_| Denied::Malformed("not text".into()))?;
         if is_ingest_key(token) {
             return admit_key(&state, expected, (request, token), now);
         }

@@ -59,7 +59,7 @@ fn kind_of(denied: &Denied) -> Kind {
         | Denied::NotAsked
         | Denied::LoginRefused
         | Denied::NoAnswer(_) => Kind::LOGIN,
-        Denied::Busy | Denied::Unknown => Kind::UNAVAILABLE,
+        Denied::Busy | Denied::Behind | Denied::Unknown => Kind::UNAVAILABLE,
         Denied::Missing
         | Denied::TooLong(_)
         | Denied::Malformed(_)

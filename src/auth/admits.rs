@@ -140,6 +140,9 @@ pub enum Denied {
     /// The credential is for a client ID that has the form of a push subscription's or a link's.
     #[error("the client ID is reserved for push subscriptions and links")]
     ReservedClientId,
+    /// This node's metadata may lack the credential.
+    #[error("this node cannot check credentials until it reaches the cluster")]
+    Behind,
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
@@ -193,7 +196,7 @@ impl Denied {
             Denied::NoScope => Reason::NotAuthorized,
             Denied::Busy => Reason::Busy,
             Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Reason::ClientIdInvalid,
-            Denied::NotAsked | Denied::NoAnswer(_) => Reason::Unavailable,
+            Denied::NotAsked | Denied::NoAnswer(_) | Denied::Behind => Reason::Unavailable,
             Denied::Missing
             | Denied::Unknown
             | Denied::TooLong(_)

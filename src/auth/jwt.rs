@@ -18,7 +18,7 @@ use super::cache::{Cache, Signed};
 use super::passwords::{self, is_password};
 use super::provider;
 
-/// Longest token, bytes (the limit of passwords on Cloudflare's page "Limits"). Checked before anything is decoded.
+/// Longest token or password, bytes. Checked before anything is decoded.
 pub const MAX_TOKEN_BYTES: usize = 16 << 10;
 
 /// The claim `topicAcl`: topic filters in which `${clientid}` stands for the token's client ID.

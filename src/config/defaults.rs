@@ -271,7 +271,7 @@ pub const FIELDS: &[Field] = &[
         kind: Kind::Integer { min: 0, max: 86_400, unit: "seconds" },
         default: "10",
         doc: "How often the node publishes the figures of each broker below `$SYS/`, to clients that subscribe and \
-              whose token allows it. 0: never; then nothing is below `$SYS/`.",
+              whose token allows it. 0: never.",
     },
     Field {
         key: "log.level",

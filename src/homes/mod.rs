@@ -11,6 +11,8 @@ mod pump;
 mod tunnel;
 mod wire;
 
+use crate::refusals::Refusal;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,6 +35,8 @@ pub trait Workers: Send + Sync + 'static {
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>>;
     /// See [`rookery_broker::core::View::elsewhere`].
     fn elsewhere(&self, transport: Transport) -> Option<String>;
+    /// Takes note of a client that the proxy turns away.
+    fn refused(&self, refusal: Refusal);
 }
 
 /// What both ends of a tunnel need of their node.

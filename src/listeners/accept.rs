@@ -242,7 +242,9 @@ impl Listener {
         }
         let Some((kind, why)) = lost.explained() else { return };
         let detail = names.own.as_deref().unwrap_or(setting(self.transport)).to_owned();
-        let who = Applicant { from: *from, server_name: names.chosen(), broker: None, client: String::new() };
+        // The client might have named another broker than the default one by its credential.
+        let server_name = names.chosen().filter(|_| !names.is_default());
+        let who = Applicant { from: *from, server_name, broker: None, client: String::new() };
         self.workers.refused(refusals::Refusal { who, attempt: Attempt::Handshake, kind, why, detail, times: 1 });
     }
 

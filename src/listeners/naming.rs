@@ -15,7 +15,7 @@ pub(super) struct Names {
 
 impl Names {
     fn asked(&self) -> Option<&Arc<str>> {
-        self.own.as_ref().or(self.proxied.as_ref())
+        self.proxied.as_ref().or(self.own.as_ref())
     }
 
     /// Whether the default broker applies: the client has asked for no name inside the domain.
@@ -42,7 +42,8 @@ mod tests {
             (Some("mq.example"), None, default),
             (Some("c.d.oldmq.example"), None, default),
             (None, Some("c.d.mq.example"), "c.d.mq.example"),
-            (Some("e.f.mq.example"), Some("c.d.mq.example"), "e.f.mq.example"),
+            (Some("e.f.mq.example"), None, "e.f.mq.example"),
+            (Some("10.0.0.5"), Some("c.d.mq.example"), "c.d.mq.example"),
         ] {
             let names =
                 Names { own: own.map(Arc::from), proxied: proxied.map(Arc::from), default: Some(default.into()) };

@@ -106,6 +106,10 @@ impl homes::Workers for Cells {
         workers.get(hasher.finish() as usize % workers.len().max(1)).cloned()
     }
 
+    fn refused(&self, refusal: Refusal) {
+        self.cluster().admission.note_refusal(refusal);
+    }
+
     fn elsewhere(&self, transport: Transport) -> Option<String> {
         self.cluster().elsewhere(transport)
     }

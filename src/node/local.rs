@@ -47,9 +47,7 @@ impl LocalNode {
         // This may take seconds. Meanwhile, others are checked.
         let is_current = self.cells.cluster().admission.catch_up().await;
         match self.check(request).await {
-            Err(denied) if denied.depends_on_view() && !is_current => {
-                Err(Denied::NoAnswer("this node cannot check credentials until it reaches the cluster".to_owned()))
-            }
+            Err(denied) if denied.depends_on_view() && !is_current => Err(Denied::Behind),
             checked => checked,
         }
     }
@@ -66,6 +64,8 @@ impl Node for LocalNode {
     fn admit(&self, request: AuthRequest) -> BoxFuture<'_, Result<Admitted, Denied>> {
         Box::pin(async move {
             let admitted = self.decide(&request).await;
+            // In Basic authentication, people often put the secret in place of the user name.
+            let request = AuthRequest { client_id: String::new(), ..request };
             admitted.inspect_err(|denied| _ = self.cells.cluster().admission.refuse(&request, denied))
         })
     }

@@ -1,5 +1,6 @@
 //! PURE. The kinds of reasons for a refusal, and what an operator can do about each.
 
+use rookery_broker::core::Attempt;
 use rookery_broker::mqtt::codec::ReasonCode;
 
 /// A kind of reason.
@@ -37,18 +38,19 @@ kinds! {
     LOGIN "login" "Check the login server or the issuer that `rookery broker login` shows.";
     RIGHTS "rights" "Give the client a valid credential that allows the topic: `rookery broker issue --publish FILTER --subscribe FILTER`.";
     TOPIC "topic" "Correct the topic, or change the broker's limit with `rookery broker update --set`.";
-    TOO_LARGE "too_large" "Send less, or raise the broker's limit with `rookery broker update --set packet_bytes=BYTES`.";
-    LIMIT "limit" "Change the broker's limit with `rookery broker update --set`, or let the client use less.";
+    TOO_LARGE "too_large" "Send less, or use `rookery broker update --set packet_bytes=BYTES`. The limits for a CONNECT and a will are fixed.";
+    LIMIT "limit" "Change the broker's limit with `rookery broker update --set`. For memory, raise the node's limits.client_mib.";
     TAKEOVERS "takeovers" "Two clients probably use one client ID. Give each its own.";
-    UNAVAILABLE "unavailable" "The client can try again. If this lasts, see `rookery cluster status` and the node's log.";
+    UNAVAILABLE "unavailable" "The client can try again. If this lasts, see the node's log and `rookery cluster status`.";
 }
 
 impl Kind {
     /// The kind of a refusal by a worker, which gets only clients with a valid credential.
-    pub fn of(code: ReasonCode) -> Self {
+    pub fn of(attempt: Attempt, code: ReasonCode) -> Self {
         match code {
             ReasonCode::UNSUPPORTED_VERSION => Self::VERSION,
             ReasonCode::MAXIMUM_CONNECT_TIME => Self::TOO_SLOW,
+            ReasonCode::NOT_AUTHORIZED if attempt == Attempt::Packet => Self::EXPIRED,
             ReasonCode::NOT_AUTHORIZED => Self::RIGHTS,
             ReasonCode::TOPIC_NAME_INVALID | ReasonCode::TOPIC_FILTER_INVALID => Self::TOPIC,
             ReasonCode::PACKET_TOO_LARGE => Self::TOO_LARGE,
@@ -58,6 +60,7 @@ impl Kind {
                 Self::PROTOCOL
             }
             ReasonCode::SERVER_UNAVAILABLE
+            | ReasonCode::USE_ANOTHER_SERVER
             | ReasonCode::SERVER_BUSY
             | ReasonCode::IMPLEMENTATION_SPECIFIC
             | ReasonCode::UNSPECIFIED_ERROR => Self::UNAVAILABLE,

@@ -31,9 +31,16 @@ pub struct Refusal {
     pub times: u64,
 }
 
+impl Refusal {
+    /// One refusal without details.
+    pub fn new(who: Applicant, attempt: Attempt, kind: Kind, why: &str) -> Self {
+        Self { who, attempt, kind, why: why.to_owned(), detail: String::new(), times: 1 }
+    }
+}
+
 impl From<core::Refusal> for Refusal {
     fn from(core::Refusal { who, attempt, why, topic, times, .. }: core::Refusal) -> Self {
-        Self { who, attempt, kind: Kind::of(why.reason), why: why.what.to_owned(), detail: topic, times }
+        Self { detail: topic, times, ..Self::new(who, attempt, Kind::of(attempt, why.reason), why.what) }
     }
 }
 

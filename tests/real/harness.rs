@@ -272,11 +272,13 @@ pub async fn reconfigure(cluster: &mut Cluster, change: impl FnOnce(&str) -> Str
 
 /// Runs a command at node 1, and returns its JSON.
 pub async fn json_of(cluster: &Cluster, words: &str) -> serde_json::Value {
-let said = cluster.cli(1, &Vec::from_iter(words.split_whitespace().chain(["--output", "json"]))).await;
-serde_json::from_str(&said.expect("succeeds")).expect("JSON")
+    let said = cluster.cli(1, &Vec::from_iter(words.split_whitespace().chain(["--output", "json"]))).await;
+    serde_json::from_str(&said.expect("succeeds")).expect("JSON")
 }
 
 /// Waits until something listens at `at`.
 pub async fn listening(at: SocketAddr) {
-crate::dev::until("a server listens", async || tokio::net::TcpStream::connect(at).await.is_ok()).await.expect("in time");
+    crate::dev::until("a server listens", async || tokio::net::TcpStream::connect(at).await.is_ok())
+        .await
+        .expect("in time");
 }

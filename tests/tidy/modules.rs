@@ -671,7 +671,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/features/logins",
         &["futures_util", "parking_lot", "tokio"],
-        &[QUOTA, CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
+        &[BACKOFF, QUOTA, CLOCK, CONSENSUS, IDS, METADATA, "src/auth", "src/outbound"],
     ),
     driver(
         "src/telemetry",
@@ -1047,6 +1047,7 @@ pub const MODULES: &[Module] = &[
             "broker/src/mqtt/session",
             "src/admission",
             HANDLE,
+            "src/refusals",
         ],
     ),
     // The composition root connects the drivers, so it may use all of them.

@@ -10,6 +10,7 @@ const CORE: &str = "broker/src/core/";
 
 /// The handlers of a worker's core: the modules that handle events. Each may call only those before it.
 const HANDLERS: &[&str] = &[
+    "refusals",
     "trace",
     "dropped",
     "watch",

@@ -43,6 +43,7 @@ impl Core {
             self.forget_earlier(key, out);
         }
         if let Err(ending) = self.clients.send_waiting(now, key) {
+            self.note_last_refusal(key, ending);
             return self.fault(key, Fault::End(ending), out);
         }
         self.open_feed(key, out);

@@ -14,6 +14,8 @@ use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::{Ending, Session, connect};
 
+const NOT_SERVING: Ending =
+    Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node is not serving clients at the moment");
 const NOT_STORED: Ending =
     Ending::with(ReasonCode::IMPLEMENTATION_SPECIFIC, "the session's shard did not store the subscription");
 const SHARD_FULL: Ending =
@@ -48,11 +50,8 @@ impl Core {
         if connect::takes_nothing(&connect) {
             return Err(Fault::Silent("the client's Maximum Packet Size is too small for any CONNACK"));
         }
-        if self.lapsed {
-            let ending = Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node is not serving clients at the moment");
-            return Err(Fault::Refuse(ending, connect.version));
-        }
-        if let Err(ending) = connect::check_unauthenticated(&connect) {
+        if let Some(ending) = self.lapsed.then_some(NOT_SERVING).or(connect::check_unauthenticated(&connect).err()) {
+            self.note_refused_connect(key, None, &connect.client_id, ending);
             return Err(Fault::Refuse(ending, connect.version));
         }
         match self.clients.authenticate(key, *connect) {
@@ -82,7 +81,7 @@ impl Core {
         let will = match checked.and_then(|()| connect::will(connect, &admitted.settings)) {
             Ok(will) => will,
             Err(ending) => {
-                self.note_unfit_connect(key, &admitted, ending);
+                self.note_refused_connect(key, Some(admitted.broker), &admitted.client, ending);
                 return self.fault(key, Fault::Refuse(ending, version), out);
             }
         };
@@ -96,7 +95,7 @@ impl Core {
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
         let watched = self.describe_connection(key, connect, &admitted);
         if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
-            self.note_unfit_connect(key, &admitted, NO_MEMORY);
+            self.note_refused_connect(key, Some(admitted.broker), &admitted.client, NO_MEMORY);
             return self.fault(key, Fault::Refuse(NO_MEMORY, version), out);
         }
         let Some(nonce) = self.clients.claim(now, key, self.worker, admitted, will_bytes, watched.is_some()) else {

@@ -136,6 +136,7 @@ impl Core {
         for same in acks.chunk_by(|a, b| a.0 == b.0) {
             let conn = same[0].0;
             if logged == Logged::Closed && self.clients.served(conn).is_some() {
+                self.note_last_refusal(conn, CLOSED);
                 self.end(conn, CLOSED, out);
             }
             let key = self.clients.successor(conn);

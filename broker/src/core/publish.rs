@@ -50,6 +50,13 @@ fn keeps_user_properties(client: &Client) -> bool {
     client.settings().forward_user_properties || client.session().is_link()
 }
 
+/// See [`allow::is_bridge_state`].
+fn reports_own_state(client: &Client, topic: &str, publish: &PublishRef<'_>) -> bool {
+    client.admitted().ingest().is_none()
+        && publish.properties.forwardable.is_empty()
+        && allow::is_bridge_state(client.id(), topic, publish.payload)
+}
+
 /// The PUBLISH in an encoded packet of MQTT 5.
 pub(super) fn publish_in(packet: &[u8]) -> Option<PublishRef<'_>> {
     let frame = split(packet, MAX_PACKET).ok()??;
@@ -90,8 +97,7 @@ impl Core {
         };
         let topic = aliased.as_deref().unwrap_or(publish.topic);
         if let Err(why) = client.may_publish(topic)
-            && !(why.reason == ReasonCode::NOT_AUTHORIZED
-                && allow::is_bridge_state(client.id(), topic, publish.payload))
+            && !(why.reason == ReasonCode::NOT_AUTHORIZED && reports_own_state(client, topic, &publish))
         {
             return self.refuse_publish(now, key, &publish, topic, why);
         }

@@ -1,8 +1,10 @@
 //! Collects what clients are refused. The driver takes it in each turn, for the log and for administrators.
 
 use rookery_cluster::handle::cut;
+use rookery_cluster::ids::BrokerId;
 
-use super::{Admitted, Applicant, ConnKey, Core};
+use super::{Applicant, ConnKey, Core};
+use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
 
 /// What a client has tried.
@@ -65,12 +67,14 @@ impl Core {
         }
     }
 
-    /// Notes the refusal of a CONNECT whose credential has just been found valid.
-    pub(super) fn note_unfit_connect(&mut self, conn: ConnKey, admitted: &Admitted, why: Ending) {
+    /// Notes the refusal of a CONNECT before the connection knows its broker and its client.
+    pub(super) fn note_refused_connect(&mut self, conn: ConnKey, broker: Option<BrokerId>, client: &str, why: Ending) {
         let Some(who) = self.clients.applicant(conn) else { return };
-        let who = Applicant { broker: Some(admitted.broker), client: cut(&admitted.client), ..who };
+        let who = Applicant { broker, client: cut(client), ..who };
         let will = self.clients.authenticating(conn).and_then(|connect| connect.will.as_ref());
-        let topic = will.map(|will| cut(&format!("will to {}", will.topic))).unwrap_or_default();
+        let is_about_topic = matches!(why.reason, ReasonCode::NOT_AUTHORIZED | ReasonCode::TOPIC_NAME_INVALID);
+        let topic =
+            will.filter(|_| is_about_topic).map(|will| cut(&format!("will to {}", will.topic))).unwrap_or_default();
         self.refusals.push(Refusal { conn, who, attempt: Attempt::Connect, why, topic, times: 1 });
     }
 

@@ -65,7 +65,9 @@ impl Core {
     }
 
     fn not_imported(&mut self, key: ConnKey, what: &'static str, out: &mut Vec<Effect>) {
-        self.end(key, Ending::with(ReasonCode::SERVER_UNAVAILABLE, what), out);
+        let ending = Ending::with(ReasonCode::SERVER_UNAVAILABLE, what);
+        self.note_last_refusal(key, ending);
+        self.end(key, ending, out);
     }
 
     /// Subscribes for the session, and tells all workers and nodes.

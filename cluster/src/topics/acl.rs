@@ -11,7 +11,7 @@ pub const MAX_ACL_FILTERS: usize = 64;
 pub const CLIENT_ID_VARIABLE: &str = "${clientid}";
 /// Begins every variable. [`CLIENT_ID_VARIABLE`] is the only one.
 const VARIABLE: &str = "${";
-/// Topics of the server itself. No ACL allows publishing there (MQTT 5 §4.7.2).
+/// Topics of the server itself. An ACL can allow publishing only the states of bridges there (MQTT 5 §4.7.2).
 const SYSTEM: &str = "$SYS";
 
 /// The client ID in the topic on which a mosquitto bridge reports whether it is connected.
@@ -82,7 +82,8 @@ impl Acl {
     pub fn may_publish(&self, topic: &str) -> bool {
         if topic.starts_with('$') {
             let system = topic.strip_prefix(SYSTEM).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-            return !system && self.publish.filters.iter().any(|filter| matches(filter, topic));
+            let counts = |filter: &str| !system || bridge_of_state_topic(filter).is_some();
+            return self.publish.filters.iter().any(|filter| counts(filter) && matches(filter, topic));
         }
         self.publish.all || self.publish.filters.iter().any(|filter| matches(filter, topic))
     }

@@ -284,7 +284,7 @@ fn only_usable_keys_of_a_set_count() {
         json!({"kty": "RSA", "n": encoded([1; 513]), "e": "AQAB"}),
         json!({"kty": "RSA", "n": RSA, "e": encoded([1, 0, 0, 1])}),
         json!({"kty": "RSA", "n": RSA, "e": ""}),
-        json!({"kty": "RSA", "alg": "PS256", "n": RSA, "e": "AQAB"}),
+        json!({"kty": "RSA", "alg": "PS512", "n": RSA, "e": "AQAB"}),
         json!({"kty": "RSA", "alg": "Ed25519", "n": RSA, "e": "AQAB"}),
     ] {
         assert_eq!(login_keys(&json!({"keys": [unusable]}).to_string()), Ok(Vec::new()), "{unusable}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_cluster::backoff::Backoff;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::ids::{BrokerId, GroupId, NamespaceId};
@@ -18,8 +19,10 @@ use crate::outbound::{Method, Outbound, Request};
 
 /// How often the node that leads the metadata fetches all key sets.
 const EVERY: Duration = Duration::from_secs(300);
-/// A token with an unknown key makes a node fetch the set of its broker, but not more often than this.
-const AGAIN: Duration = Duration::from_secs(2);
+/// A token with an unknown key makes a node fetch the set of its broker. These are the pauses while such tokens keep coming.
+const AGAIN: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(15));
+/// After this time without one, the pauses are short again.
+const QUIET: Duration = Duration::from_secs(30);
 /// Key sets that are fetched at a time, each for another namespace.
 const AT_ONCE: usize = 8;
 /// Time limit for one.
@@ -49,9 +52,15 @@ pub struct KeySets {
     metadata: Metadata,
     clock: SharedClock,
     /// When the set of a broker was last fetched because of an unknown key.
-    fetched: Mutex<HashMap<BrokerId, Arc<AsyncMutex<Option<Moment>>>>>,
+    fetched: Mutex<HashMap<BrokerId, Arc<AsyncMutex<Option<Fetch>>>>>,
     /// Permits for the namespaces whose sets are fetched regularly.
     turns: Semaphore,
+}
+
+#[derive(Clone, Copy)]
+struct Fetch {
+    began: Moment,
+    in_a_row: u32,
 }
 
 impl KeySets {
@@ -71,9 +80,12 @@ impl KeySets {
             fetched.entry(broker).or_default().clone()
         };
         let mut last = last.lock().await;
-        if last.is_none_or(|at| at < came) {
-            tokio::time::sleep(last.map_or(Duration::ZERO, |at| (at + AGAIN).since(self.clock.now()))).await;
-            *last = Some(self.clock.now());
+        if last.is_none_or(|it| it.began < came) {
+            let recent = last.filter(|it| came.since(it.began) < QUIET);
+            let due = recent.map_or(came, |it| it.began + AGAIN.after(it.in_a_row));
+            tokio::time::sleep(due.since(self.clock.now())).await;
+            *last =
+                Some(Fetch { began: self.clock.now(), in_a_row: recent.map_or(1, |it| it.in_a_row.saturating_add(1)) });
             self.refresh(broker).await;
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rookery_broker::core::{Passed, Transport, Watch};
+use rookery_broker::core::{Applicant, Attempt, Passed, Transport, Watch};
 use rookery_broker::mqtt::codec::{Connect, MAX_PACKET, Packet, ReasonCode, Sender, decode, encode, split};
 use rookery_broker::mqtt::session::{Ending, connect};
 use rookery_broker::transport::Incoming;
@@ -14,12 +14,15 @@ use super::tunnels::Tunnels;
 use crate::homes::pump::{Socket, whole_packets};
 use crate::homes::tunnel::{End, Stream};
 use crate::homes::wire::Opening;
+use crate::refusals::{Kind, Refusal};
 
 /// How long a client may take to read the last packets, and to close its socket.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-const NO_HOME: Ending =
-    Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node reaches no node that serves the broker");
+const NO_HOME: Ending = Ending::with(
+    ReasonCode::SERVER_UNAVAILABLE,
+    "this node reaches no node of the broker's home that takes the client",
+);
 const BROKEN: Ending = Ending::with(ReasonCode::SERVER_BUSY, "the connection to the broker's home is broken");
 const NO_LEASE: Ending = Ending::with(ReasonCode::USE_ANOTHER_SERVER, "this node has lost its lease");
 const NO_MEMORY: Ending = Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has used up its memory on this node");
@@ -43,14 +46,23 @@ pub(super) async fn serve(
         let _ = incoming.probe(patience);
     }
     let socket = Socket::new(incoming);
+    let (from, broker, client) = (passed.from, Some(passed.admitted.broker), passed.admitted.client.clone());
+    let note = |attempt, why: Ending| {
+        let who = Applicant { from, server_name: None, broker, client: client.to_string() };
+        tunnels.parts.workers.refused(Refusal::new(who, attempt, Kind::of(attempt, why.reason), why.what));
+    };
     let opening = Opening::of(*passed, tunnels.parts.metadata.view().applied());
     let Ok(stream) = Box::pin(tunnels.open(opening)).await else {
+        note(Attempt::Connect, NO_HOME);
         return close(tunnels, socket, (connect, transport), Some(NO_HOME)).await;
     };
     let ending = tokio::select! {
         ending = copy(&socket, &stream) => ending.map(|it| if tunnels.parts.lease.may_serve() { it } else { NO_LEASE }),
         ending = ended => ending.ok(),
     };
+    if ending == Some(NO_MEMORY) {
+        note(Attempt::Packet, NO_MEMORY);
+    }
     tokio::join!(stream.close(), close(tunnels, socket, (connect, transport), ending));
 }
 

@@ -72,8 +72,9 @@ async fn clients_log_in_with_other_tokens_and_at_a_login_server() {
     until("the cluster knows that every node has this release", set).await.expect("the level rises");
     let mut held = log_in(&cluster, 2, "dev-7", &token(1, "dev-7")).await.expect("a token of the issuer is good");
     assert_eq!(refusal(log_in(&cluster, 2, "dev-8", &token(1, "dev-7")).await), ReasonCode::CLIENT_ID_INVALID);
+    assert_eq!(refusal(log_in(&cluster, 3, "dev-9", &token(9, "dev-9")).await), ReasonCode::BAD_CREDENTIALS);
     keys.lock().push(public(2));
-    log_in(&cluster, 3, "dev-9", &token(2, "dev-9")).await.expect("an unknown key makes the node fetch the set");
+    log_in(&cluster, 3, "dev-9", &token(2, "dev-9")).await.expect("an unknown key makes the node fetch the set again");
 
     cluster.cli(3, &[&login[..], &["--ask", &login_url]].concat()).await.expect("sets the login server");
     assert_eq!(ended(&mut held).await, ReasonCode::NOT_AUTHORIZED);

@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::harness::{reconfigure, credentials, free_address, output, start};
+use crate::harness::{credentials, free_address, output, reconfigure, start};
 use crate::mqtt::bad_packets::connect;
 
 /// Not a broker's host name, so the node uses the certificate files.

@@ -11,6 +11,7 @@ use rookery::client::{Client, ClientError, Options, Scheme};
 use rookery_broker::mqtt::codec::ReasonCode;
 use tokio::process::Command;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use crate::dev::{Cluster, until};
 use crate::harness::{Talker, free_address, get, json_of, listening, output, reconfigure, refusal, split, start};
@@ -19,7 +20,7 @@ const HOST: &str = "hello.demo.rookery.localhost";
 
 /// Gives the broker a login server that allows everybody, but answers only while the sender has `true`. Also returns
 /// the number of its requests.
-async fn login_server(cluster: &Cluster) -> (watch::Sender<bool>, Arc<AtomicUsize>) {
+async fn login_server(cluster: &Cluster) -> (watch::Sender<bool>, Arc<AtomicUsize>, JoinSet<std::io::Result<()>>) {
     let ((answers, mut open), asked) = (watch::channel(true), Arc::<AtomicUsize>::default());
     let counted = asked.clone();
     let allow = move |_body: String| async move {
@@ -29,9 +30,10 @@ async fn login_server(cluster: &Cluster) -> (watch::Sender<bool>, Arc<AtomicUsiz
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let at = listener.local_addr().expect("it is bound");
-    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(allow)).await });
+    let mut server = JoinSet::new();
+    server.spawn(async move { axum::serve(listener, Router::new().fallback(allow)).await });
     json_of(cluster, &format!("broker login hello --namespace demo --ask http://{at}")).await;
-    (answers, asked)
+    (answers, asked, server)
 }
 
 async fn log_in(cluster: &Cluster, at: SocketAddr, client: &str, password: &str) -> Result<Client, ClientError> {
@@ -52,7 +54,10 @@ async fn haproxy_passes_the_host_name_on_and_nginx_the_address() {
         command.args(&words[1..]).current_dir(&folder);
         command
     };
-    output(&mut command("openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=proxy -out proxy.crt -keyout proxy.crt.key")).await;
+    output(&mut command(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=proxy -out proxy.crt -keyout proxy.crt.key",
+    ))
+    .await;
     let settings = format!(
         "global\n maxconn 20\nlisten mqtt\n bind {haproxy} ssl crt proxy.crt\n server a {behind} send-proxy-v2-ssl proxy-v2-options authority\n"
     );
@@ -88,7 +93,7 @@ async fn a_default_broker_serves_logins_and_certificates_without_a_host_name() {
     let (mqtt, mqtts, http) = (node.mqtt.parse().expect("an address"), node.mqtts.clone(), node.http.clone());
     let defaults = format!("[listeners]\ndefault_broker = ['hello.demo', '{mqtts}=plugs.demo']");
     reconfigure(&mut cluster, |text| text.replace("[listeners]", &defaults)).await;
-    let (answers, asked) = login_server(&cluster).await;
+    let (answers, asked, _server) = login_server(&cluster).await;
 
     answers.send_replace(false);
     let names = Vec::from_iter((0..FLEET).map(|n| format!("lamp-{n}")));
@@ -96,7 +101,9 @@ async fn a_default_broker_serves_logins_and_certificates_without_a_host_name() {
     let server_wakes = async {
         let counter = "rookery_listener_handed_over_total{listener=\"listeners.mqtt\"} ";
         let count = |page: String| page.lines().find_map(|line| line.strip_prefix(counter)?.parse().ok());
-        until("all have come", async || get(&http, "/metrics").await.and_then(count) >= Some(FLEET)).await.expect("in time");
+        until("all have come", async || get(&http, "/metrics").await.and_then(count) >= Some(FLEET))
+            .await
+            .expect("in time");
         answers.send_replace(true);
     };
     tokio::join!(fleet, server_wakes).0.expect("all wait for their turn");
@@ -109,7 +116,8 @@ async fn a_default_broker_serves_logins_and_certificates_without_a_host_name() {
     assert_eq!(json_of(&cluster, "client describe o --broker other --namespace demo").await["state"], "connected");
 
     json_of(&cluster, "broker create plugs --namespace demo --auth-type MTLS").await;
-    let pem = json_of(&cluster, "broker issue plugs --namespace demo --type MTLS --client-id plug").await["plug"].take();
+    let pem =
+        json_of(&cluster, "broker issue plugs --namespace demo --type MTLS --client-id plug").await["plug"].take();
     let file = cluster.folder().join("plug.pem");
     std::fs::write(&file, pem.as_str().expect("a certificate and its key")).expect("is written");
     let mut plug = Command::new("mosquitto_pub");

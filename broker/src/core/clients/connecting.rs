@@ -172,7 +172,7 @@ impl Clients {
         let conn = self.conn_mut(key)?;
         match mem::replace(&mut conn.phase, Phase::Closing) {
             Phase::Authenticating(connect) => {
-                conn.presence = None;
+                (conn.presence, conn.listens) = (None, false);
                 let claiming = Claiming { connect, admitted, nonce, will_bytes, since: now };
                 conn.phase = Phase::Claiming(Box::new(claiming));
                 conn.watched = watched;

@@ -53,6 +53,9 @@ impl Core {
 
     pub(in crate::core) fn redirect(&mut self, key: ConnKey, out: &mut Vec<Effect>) {
         self.elsewhere = self.redirection.as_mut().map(Redirection::next).unwrap_or_default();
+        if self.clients.served(key).is_none() {
+            self.note_last_refusal(key, DRAINED);
+        }
         self.end_all(vec![(key, DRAINED)], out);
         self.elsewhere.clear();
     }

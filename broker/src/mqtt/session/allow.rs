@@ -100,14 +100,15 @@ pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) ->
         return Err(Ending::with(ReasonCode::TOPIC_NAME_INVALID, "will topic is not a valid topic name"));
     }
     topic_of_broker(&will.topic, settings)?;
-    if acl.may_publish(&will.topic) || is_bridge_state(client, &will.topic, &will.payload) {
+    let is_bare = will.properties == Default::default();
+    if acl.may_publish(&will.topic) || is_bare && is_bridge_state(client, &will.topic, &will.payload) {
         return Ok(());
     }
     Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow the topic of the will"))
 }
 
 /// Whether this is the message with which a mosquitto bridge says that it is connected or gone. Every client may
-/// publish that about itself, because a bridge does so by default.
+/// publish that about itself, without properties, because a bridge does so by default.
 pub fn is_bridge_state(client: &str, topic: &str, payload: &[u8]) -> bool {
     bridge_of_state_topic(topic) == Some(client) && matches!(payload, b"0" | b"1" | b"")
 }

@@ -76,8 +76,8 @@ async fn admit_program(call: Call, named: Option<BrokerRef>, host: &str) -> ApiR
 }
 
 fn refusal(denied: Denied) -> Failure {
-    if let Denied::NoAnswer(why) = denied {
-        return Failure::new(UNAVAILABLE, why);
+    if denied == Denied::Behind {
+        return Failure::new(UNAVAILABLE, denied.to_string());
     }
     // Only administrators learn the reason, as for clients that connect.
     Failure::new(CREDENTIAL, "the credential is not valid, or belongs to another broker or client ID")
