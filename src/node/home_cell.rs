@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// After a restore, the region's first live node copies the home's retained messages from the cluster's store.
-    /// The other nodes get the messages from that node, so it must register first. Returns whether this node may register.
+    /// It must register before the others, because they copy from it. Returns whether this node may register.
     async fn take_restored(&self, services: &NodeServices) -> bool {
         let (view, from) = (self.metadata.view(), &self.stores.retained);
         let is_first =

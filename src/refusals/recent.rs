@@ -8,7 +8,7 @@ use rookery_cluster::ids::{BrokerId, NamespaceId};
 
 /// Entries in one list. An entry has at most 1.2 KiB.
 const ENTRIES: usize = 32;
-/// Beyond this many lists, the namespace with the most loses the one that it has used least recently.
+/// The maximum number of lists. To make room, the namespace with the most lists drops its least recently used one.
 const LISTS: usize = 512;
 
 type Key = (Option<NamespaceId>, Option<BrokerId>, String);

@@ -1,5 +1,5 @@
-//! Finds nodes whose links go off and on. Such a node could keep its lease, and all others would wait for it again and
-//! again. The leader *quarantines* it: it grants no lease until the node's requests arrive steadily.
+//! Finds nodes whose links go off and on. While such a node holds a lease, each interruption stalls the other
+//! nodes. So the leader *quarantines* it, and grants no lease until the node's requests arrive steadily.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -23,7 +23,7 @@ pub(super) struct Recovery {
 /// A command of this module.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecoveryStep {
-    /// Starts a recovery. It removes the lost nodes immediately, so peers refuse them if they return.
+    /// Starts a recovery. The lost nodes are removed immediately, and cannot rejoin.
     Begin {
         /// The nodes.
         lost: BTreeSet<NodeId>,

@@ -107,7 +107,7 @@ pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) ->
     Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow the topic of the will"))
 }
 
-/// Whether this is the message with which a mosquitto bridge says that it is connected or gone. Every client may
+/// Whether this is a mosquitto bridge's status message: connected or disconnected. Every client may
 /// publish that about itself, without properties, because a bridge does so by default.
 pub fn is_bridge_state(client: &str, topic: &str, payload: &[u8]) -> bool {
     bridge_of_state_topic(topic) == Some(client) && matches!(payload, b"0" | b"1" | b"")
