@@ -23,6 +23,8 @@ pub(super) struct Quarantine {
     contacts: BTreeMap<NodeId, Contact>,
     /// The end of the leader's last stall.
     stalled: Moment,
+    /// The leader before this one, and when this one took over.
+    predecessor: Option<(NodeId, Moment)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +40,11 @@ struct Contact {
 }
 
 impl Quarantine {
+    /// This node has taken over from `leader`. That counts as a gap of `leader`, which nobody else could record.
+    pub(super) fn note_predecessor(&mut self, now: Moment, leader: NodeId) {
+        self.predecessor = Some((leader, now));
+    }
+
     /// The leader has not checked the leases from `checked` until `now`. If it has stalled, requests have waited unread.
     pub(super) fn note_stall(&mut self, now: Moment, checked: Option<Moment>) {
         if checked.is_some_and(|checked| now.since(checked) >= GAP - LEASE_RENEW_EVERY) {
@@ -49,6 +56,9 @@ impl Quarantine {
     pub(super) fn heard(&mut self, now: Moment, incarnation: Incarnation, nodes: usize) {
         let fresh = Contact { incarnation, heard: now, steady_since: now, gaps: Duration::ZERO, blamed: now };
         let mut contact = self.contacts.get(&incarnation.node).copied().unwrap_or(fresh);
+        if let Some((_, replaced)) = self.predecessor.take_if(|(node, _)| *node == incarnation.node) {
+            contact = Contact { gaps: GAPS_TOLERATED / 2, blamed: replaced, ..contact };
+        }
         let (last, gap) = (contact.heard, now.since(contact.heard));
         if incarnation > contact.incarnation {
             // The time of a restart is no gap.
@@ -69,6 +79,11 @@ impl Quarantine {
         self.contacts.insert(incarnation.node, Contact { heard: now.max(last), ..contact });
     }
 
+    /// Whether `node` is in a gap, or had one lately.
+    pub(super) fn is_unsteady(&self, now: Moment, node: NodeId) -> bool {
+        self.contacts.get(&node).is_some_and(|contact| !contact.gaps.is_zero() || now.since(contact.heard) >= GAP)
+    }
+
     /// Whether `node` gets no lease. It does get one if the steady ones among the `live` nodes are no majority.
     pub(super) fn holds(&self, node: NodeId, live: impl Iterator<Item = NodeId>, nodes: usize) -> bool {
         let flaps = |node: &NodeId| self.contacts.get(node).is_some_and(|contact| contact.gaps >= GAPS_TOLERATED);
@@ -84,7 +99,10 @@ mod tests {
     /// Three nodes ask each second for 30 seconds, under the incarnation that `asks` gives for node and second. Returns
     /// the seconds in which node 3 is quarantined.
     fn quarantined(live: &[u64], asks: impl Fn(u64, u64) -> Option<u64>) -> Vec<u64> {
-        let mut quarantine = Quarantine::default();
+        quarantined_by(Quarantine::default(), live, asks)
+    }
+
+    fn quarantined_by(mut quarantine: Quarantine, live: &[u64], asks: impl Fn(u64, u64) -> Option<u64>) -> Vec<u64> {
         let holds = |second: &u64| {
             for (node, number) in (1..=3).filter_map(|node| Some((node, asks(node, *second)?))) {
                 let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(number) };
@@ -104,6 +122,17 @@ mod tests {
         assert_eq!(quarantined(&[1, 2, 3], silent_in(&[2, 3, 6, 7])), Vec::from_iter(8..18));
         assert_eq!(quarantined(&[1, 2], silent_in(&[2, 4, 6])), Vec::from_iter(7..17));
         assert_eq!(quarantined(&[1, 2], silent_in(&[2, 4, 6, 14])), Vec::from_iter(7..25));
+    }
+
+    #[test]
+    fn the_loss_of_the_leadership_counts_as_a_gap() {
+        let after_node_3 = |seconds| {
+            let mut quarantine = Quarantine::default();
+            quarantine.note_predecessor(Moment::default(), NodeId(3));
+            quarantined_by(quarantine, &[1, 2, 3], silent_in(seconds))
+        };
+        assert_eq!(after_node_3(&[2, 3]), Vec::from_iter(4..14));
+        assert!(after_node_3(&[12, 13]).is_empty());
     }
 
     #[test]

@@ -53,9 +53,11 @@ impl Lease {
 
     /// `from` reports to this node, the metadata leader, that `incarnation` does not carry out a revocation.
     pub fn stuck(&self, incarnation: Incarnation, from: NodeId) {
+        if !self.0.table.lock().report_stuck(self.0.clock.now(), incarnation, from) {
+            return;
+        }
         self.0.stats.reported_stuck.fetch_add(1, Ordering::Relaxed);
         error!(%incarnation, reported_by = %from, "node {} does not carry out a revocation; its lease will not be renewed", named(incarnation.node));
-        self.0.table.lock().stuck(incarnation);
     }
 
     /// Has a quorum confirm that this node leads group 0, for a request of `incarnation`. Returns how long the round
@@ -79,13 +81,20 @@ impl Lease {
 
     /// Runs for ever.
     pub(super) async fn lead(self) {
+        let mut followed = None;
         loop {
             let status = self.0.consensus.status(self.0.group);
+            followed = status.leader.filter(|leader| *leader != self.0.node).or(followed);
             let leads = status.leads.then_some(status.term);
             let now = self.0.clock.now();
             let duty = self.0.table.lock().check(now, leads, || self.0.meta.live());
             match duty {
-                Duty::TakeOver { term } if self.take_over(term).await => continue,
+                Duty::TakeOver { term } if self.take_over(term).await => {
+                    if let Some(leader) = followed.take() {
+                        self.0.table.lock().note_predecessor(self.0.clock.now(), leader);
+                    }
+                    continue;
+                }
                 Duty::TakeOver { .. } | Duty::Follow => {}
                 Duty::End { term, incarnations } => self.end_incarnations(term, incarnations).await,
             }
