@@ -41,6 +41,7 @@ struct Contact {
 
 impl Quarantine {
     /// This node has taken over from `leader`. That counts as a gap of `leader`, which nobody else could record.
+    /// It is the shortest gap, so that one more does not lead to a quarantine.
     pub(super) fn note_predecessor(&mut self, now: Moment, leader: NodeId) {
         self.predecessor = Some((leader, now));
     }
@@ -57,7 +58,7 @@ impl Quarantine {
         let fresh = Contact { incarnation, heard: now, steady_since: now, gaps: Duration::ZERO, blamed: now };
         let mut contact = self.contacts.get(&incarnation.node).copied().unwrap_or(fresh);
         if let Some((_, replaced)) = self.predecessor.take_if(|(node, _)| *node == incarnation.node) {
-            contact = Contact { gaps: GAPS_TOLERATED / 2, blamed: replaced, ..contact };
+            contact = Contact { gaps: GAP, blamed: replaced, ..contact };
         }
         let (last, gap) = (contact.heard, now.since(contact.heard));
         if incarnation > contact.incarnation {
@@ -131,8 +132,9 @@ mod tests {
             quarantine.note_predecessor(Moment::default(), NodeId(3));
             quarantined_by(quarantine, &[1, 2, 3], silent_in(seconds))
         };
-        assert_eq!(after_node_3(&[2, 3]), Vec::from_iter(4..14));
-        assert!(after_node_3(&[12, 13]).is_empty());
+        assert_eq!(after_node_3(&[2, 4]), Vec::from_iter(5..15));
+        assert!(after_node_3(&[2, 3, 4, 5, 6]).is_empty());
+        assert!(after_node_3(&[12, 14]).is_empty());
     }
 
     #[test]
