@@ -23,7 +23,7 @@ pub(super) struct Quarantine {
     contacts: BTreeMap<NodeId, Contact>,
     /// The end of the leader's last stall.
     stalled: Moment,
-    /// The leader before this one, and when this one took over.
+    /// The previous leader, and the time at which this node replaced it.
     predecessor: Option<(NodeId, Moment)>,
 }
 
@@ -41,7 +41,7 @@ struct Contact {
 
 impl Quarantine {
     /// This node has taken over from `leader`. That counts as a gap of `leader`, which nobody else could record.
-    /// It is the shortest gap, so that one more does not lead to a quarantine.
+    /// It counts for only [`GAP`], so a single further gap cannot quarantine that node.
     pub(super) fn note_predecessor(&mut self, now: Moment, leader: NodeId) {
         self.predecessor = Some((leader, now));
     }
