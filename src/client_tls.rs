@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::metadata::Metadata;
-use rookery_cluster::pki::{DynamicResolver, NameVerdict};
+use rookery_cluster::pki::{DynamicResolver, KeyKind, NameVerdict, WithRsa};
 use rookery_cluster::rng::SharedRng;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
@@ -21,11 +21,12 @@ use crate::listeners::tls::ClientTls;
 /// The certificates for clients, and the watch over their files.
 pub struct ClientCertificates {
     pub tls: Arc<ClientTls>,
-    resolver: Arc<DynamicResolver>,
     clock: SharedClock,
-    /// Set if there are configured files.
-    reload: Option<(Reload, TlsFiles)>,
+    watched: Vec<Watched>,
 }
+
+/// Configured files, and who serves them.
+type Watched = (Reload, TlsFiles, Arc<DynamicResolver>);
 
 impl ClientCertificates {
     /// Reads the configured files, if there are any.
@@ -41,48 +42,57 @@ impl ClientCertificates {
     ) -> Result<Self, NodeError> {
         let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
         names.extend(bootstrap::hosts(config));
-        let mut resolver = DynamicResolver::new(judge(metadata.clone(), config.node.domain.clone()), names);
-        let mut reload = None;
-        if let Some(given) = &config.listeners.tls {
-            let refused = |why: String| NodeError::Certificate(why);
-            let (begun, pem) = Reload::begin(Arc::new(given.clone())).map_err(|error| refused(error.to_string()))?;
-            resolver =
-                resolver.with_files(&pem.cert, &pem.key).map_err(|error| refused(explain(given, &pem, &error)))?;
-            reload = Some((begun, given.clone()));
-        }
-        match authority.ca(&metadata.view()) {
-            Ok(ca) => resolver = resolver.with_signer(Arc::new(ca), clock.clone(), rng.clone())?,
-            Err(why) => tracing::warn!(
+        let ca = authority.ca(&metadata.view()).map(Arc::new).inspect_err(|why| {
+            tracing::warn!(
                 why,
                 "this node cannot sign certificates for the host names of brokers: clients get one without them"
-            ),
-        }
-        let resolver = Arc::new(resolver);
+            );
+        });
+        let (mut watched, stats) = (Vec::new(), Arc::<ReloadStats>::default());
+        let mut resolver = |kind, files: &Option<TlsFiles>| {
+            let mut resolver = DynamicResolver::new(judge(metadata.clone(), config.node.domain.clone()), names.clone());
+            if let Ok(ca) = &ca {
+                resolver = resolver.with_signer(ca.clone(), kind, clock.clone(), rng.clone());
+            }
+            let Some(files) = files else { return Ok(Arc::new(resolver)) };
+            let (reload, pem) = Reload::begin(Arc::new(files.clone())).map_err(|error| error.to_string())?;
+            let resolver =
+                Arc::new(resolver.with_files(&pem.cert, &pem.key).map_err(|error| explain(files, &pem, &error))?);
+            if kind == KeyKind::Rsa && !resolver.has_rsa_file() {
+                return Err(format!("{} is not an RSA key (listeners.tls_rsa_key)", files.key.display()));
+            }
+            watched.push((reload.counting_in(stats.clone()), files.clone(), resolver.clone()));
+            Ok(resolver)
+        };
+        let usual = resolver(KeyKind::Ecdsa, &config.listeners.tls).map_err(NodeError::Certificate)?;
+        let rsa = resolver(KeyKind::Rsa, &config.listeners.tls_rsa).map_err(NodeError::Certificate)?;
         let (known, domain) = (metadata.clone(), config.node.domain.clone());
         let asks = move |name: &str| {
             let view = known.view();
             let NameOf::Broker(id) = broker_of_name(&view, name, &domain) else { return false };
             view.auth_type(id).has_certificate() || view.hub(id).is_some_and(|hub| hub.client_certificates)
         };
-        let tls = ClientTls::new(resolver.clone(), clock.clone(), Box::new(asks))?;
-        Ok(Self { tls, resolver, clock: clock.clone(), reload })
+        let tls = ClientTls::new(Arc::new(WithRsa { usual, rsa }), clock.clone(), Box::new(asks))?;
+        Ok(Self { tls, clock: clock.clone(), watched })
     }
 
     /// Counts of changed files that were loaded or refused.
     pub fn stats(&self) -> Option<Arc<ReloadStats>> {
-        self.reload.as_ref().map(|(reload, _)| reload.stats())
+        self.watched.first().map(|(reload, ..)| reload.stats())
     }
 
     /// Checks the files for changes as long as this future is polled, and at once on SIGHUP.
     pub async fn keep(self) {
-        let Self { tls, resolver, clock, reload } = self;
-        let Some((reload, files)) = reload else { return };
-        let take = |pem: &Pem| -> Result<(), String> {
-            let taken = resolver.replace_files(&pem.cert, &pem.key, clock.wall()).and_then(|()| tls.renew());
-            taken.map_err(|error| explain(&files, pem, &error))
+        let (tls, clock) = (&self.tls, &self.clock);
+        let watch = |(reload, files, resolver): Watched| async move {
+            let take = |pem: &Pem| -> Result<(), String> {
+                let taken = resolver.replace_files(&pem.cert, &pem.key, clock.wall()).and_then(|()| tls.renew());
+                taken.map_err(|error| explain(&files, pem, &error))
+            };
+            let asked = Arc::new(Notify::new());
+            tokio::join!(reload.run(LOOK_EVERY, asked.clone(), take), hang_ups(&asked));
         };
-        let asked = Arc::new(Notify::new());
-        tokio::join!(reload.run(LOOK_EVERY, asked.clone(), take), hang_ups(&asked));
+        futures_util::future::join_all(self.watched.into_iter().map(watch)).await;
     }
 }
 

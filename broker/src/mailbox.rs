@@ -70,6 +70,7 @@ pub enum Mail {
         server_name: Option<Arc<str>>,
         /// Whether that is the name of the listener's default broker, because the client has named none.
         is_default: bool,
+        proxy_certified: Option<Arc<str>>,
         transport: Transport,
         spent: Duration,
     },

@@ -241,6 +241,20 @@ pub struct ClaimRequest {
     pub watched: Option<Bytes>,
     /// Whether it may wait up to `limits::CLAIM_TIMEOUT_IN_STORM`. Then the worker must abandon it when nobody waits.
     pub patient: bool,
+    /// Who claims.
+    pub ownership: Ownership,
+}
+
+/// The fingerprint of an identity that chooses its client IDs, such as a user.
+pub type Owner = std::num::NonZeroU64;
+
+/// On whose behalf a client ID is claimed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Ownership {
+    /// `None`: the credential is for this very client ID.
+    pub owner: Option<Owner>,
+    /// Whether the broker lets one identity take over and resume the sessions of another.
+    pub is_shared: bool,
 }
 
 /// A will, as CONNECT had it.

@@ -72,6 +72,8 @@ impl Level {
     pub const QUARANTINE: Level = Level(13);
     /// Tokens of other issuers may be signed with ES384 and PS256.
     pub const MORE_LOGIN_ALGORITHMS: Level = Level(13);
+    /// Brokers have users, anonymous clients and revocation lists. Sessions have owners, and filters more variables.
+    pub const IDENTITIES: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

@@ -190,6 +190,8 @@ mod tests {
             password: Some(vec![0; password_bytes].into()),
             certificates: None,
             from: "127.0.0.1:1".parse().unwrap(),
+            is_http: false,
+            proxy_certified: None,
         }
     }
 

@@ -7,13 +7,16 @@ use rookery_broker::core::AuthRequest;
 use rookery_cluster::clock::{SharedClock, UnixMillis};
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::limits::CHECK_DEADLINE;
-use rookery_cluster::metadata::{LoginFrom, Metadata, State};
+use rookery_cluster::metadata::{Login, LoginFrom, Metadata, State};
 use rookery_cluster::pki::subject_of;
+use rookery_cluster::rng::SystemRng;
 
 use super::Admission;
 use super::checks::{Check, kib_of};
 use super::{NameOf, broker_of_name};
-use crate::auth::{Denied, LoginMemory, LoginRequest, ServerAnswer, Verified, check_token};
+use crate::auth::{
+    Denied, LoginMemory, LoginRequest, ServerAnswer, Verified, check_token, derived_client_id, new_client_id,
+};
 use crate::features::logins::{KeySets, LONGEST_ASK, LoginQuotas, Waiting, ask};
 use crate::outbound::Outbound;
 
@@ -35,27 +38,26 @@ impl Logins {
 }
 
 impl Admission {
-    /// Admits a client whose `credential` the cluster did not issue, if its broker accepts others. The client must have
+    /// Admits a client whose credential the cluster did not issue, if its broker accepts others. The client must have
     /// named the broker, or it is the default. [`Denied::NotAsked`] and [`Denied::UnknownLoginKey`]: see
     /// [`Admission::ask_elsewhere`].
     pub(super) fn log_in(
         &self,
         state: &State,
-        expected: Option<BrokerId>,
+        broker: BrokerId,
         request: &AuthRequest,
-        credential: (&str, Denied),
+        denied: Denied,
         now: UnixMillis,
     ) -> Result<Verified, Denied> {
-        let (password, denied) = credential;
-        let broker = expected.filter(|_| denied.is_foreign());
-        let Some((broker, login)) = broker.and_then(|broker| Some((broker, state.login(broker)?))) else {
+        let password = std::str::from_utf8(request.password.as_deref().unwrap_or_default());
+        let Some((login, password)) = state.login(broker).zip(password.ok()) else {
             return Err(denied);
         };
         let certificate = subject(request);
         let asked = LoginRequest {
             broker,
             login,
-            client_id: &request.client_id,
+            client_id: &client_id_for(login, request, now),
             user_name: request.user_name.as_deref(),
             password,
             certificate: certificate.as_deref(),
@@ -81,10 +83,14 @@ impl Admission {
     /// Asks the server outside the cluster that can change the outcome of `check`, then checks again. Returns `check` if
     /// there is no such server.
     pub(super) fn ask_elsewhere(self: Arc<Self>, check: Check, denied: &Denied) -> Option<Check> {
-        if !matches!(denied, Denied::NotAsked | Denied::UnknownLoginKey) {
+        if !matches!(denied, Denied::NotAsked | Denied::UnknownLoginKey | Denied::NotHashed) {
             return Some(check);
         }
         let Some(broker) = self.broker_named(check.request.server_name.as_deref()) else { return Some(check) };
+        if *denied == Denied::NotHashed {
+            self.hash_later(broker, check);
+            return None;
+        }
         // Without the permit of `check`: clients of other brokers may need that.
         let Check { answer, conn, request, .. } = check;
         let Some(waiting) = self.logins.quotas.enter(self.metadata.view().holder(broker), kib_of(&request)) else {
@@ -133,7 +139,7 @@ impl Admission {
         let asked = LoginRequest {
             broker,
             login: &login,
-            client_id: &request.client_id,
+            client_id: &client_id_for(&login, request, self.clock.wall()),
             user_name: request.user_name.as_deref(),
             password,
             certificate: certificate.as_deref(),
@@ -151,6 +157,16 @@ impl Admission {
             self.logins.memory.remember(&asked, decided.clone(), Some(until));
         }
         Some(decided)
+    }
+}
+
+/// The client ID in the CONNECT, or a new one if the client may choose and has sent none.
+fn client_id_for(login: &Login, request: &AuthRequest, now: UnixMillis) -> String {
+    match &request.password {
+        _ if !login.rules.any_client_id || !request.client_id.is_empty() => request.client_id.clone(),
+        // Each request would otherwise be another client, with limits and sessions of its own.
+        Some(token) if request.is_http => derived_client_id(&[&String::from_utf8_lossy(token)]),
+        _ => new_client_id(now, &SystemRng),
     }
 }
 

@@ -8,13 +8,15 @@ mod logins;
 mod refusing;
 mod rules;
 mod settings;
+mod users;
 
 use std::sync::Arc;
 
 use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::{SharedClock, UnixMillis};
+use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::metadata::{AuthType, Metadata, State};
+use rookery_cluster::metadata::{Metadata, State};
 use tokio::runtime::Handle;
 
 use self::catch_up::CatchUp;
@@ -22,9 +24,11 @@ use self::checks::Checks;
 pub use self::host_name::{NameOf, broker_of_name};
 use self::logins::Logins;
 pub use self::rules::still_admits;
-use self::rules::{admit, admit_certified, admit_key};
+use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
 pub use self::settings::{retained_bounds, settings_of};
-use crate::auth::{Denied, Verified, Verifier, certified, is_ingest_key};
+use self::users::Passwords;
+use crate::auth::{Denied, Verified, Verifier, is_ingest_key};
+use crate::features::access::lists::keep_lists_fresh;
 use crate::outbound::Outbound;
 use crate::refusals::Refusals;
 
@@ -40,6 +44,7 @@ pub struct Admission {
     /// Verifies tokens, and remembers those whose signature was valid.
     pub verifier: Verifier,
     pub logins: Logins,
+    passwords: Passwords,
     checks: Checks,
     catch_up: CatchUp,
     pub refusals: Refusals,
@@ -57,6 +62,7 @@ impl Admission {
         Self {
             verifier: Verifier::new(),
             logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone()),
+            passwords: Passwords::default(),
             checks: Checks::default(),
             catch_up: CatchUp::new(metadata.clone(), clock.clone()),
             refusals: Refusals::default(),
@@ -89,6 +95,12 @@ impl Admission {
         threads.spawn(async move { self.verify(&request) }).await.unwrap_or(Err(Denied::Unknown))
     }
 
+    /// Fetches key sets and revocation lists again while this node leads the metadata. Runs until it is dropped.
+    pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
+        let lists = keep_lists_fresh(&self.outbound, &self.metadata, consensus.clone());
+        tokio::join!(self.logins.key_sets.clone().keep_fresh(consensus), lists);
+    }
+
     /// See [`CatchUp::run`].
     pub async fn catch_up(&self) -> bool {
         self.catch_up.run().await
@@ -112,40 +124,28 @@ impl Admission {
         // The cluster's own credentials name their broker, and that comes before a listener's default.
         let expected = named.filter(|_| !request.is_default);
         let now = self.clock.wall();
-        let shown = |broker| certified(&state, broker, request.certificates.as_deref(), now);
-        let right_id = |client: &str| request.client_id.is_empty() || request.client_id == client;
         let token = std::str::from_utf8(request.password.as_deref().unwrap_or_default());
         let names_another = |broker| {
             let does =
                 |token| is_ingest_key(token) || verify(&state, None, token, now).is_ok_and(|it| it.broker != broker);
             request.is_default && token.is_ok_and(does)
         };
-        if let Some(broker) = named.filter(|broker| !state.auth_type(*broker).has_token() && !names_another(*broker)) {
-            let certified = shown(broker)?;
-            return if right_id(&certified.client) {
-                admit_certified(&state, broker, certified)
-            } else {
-                Err(Denied::OtherClient)
-            };
+        if let Some(broker) =
+            named.filter(|broker| certificate_decides(&state, *broker, request) && !names_another(*broker))
+        {
+            return admit_certified(&state, broker, request, now);
         }
-        let token = token.map_err(|_| Denied::Malformed("not text".into()))?;
-        if is_ingest_key(token) {
-            return admit_key(&state, expected, (request, token), now);
-        }
-        let verified = verify(&state, expected, token, now);
-        let verified = verified.or_else(|denied| self.log_in(&state, named, request, (token, denied), now))?;
-        if !right_id(&verified.client_id) {
-            return Err(Denied::OtherClient);
-        }
-        let certified = match state.auth_type(verified.broker) {
-            AuthType::Token => None,
-            // It has a token, and connected without the broker's host name.
-            AuthType::Certificate => return Err(Denied::NoCertificate),
-            AuthType::Both => Some(shown(verified.broker)?),
+        let issued = match token {
+            Ok(key) if is_ingest_key(key) => return admit_key(&state, expected, (request, key), now),
+            Ok(token) => verify(&state, expected, token, now),
+            Err(_) => Err(Denied::Malformed("not text".into())),
         };
-        if certified.as_ref().is_some_and(|certified| certified.client != verified.client_id) {
-            return Err(Denied::OtherClient);
-        }
-        admit(&state, verified, certified)
+        let verified = match (issued, named) {
+            (Err(denied), Some(broker)) if denied.is_foreign() => {
+                self.identify(&state, broker, request, denied, now)?
+            }
+            (issued, _) => issued?,
+        };
+        admit_verified(&state, verified, request, now)
     }
 }

@@ -29,8 +29,13 @@ impl Admission {
             }
             _ => (Kind::NO_BROKER, "the client named no broker, and has no credential of the cluster".to_owned()),
         };
+        // An unknown user name may be a secret in the wrong place.
+        let is_known =
+            |name: &&str| self.broker_named(server_name.as_deref()).is_some_and(|it| state.user(it, name).is_some());
+        let user = request.user_name.as_deref().filter(is_known);
         let detail = match (owner.filter(|owner| **owner != *request.client_id), server_name) {
             (Some(owner), _) => format!("credential of {owner}"),
+            (None, _) if kind == Kind::USER && user.is_some() => format!("user {}", user.unwrap_or_default()),
             (None, Some(name)) => name.to_string(),
             (None, None) => String::new(),
         };
@@ -53,13 +58,14 @@ fn kind_of(denied: &Denied) -> Kind {
         Denied::Expired | Denied::NotYetValid => Kind::EXPIRED,
         Denied::Revoked => Kind::REVOKED,
         Denied::NoCertificate | Denied::BadCertificate(_) => Kind::CERTIFICATE,
-        Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Kind::CLIENT_ID,
+        Denied::User(_) => Kind::USER,
+        Denied::OtherClient | Denied::BadClientId(_) | Denied::NoClientId | Denied::ReservedClientId => Kind::CLIENT_ID,
         Denied::UnknownLoginKey
         | Denied::BadClaims(_)
         | Denied::NotAsked
         | Denied::LoginRefused
         | Denied::NoAnswer(_) => Kind::LOGIN,
-        Denied::Busy | Denied::Behind | Denied::Unknown => Kind::UNAVAILABLE,
+        Denied::Busy | Denied::NotHashed | Denied::Behind | Denied::Unknown => Kind::UNAVAILABLE,
         Denied::Missing
         | Denied::TooLong(_)
         | Denied::Malformed(_)

@@ -4,41 +4,124 @@ use std::sync::Arc;
 
 use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settings, UserNameRule};
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::handle::Ownership;
 use rookery_cluster::ids::{BrokerId, ClientId, is_link_client_id};
-use rookery_cluster::metadata::{State, is_push_client_id};
+use rookery_cluster::metadata::{AuthType, State, is_push_client_id};
 use rookery_cluster::rng::SystemRng;
+use rookery_cluster::topics::{Acl, Variables};
 
 use super::settings_of;
 use crate::auth::{
-    Certified, Denied, IngestKey, Verified, key_still_valid, new_client_id, still_certified, still_in_hub, still_valid,
+    Certified, ClientIds, Denied, IngestKey, Verified, certified, certified_by_proxy, chosen_client_id,
+    is_client_revoked, key_still_valid, new_client_id, owner, still_certified, still_in_hub, still_valid, user_acl,
 };
 
-/// Admits a client with a token, which may also have a certificate.
-pub(super) fn admit(state: &State, verified: Verified, certified: Option<Certified>) -> Result<Admitted, Denied> {
-    let broker = state.broker(verified.broker).ok_or(Denied::NoBroker)?;
-    let ends = certified.as_ref().and_then(|certified| certified.expires);
-    Ok(Admitted {
-        broker: verified.broker,
-        client: unreserved(verified.client_id)?,
-        jti: verified.jti,
-        subject: None,
-        principal: verified.principal,
-        expires: verified.expires.into_iter().chain(ends).min(),
-        acl: verified.acl,
-        settings: Arc::new(settings_of(state, broker)),
-        certificate: certified.map(certificate),
-    })
+/// Whether the broker judges this client by a certificate alone.
+pub(super) fn certificate_decides(state: &State, broker: BrokerId, request: &AuthRequest) -> bool {
+    match state.auth_type(broker) {
+        AuthType::Token | AuthType::Both => false,
+        AuthType::Certificate => true,
+        AuthType::Either => {
+            request.certificates.is_some()
+                || request.proxy_certified.is_some() && state.access_rules(broker).trusts_proxy
+        }
+    }
 }
 
-/// Admits a client without a token.
-pub(super) fn admit_certified(state: &State, broker: BrokerId, certified: Certified) -> Result<Admitted, Denied> {
-    let record = state.broker(broker).ok_or(Denied::NoBroker)?;
-    let (client, settings) = (unreserved(certified.client.clone())?, Arc::new(settings_of(state, record)));
+/// Checks the certificate that a client has shown to this node, or to a proxy.
+pub(super) fn shown(
+    state: &State,
+    broker: BrokerId,
+    request: &AuthRequest,
+    now: UnixMillis,
+) -> Result<Certified, Denied> {
+    match &request.proxy_certified {
+        Some(name) => certified_by_proxy(state, broker, name, now),
+        None => certified(state, broker, request.certificates.as_deref(), now),
+    }
+}
+
+/// Admits a client whose token or password is good, if its client ID and its certificate are good too.
+pub(super) fn admit_verified(
+    state: &State,
+    verified: Verified,
+    request: &AuthRequest,
+    now: UnixMillis,
+) -> Result<Admitted, Denied> {
+    let mut verified = verified.for_client(|prefix, name| match request.client_id.as_str() {
+        // Each request would otherwise be another client, with limits and sessions of its own.
+        "" if request.is_http => chosen_client_id(&[prefix, name].concat(), prefix, now, &SystemRng),
+        sent => chosen_client_id(sent, prefix, now, &SystemRng),
+    })?;
+    check_client_id(request, &verified.client_id)?;
+    let certified = match state.auth_type(verified.broker) {
+        AuthType::Token | AuthType::Either => return admit(state, verified, None),
+        // It has a token, and connected without the broker's host name.
+        AuthType::Certificate => return Err(Denied::NoCertificate),
+        AuthType::Both => shown(state, verified.broker, request, now)?,
+    };
+    let name = &certified.certificate.name;
+    // A fleet of users often shares one certificate.
+    if !matches!(verified.principal, Principal::User(_) | Principal::Anonymous(_))
+        && ![&verified.client_id, verified.name()].contains(&name)
+    {
+        return Err(Denied::OtherClient);
+    }
+    let values = Variables { certificate: Some(name), ..Variables::named(&verified.client_id, verified.name()) };
+    verified.acl = Arc::new(certified.narrow(state, verified.broker, Some(Acl::clone(&verified.acl)), &values));
+    admit(state, verified, Some(certified.certificate))
+}
+
+/// Admits a client by its certificate alone.
+pub(super) fn admit_certified(
+    state: &State,
+    broker: BrokerId,
+    request: &AuthRequest,
+    now: UnixMillis,
+) -> Result<Admitted, Denied> {
+    let certified = shown(state, broker, request, now)?;
+    let (name, is_user) = (&certified.certificate.name, state.access_rules(broker).certificates_are_users);
+    let (client_id, ids) = match is_user {
+        true => (chosen_client_id(&request.client_id, "", now, &SystemRng)?, ClientIds::ChosenBy(name.clone())),
+        false => (name.clone(), ClientIds::One),
+    };
+    check_client_id(request, &client_id)?;
+    let values = Variables { certificate: Some(name), ..Variables::named(&client_id, name) };
+    let acl = Arc::new(certified.narrow(state, broker, is_user.then(|| user_acl(state, broker, &values)), &values));
+    let (jti, principal) = (certified.certificate.id.clone(), Principal::Certificate);
+    admit(state, Verified { broker, client_id, ids, jti, principal, expires: None, acl }, Some(certified.certificate))
+}
+
+fn check_client_id(request: &AuthRequest, allowed: &str) -> Result<(), Denied> {
+    if request.client_id.is_empty() || request.client_id == allowed { Ok(()) } else { Err(Denied::OtherClient) }
+}
+
+fn admit(state: &State, verified: Verified, certificate: Option<Certificate>) -> Result<Admitted, Denied> {
+    let Verified { broker, client_id, ids, jti, principal, expires, mut acl } = verified;
+    let (record, rules) = (state.broker(broker).ok_or(Denied::NoBroker)?, state.access_rules(broker));
+    if rules.drops_forbidden
+        && matches!(principal, Principal::User(_) | Principal::Anonymous(_) | Principal::Certificate)
+    {
+        acl = Arc::new(Arc::unwrap_or_clone(acl).dropping());
+    }
+    let subject = if let ClientIds::ChosenBy(name) = ids { Some(name) } else { None };
+    if subject.is_some() && is_client_revoked(state, broker, &client_id, &jti) {
+        return Err(Denied::Revoked);
+    }
     Ok(Admitted {
-        jti: certified.id.clone(),
-        expires: certified.expires,
-        certificate: Some(certificate(certified)),
-        ..Admitted::new(broker, client, Principal::Certificate, settings)
+        broker,
+        client: unreserved(client_id)?,
+        ownership: Ownership {
+            owner: subject.as_ref().map(|name| owner(&principal, name)),
+            is_shared: rules.shares_sessions,
+        },
+        jti,
+        subject,
+        principal,
+        expires: expires.into_iter().chain(certificate.as_ref().and_then(|it| it.expires)).min(),
+        acl,
+        settings: Arc::new(settings_of(state, record)),
+        certificate: certificate.map(Arc::new),
     })
 }
 
@@ -53,7 +136,7 @@ pub(super) fn admit_key(
     if expected.is_some_and(|expected| expected != key.ingest.broker) {
         return Err(Denied::OtherBroker);
     }
-    if state.auth_type(key.ingest.broker).has_certificate() {
+    if state.auth_type(key.ingest.broker).needs_certificate() {
         return Err(Denied::NoCertificate);
     }
     let assigned = request.client_id.is_empty().then(|| new_client_id(now, &SystemRng));
@@ -73,11 +156,6 @@ fn unreserved(client: ClientId) -> Result<ClientId, Denied> {
     if is_push_client_id(&client) || is_link_client_id(&client) { Err(Denied::ReservedClientId) } else { Ok(client) }
 }
 
-fn certificate(certified: Certified) -> Arc<Certificate> {
-    let Certified { id, checked, expires, .. } = certified;
-    Arc::new(Certificate { id, checked, expires })
-}
-
 /// Whether a connected client may stay.
 pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Result<(), Denied> {
     let (broker, auth_type) = (admitted.broker, state.auth_type(admitted.broker));
@@ -92,15 +170,20 @@ pub fn still_admits(state: &State, admitted: &Admitted, now: UnixMillis) -> Resu
             return if admitted.expires.is_some_and(|expires| now >= expires) { Err(Denied::Expired) } else { Ok(()) };
         }
         Principal::Ingest(_) => key_still_valid(state, broker, &admitted.jti)?,
-        Principal::Token(_) | Principal::Password | Principal::Certificate | Principal::Login { .. } => {}
+        Principal::Token(_)
+        | Principal::Password
+        | Principal::Certificate
+        | Principal::Login { .. }
+        | Principal::User(_)
+        | Principal::Anonymous(_) => {}
     }
-    if auth_type.has_certificate() {
-        let Certificate { id, checked, expires } =
-            admitted.certificate.as_deref().ok_or(Denied::NoCertificate)?.clone();
-        let certified = Certified { client: admitted.client.clone(), id, checked, expires };
-        still_certified(state, broker, &certified, now)?;
+    if admitted.ownership.owner.is_some() && is_client_revoked(state, broker, &admitted.client, &admitted.jti) {
+        return Err(Denied::Revoked);
     }
-    if !auth_type.has_token() {
+    if auth_type.needs_certificate() || auth_type.has_certificate() && admitted.certificate.is_some() {
+        still_certified(state, broker, admitted.certificate.as_deref().ok_or(Denied::NoCertificate)?, now)?;
+    }
+    if !auth_type.has_token() || auth_type == AuthType::Either && admitted.principal == Principal::Certificate {
         return Ok(());
     }
     let client = admitted.subject.as_ref().unwrap_or(&admitted.client);

@@ -1,7 +1,10 @@
 //! Refuses topic filters that are valid, but cannot do what their author means. Only new filters are checked: stored
 //! ones and those in issued tokens keep their literal meaning.
 
+use rookery_cluster::metadata::{Level, State};
 use rookery_cluster::topics::bridge_of_state_topic;
+use rookery_cluster::topics::{CLIENT_ID_VARIABLE, TopicRules, VARIABLES};
+use rookery_proto::admin;
 
 use super::error::ApiError;
 use crate::auth::{Rights, TopicAcl};
@@ -37,10 +40,54 @@ fn check_published(filter: &str) -> Result<(), ApiError> {
 pub(crate) fn check_rights(publish: &[String], subscribe: &[String]) -> Result<(), ApiError> {
     for filter in publish.iter().chain(subscribe) {
         if let Some(found) = placeholder(filter) {
-            return refuse(filter, &format!("{found} is not replaced; the only variable is ${{clientid}}"));
+            return refuse(filter, &format!("{found} is not replaced; the variables are {VARIABLES}"));
         }
     }
     publish.iter().try_for_each(|filter| check_published(filter))
+}
+
+/// Refuses `what` while a node of release 0.1.0 may be in the cluster, which would misread it.
+pub(crate) fn check_upgraded(state: &State, what: &str) -> Result<(), ApiError> {
+    match state.level() >= Level::IDENTITIES {
+        true => Ok(()),
+        false => Err(ApiError::precondition(format!("{what} needs this release on every node: finish the upgrade"))),
+    }
+}
+
+/// Refuses variables that some node may not know.
+pub(crate) fn check_variables<'a>(
+    state: &State,
+    filters: impl IntoIterator<Item = &'a String>,
+) -> Result<(), ApiError> {
+    let new = filters.into_iter().find(|filter| filter.replace(CLIENT_ID_VARIABLE, "").contains("${"));
+    new.map_or(Ok(()), |filter| check_upgraded(state, &format!("the variable in {filter:?}")))
+}
+
+/// Parses the topics of users, anonymous clients or certificates.
+pub(crate) fn topic_rules(admin::Topics { publish, subscribe, deny }: admin::Topics) -> Result<TopicRules, ApiError> {
+    check_rights(&publish, &subscribe).and_then(|()| check_rights(&[], &deny))?;
+    let rules = TopicRules { publish, subscribe, deny };
+    rules.check().map_err(|why| ApiError::invalid(why.to_string()))?;
+    rules
+        .filters()
+        .filter(|it| it.contains("${claim."))
+        .try_for_each(|it| refuse(it, "only tokens of another issuer have claims"))?;
+    Ok(rules)
+}
+
+/// Parses a change of such topics: `Some(None)` removes them.
+pub(crate) fn topics_change(new: Option<admin::Topics>, removes: bool) -> Result<Option<Option<TopicRules>>, ApiError> {
+    match new {
+        Some(_) if removes => Err(ApiError::invalid("topics cannot be set and removed at once")),
+        Some(topics) => topic_rules(topics).map(|rules| Some(Some(rules))),
+        None => Ok(removes.then_some(None)),
+    }
+}
+
+/// Reverses [`topic_rules`].
+pub(crate) fn topics_message(rules: &TopicRules) -> admin::Topics {
+    let TopicRules { publish, subscribe, deny } = rules.clone();
+    admin::Topics { publish, subscribe, deny }
 }
 
 /// The topics that credentials allow: one filter for publishing and subscribing, or filters for each.

@@ -9,6 +9,8 @@ use rookery_cluster::metadata::State;
 use rookery_cluster::mutants::Mutant;
 use rookery_cluster::topics::Acl;
 
+use super::identities::{anonymous_principal, user_principal};
+use super::jwt::TopicAcl;
 use super::logins;
 use super::passwords::with_id;
 use super::revoking::is_client_revoked;
@@ -20,6 +22,8 @@ pub struct Verified {
     pub broker: BrokerId,
     /// The token's `sub`. It decides the client ID.
     pub client_id: ClientId,
+    /// Whether the client may have another ID.
+    pub ids: ClientIds,
     /// The token's ID, by which it can be revoked.
     pub jti: Arc<str>,
     /// Its kind, and what vouches for it.
@@ -30,10 +34,39 @@ pub struct Verified {
     pub acl: Arc<Acl>,
 }
 
+/// The client IDs that a credential admits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum ClientIds {
+    /// Only [`Verified::client_id`].
+    #[default]
+    One,
+    /// All with this prefix, and with these topics. Until [`Verified::for_client`], `client_id` is the credential's name.
+    WithPrefix(Arc<(String, TopicAcl)>),
+    /// The identity with this name has chosen `client_id`.
+    ChosenBy(ClientId),
+}
+
 impl Verified {
+    /// The name that the credential proves.
+    pub fn name(&self) -> &ClientId {
+        if let ClientIds::ChosenBy(name) = &self.ids { name } else { &self.client_id }
+    }
+
+    /// Settles the client ID of a credential for many. `choose` gets its prefix and its name.
+    ///
+    /// # Errors
+    /// That of `choose`, or the client ID cannot be part of the credential's topics.
+    pub fn for_client(self, choose: impl FnOnce(&str, &str) -> Result<ClientId, Denied>) -> Result<Self, Denied> {
+        let ClientIds::WithPrefix(terms) = &self.ids else { return Ok(self) };
+        let ((prefix, topics), name) = (terms.as_ref(), self.client_id);
+        let client_id = choose(prefix, &name)?;
+        let acl = topics.resolve_for(&client_id, &name).map_err(|why| Denied::BadClientId(why.to_string()))?;
+        Ok(Self { client_id, ids: ClientIds::ChosenBy(name), acl: Arc::new(acl), ..self })
+    }
+
     /// Whether the connection may stay, given newer metadata or a later time. Costs only three look-ups.
     pub fn still_admitted(&self, state: &State, now: UnixMillis) -> Result<(), Denied> {
-        still_valid(state, self.broker, &self.client_id, &self.jti, &self.principal, self.expires, now)
+        still_valid(state, self.broker, self.name(), &self.jti, &self.principal, self.expires, now)
     }
 }
 
@@ -55,6 +88,8 @@ pub fn still_valid(
         Principal::Token(kid) => state.broker_of_key(kid).is_some_and(|owner| owner.id == broker),
         Principal::Password | Principal::Ingest(_) => with_id(state, broker, jti).is_some(),
         Principal::Login { rules, key } => logins::is_current(state, broker, *rules, *key),
+        Principal::User(_) => *principal == user_principal(state, broker, client),
+        Principal::Anonymous(_) => *principal == anonymous_principal(state, broker),
         Principal::Certificate
         | Principal::ApiToken(_)
         | Principal::Hub(_)
@@ -146,6 +181,15 @@ pub enum Denied {
     /// The queue for its check is full.
     #[error("too many clients wait for the check of their credentials")]
     Busy,
+    /// The client may choose its ID, but not this one.
+    #[error("the client cannot have this ID: {0}")]
+    BadClientId(String),
+    /// The broker has users, and the client is none of them.
+    #[error("{0}")]
+    User(&'static str),
+    /// The user's password has a slow hash, and has not been checked yet.
+    #[error("the user's password was not checked")]
+    NotHashed,
 }
 
 /// The refusal in the client's protocol (MQTT 5 reason codes; MQTT 3.1.1 return codes).
@@ -193,10 +237,12 @@ impl Denied {
             Denied::Expired | Denied::NotYetValid | Denied::Revoked | Denied::NoBroker | Denied::OtherBroker => {
                 Reason::NotAuthorized
             }
-            Denied::NoScope => Reason::NotAuthorized,
+            Denied::NoScope | Denied::User(_) => Reason::NotAuthorized,
             Denied::Busy => Reason::Busy,
-            Denied::OtherClient | Denied::NoClientId | Denied::ReservedClientId => Reason::ClientIdInvalid,
-            Denied::NotAsked | Denied::NoAnswer(_) | Denied::Behind => Reason::Unavailable,
+            Denied::OtherClient | Denied::BadClientId(_) | Denied::NoClientId | Denied::ReservedClientId => {
+                Reason::ClientIdInvalid
+            }
+            Denied::NotAsked | Denied::NotHashed | Denied::NoAnswer(_) | Denied::Behind => Reason::Unavailable,
             Denied::Missing
             | Denied::Unknown
             | Denied::TooLong(_)

@@ -3,20 +3,24 @@
 //! The serial number of a certificate that a broker's own authority signed is the ID of a credential, so it is revoked in
 //! the same way as a token. Certificates of other authorities have the ID `serial:` and their serial number.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
+use rookery_broker::core::Certificate;
 use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{BrokerId, ClientId, LogIndex};
+use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{ClientAuthority, ClientIdIn, MAX_CLIENT_ID_BYTES, State};
-use rookery_cluster::pki::{ClientCa, ClientCertificate, MAX_COMMON_NAME, NamedIn, NewClient, PkiError, verify_client};
+use rookery_cluster::pki::{
+    ClientCa, ClientCertificate, ClientTrust, MAX_COMMON_NAME, NamedIn, NewClient, PkiError, verify_client,
+};
 use rookery_cluster::rng::Rng;
+use rookery_cluster::topics::{Acl, TopicRules, Variables};
 use ulid::Ulid;
 
 use super::admits::{Denied, admits};
-use super::expiration::{Lifetime, effective_lifetime};
-use super::issue::{Clients, Credential, IssueError, client_ids};
-use super::revoking::{credential_id, is_client_revoked, serial_id};
+use super::expiration::effective_lifetime;
+use super::identities::fingerprint;
+use super::issue::{Credential, IssueError, MAX_ISSUED_BYTES, Order, client_ids};
+use super::jwt::{Rights, TopicAcl};
+use super::revoking::{credential_id, is_client_revoked, serial_id, serial_id_at};
 use super::sealing::{Sealer, Unsealable, key_of};
 
 /// The purpose for which the private key of an authority is encrypted; the broker's ID follows.
@@ -25,17 +29,21 @@ const PURPOSE: &[u8] = b"rookery/client-ca/";
 /// How much later than now the time in one of our IDs can be, because clocks differ.
 const CLOCKS_DIFFER_MS: u64 = 3 * 3_600_000;
 
-/// What must stay true about the certificate of a connected client.
+/// A certificate that was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certified {
-    /// The client ID.
-    pub client: ClientId,
-    /// The ID by which the certificate can be revoked.
-    pub id: Arc<str>,
-    /// The `since` of the broker's [`ClientAuth`](rookery_cluster::metadata::ClientAuth) when it was checked.
-    pub checked: LogIndex,
-    /// When it ends; `None`: never.
-    pub expires: Option<UnixMillis>,
+    /// What must stay true about it.
+    pub certificate: Certificate,
+    /// The topics that it was issued for.
+    topics: Option<TopicRules>,
+}
+
+impl Certified {
+    /// Keeps `acl` to the topics of this certificate, and to those that the broker allows all certificates.
+    pub fn narrow(&self, state: &State, broker: BrokerId, acl: Option<Acl>, values: &Variables<'_>) -> Acl {
+        let bounds = self.topics.iter().chain(&state.access_rules(broker).certificate_topics);
+        acl.into_iter().chain(bounds.map(|rules| rules.acl(values))).reduce(Acl::within).unwrap_or_else(Acl::all)
+    }
 }
 
 /// Makes an authority for the clients of a broker.
@@ -108,7 +116,7 @@ pub fn issue_certificates(
     state: &State,
     sealer: &Sealer,
     broker: BrokerId,
-    (clients, lifetime, request): (Clients, Option<Lifetime>, Option<&str>),
+    (Order { clients, acl, lifetime, .. }, request): (Order, Option<&str>),
     now: UnixMillis,
     rng: &dyn Rng,
 ) -> Result<Vec<Credential>, IssueError> {
@@ -127,10 +135,20 @@ pub fn issue_certificates(
     if let Some(long) = client_ids.iter().find(|id| id.chars().count() > MAX_COMMON_NAME) {
         return Err(IssueError::CommonName(long.clone()));
     }
+    let topics = (acl != TopicAcl::all()).then(|| serde_json::to_vec(&acl).unwrap_or_default());
+    if topics.as_ref().is_some_and(|json| json.len() > MAX_ISSUED_BYTES) {
+        return Err(IssueError::Certificate(format!("its topics have more than {MAX_ISSUED_BYTES} bytes")));
+    }
+    let (topics, Rights { publish, subscribe }) = (topics.as_deref(), acl.into_rights());
     let make = |client_id: String| {
+        Acl::with(
+            &publish,
+            &subscribe,
+            &Variables { certificate: Some(&client_id), ..Variables::named(&client_id, &client_id) },
+        )?;
         let jti = credential_id(state, broker.id, &client_id, now, rng);
         let serial = Ulid::from_string(&jti).map_or(0, |id| id.0);
-        let new = NewClient { id: &client_id, named_in: named_in(auth.client_id), serial, lifetime, request };
+        let new = NewClient { id: &client_id, named_in: named_in(auth.client_id), serial, lifetime, request, topics };
         let token = ca.issue(new, now, rng).map_err(|error| match error {
             PkiError::Unreadable { .. } | PkiError::Signing(_) => IssueError::Certificate(error.to_string()),
             other => signing(other),
@@ -154,43 +172,91 @@ pub fn certified(
 ) -> Result<Certified, Denied> {
     let auth = state.client_auth(broker).ok_or(Denied::NoCertificate)?;
     let (authority, chain) = auth.authority.as_ref().zip(chain).ok_or(Denied::NoCertificate)?;
-    let found = verify_client(&authority.certificates, chain, named_in(auth.client_id), now);
-    let ClientCertificate { serial, until, client } = found.map_err(|error| match error {
+    let admits_version_1 = state.access_rules(broker).admits_version_1;
+    let trust =
+        ClientTrust { authorities: &authority.certificates, named_in: named_in(auth.client_id), admits_version_1 };
+    let found = verify_client(trust, chain, now).map_err(|error| match error {
         PkiError::Expired => Denied::Expired,
         other => Denied::BadCertificate(other.to_string()),
     })?;
+    accept(state, broker, found, now)
+}
+
+/// Accepts the name in a certificate that a proxy has verified, if the broker trusts proxies with that.
+///
+/// # Errors
+/// Why the client is refused.
+pub fn certified_by_proxy(state: &State, broker: BrokerId, name: &str, now: UnixMillis) -> Result<Certified, Denied> {
+    if !state.access_rules(broker).trusts_proxy {
+        let why = "only a proxy has seen it, which needs `rookery broker certificates --from-proxy`";
+        return Err(Denied::BadCertificate(why.to_owned()));
+    }
+    accept(
+        state,
+        broker,
+        ClientCertificate { serials: Vec::new(), until: None, client: Some(name.to_owned()), topics: None },
+        now,
+    )
+}
+
+fn accept(state: &State, broker: BrokerId, found: ClientCertificate, now: UnixMillis) -> Result<Certified, Denied> {
+    let ClientCertificate { serials, until, client, topics } = found;
     let good = |client: &String| {
         (1..=usize::from(MAX_CLIENT_ID_BYTES)).contains(&client.len()) && !client.chars().any(char::is_control)
     };
-    let client = client.filter(good).ok_or_else(|| {
+    let name = client.filter(good).ok_or_else(|| {
         Denied::BadCertificate("it does not have exactly one name of the kind that is the client ID".to_owned())
     })?;
-    let certified = Certified {
-        client: client.as_str().into(),
-        id: serial_id(broker, &serial).into(),
-        checked: auth.since,
+    let certificate = Certificate {
+        id: serials.first().map(|own| serial_id(broker, &own.number)).unwrap_or_default().into(),
+        checked: state.client_auth(broker).ok_or(Denied::NoCertificate)?.since,
         expires: until,
+        chain: serials.iter().map(|it| (it.fingerprint, serial_id_at(&it.number, &it.issuer).into())).collect(),
+        rules: rules_for(state, broker, &name),
+        name: name.into(),
     };
-    still_certified(state, broker, &certified, now).map(|()| certified)
+    still_certified(state, broker, &certificate, now)?;
+    let topics =
+        topics.map(|json| read_topics(&json).ok_or(Denied::BadCertificate("its topics are not valid".to_owned())));
+    Ok(Certified { certificate, topics: topics.transpose()? })
+}
+
+fn read_topics(json: &[u8]) -> Option<TopicRules> {
+    let Rights { publish, subscribe } = serde_json::from_slice::<TopicAcl>(json).ok()?.into_rights();
+    Some(TopicRules { publish, subscribe, deny: Vec::new() }).filter(|rules| rules.check().is_ok())
+}
+
+/// See [`Certificate::rules`].
+fn rules_for(state: &State, broker: BrokerId, name: &str) -> u64 {
+    let it = state.access_rules(broker);
+    let as_user = it
+        .certificates_are_users
+        .then(|| (state.user(broker, name).and_then(|user| user.topics.as_ref()), &it.user_topics));
+    fingerprint(&(as_user, &it.certificate_topics, it.admits_version_1, it.trusts_proxy, it.drops_forbidden))
 }
 
 /// Whether the client may stay, given newer metadata or a later time.
 ///
 /// # Errors
 /// Why not.
-pub fn still_certified(state: &State, broker: BrokerId, known: &Certified, now: UnixMillis) -> Result<(), Denied> {
+pub fn still_certified(state: &State, broker: BrokerId, known: &Certificate, now: UnixMillis) -> Result<(), Denied> {
     admits(state, broker, &known.id, known.expires, now)?;
     // The serial number that another authority chose may look like one of our IDs, with any time in it.
     let authority = state.client_auth(broker).and_then(|auth| auth.authority.as_ref());
     let uploaded = authority.is_none_or(|authority| authority.sealed_key.is_empty());
     let issued = Ulid::from_string(&known.id).map_or(0, |id| id.timestamp_ms());
     let id = if uploaded && issued > now.0 + CLOCKS_DIFFER_MS { "" } else { &known.id };
-    if is_client_revoked(state, broker, &known.client, id) {
+    let is_listed = |fingerprint| state.revocation_lists(broker).iter().any(|list| list.revoked.contains(fingerprint));
+    let has_revoked_link =
+        known.chain.iter().any(|(fingerprint, id)| is_listed(fingerprint) || state.is_revoked(broker, id));
+    if has_revoked_link || is_client_revoked(state, broker, &known.name, id) {
         return Err(Denied::Revoked);
     }
     match state.client_auth(broker) {
-        Some(auth) if auth.since == known.checked => Ok(()),
-        _ => Err(Denied::BadCertificate("the broker's authority or its rule for client IDs has changed".to_owned())),
+        Some(auth) if auth.since == known.checked && known.rules == rules_for(state, broker, &known.name) => Ok(()),
+        _ => {
+            Err(Denied::BadCertificate("the broker's authority or its rules for certificates have changed".to_owned()))
+        }
     }
 }
 

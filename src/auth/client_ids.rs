@@ -1,14 +1,32 @@
 //! Client IDs that the node assigns. Every broker allows their form.
 
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::ids::ClientId;
+use rookery_cluster::metadata::MAX_CLIENT_ID_BYTES;
 use rookery_cluster::rng::Rng;
 use ulid::Ulid;
 
+use super::admits::Denied;
 use super::jwt::sha256;
 
 /// A new client ID.
 pub fn new_client_id(now: UnixMillis, rng: &dyn Rng) -> String {
     Ulid::from_parts(now.0, rng.u128()).to_string()
+}
+
+/// The ID of a client that may choose one with this prefix. If it has sent none, it gets a new one.
+///
+/// # Errors
+/// It has chosen one that it cannot have.
+pub fn chosen_client_id(sent: &str, prefix: &str, now: UnixMillis, rng: &dyn Rng) -> Result<ClientId, Denied> {
+    match sent {
+        "" => Ok([prefix, &new_client_id(now, rng)].concat().into()),
+        _ if !sent.starts_with(prefix) => Err(Denied::BadClientId(format!("it must begin with {prefix:?}"))),
+        _ if sent.len() > usize::from(MAX_CLIENT_ID_BYTES) || sent.chars().any(char::is_control) => {
+            Err(Denied::BadClientId("it is too long or has control characters".to_owned()))
+        }
+        _ => Ok(sent.into()),
+    }
 }
 
 /// The client ID that always belongs to these texts.

@@ -14,7 +14,7 @@ use rookery_cluster::metadata::{
 use rookery_cluster::rng::Rng;
 use rookery_cluster::topics::Acl;
 
-use super::admits::{Denied, Verified};
+use super::admits::{ClientIds, Denied, Verified};
 use super::jwt::sha256;
 use super::passwords::{Seed, is_stored_revoked, stored_id, with_id};
 use super::revoking::issue_time;
@@ -133,7 +133,7 @@ impl IngestKey {
         }
         let (broker, client_id) = (self.ingest.broker, format!("{prefix}{device}").into());
         let (jti, principal) = (self.id.as_str().into(), Principal::Ingest(self.ingest.id));
-        Ok(Verified { broker, client_id, jti, principal, expires: None, acl: Arc::new(acl) })
+        Ok(Verified { broker, client_id, ids: ClientIds::One, jti, principal, expires: None, acl: Arc::new(acl) })
     }
 }
 

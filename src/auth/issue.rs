@@ -19,7 +19,7 @@ use super::revoking::credential_id;
 use super::sealing::Sealer;
 
 /// Longest token that the cluster issues, bytes. One answer has many, and nodes of 0.1.0 admit no longer one.
-const MAX_ISSUED_BYTES: usize = 4096;
+pub(super) const MAX_ISSUED_BYTES: usize = 4096;
 
 /// The clients that get credentials.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -49,6 +49,8 @@ pub struct Order {
     pub acl: TopicAcl,
     /// How long they are valid; `None`: as the broker says.
     pub lifetime: Option<Lifetime>,
+    /// If set, `clients` are only names, and each credential admits every client ID that begins with this.
+    pub client_prefix: Option<String>,
 }
 
 /// A new credential.
@@ -121,7 +123,7 @@ pub fn issue(
     rng: &dyn Rng,
 ) -> Result<Vec<Credential>, IssueError> {
     let broker = state.broker(broker).ok_or(IssueError::NoBroker)?;
-    let client_ids = client_ids(broker, order.clients, now, rng)?;
+    let client_ids = client_ids(broker, order.clients.clone(), now, rng)?;
     let key = broker.active_key().ok_or(IssueError::Sealed)?;
     let key = signing_key(sealer, key).map_err(|_| IssueError::Sealed)?;
     let lifetime = effective_lifetime(broker.settings.expiration, order.lifetime);
@@ -129,7 +131,7 @@ pub fn issue(
     provider::install();
     let make = |client_id: String| {
         let jti = credential_id(state, broker.id, &client_id, now, rng);
-        credential(&key, client_id, jti, &order.acl, exp, now)
+        credential(&key, client_id, jti, &order, exp, now)
     };
     client_ids.into_iter().map(make).collect()
 }
@@ -138,7 +140,7 @@ fn credential(
     key: &SigningKey,
     client_id: String,
     jti: String,
-    acl: &TopicAcl,
+    Order { acl, client_prefix, .. }: &Order,
     exp: Option<u64>,
     now: UnixMillis,
 ) -> Result<Credential, IssueError> {
@@ -146,7 +148,15 @@ fn credential(
     let header = Header { typ: None, kid: Some(key.kid.as_str().to_owned()), ..Header::new(Algorithm::EdDSA) };
     acl.resolve(&client_id)?;
     let (sub, topic_acl) = (client_id.clone(), acl.clone());
-    let claims = Claims { iat: now.seconds(), exp, nbf: None, sub, jti: jti.clone(), topic_acl };
+    let claims = Claims {
+        iat: now.seconds(),
+        exp,
+        nbf: None,
+        sub,
+        jti: jti.clone(),
+        topic_acl,
+        client_prefix: client_prefix.clone(),
+    };
     let encoding_key = key.encoding_key().ok_or_else(|| IssueError::Signing("no PKCS#8 form".into()))?;
     let token = jsonwebtoken::encode(&header, &claims, &encoding_key);
     let token = token.map_err(|error| IssueError::Signing(error.to_string()))?;

@@ -10,10 +10,10 @@ use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::{Kid, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
-use rookery_cluster::topics::{Acl, BadAcl};
+use rookery_cluster::topics::{Acl, BadAcl, Variables};
 use serde::{Deserialize, Serialize};
 
-use super::admits::{Denied, Verified};
+use super::admits::{ClientIds, Denied, Verified};
 use super::cache::{Cache, Signed};
 use super::passwords::{self, is_password};
 use super::provider;
@@ -54,12 +54,26 @@ impl TopicAcl {
     /// # Errors
     /// It contains an invalid filter, or the client ID cannot be part of a filter.
     pub fn resolve(&self, client: &str) -> Result<Acl, BadAcl> {
+        self.resolve_for(client, client)
+    }
+
+    /// Its filters for each right.
+    pub fn into_rights(self) -> Rights {
+        match self {
+            Self::Both(filter) => Rights { publish: vec![filter.clone()], subscribe: vec![filter] },
+            Self::Apart(rights) => rights,
+        }
+    }
+
+    /// As [`TopicAcl::resolve`], for a credential whose name is not the client ID.
+    pub(super) fn resolve_for(&self, client: &str, name: &str) -> Result<Acl, BadAcl> {
+        let values = Variables::named(client, name);
         match self {
             Self::Both(filter) => {
                 let filters = std::slice::from_ref(filter);
-                Acl::new(filters, filters, client)
+                Acl::with(filters, filters, &values)
             }
-            Self::Apart(Rights { publish, subscribe }) => Acl::new(publish, subscribe, client),
+            Self::Apart(Rights { publish, subscribe }) => Acl::with(publish, subscribe, &values),
         }
     }
 }
@@ -82,6 +96,9 @@ pub(super) struct Claims {
     /// The topics that it allows.
     #[serde(rename = "topicAcl")]
     pub(super) topic_acl: TopicAcl,
+    /// If set, `sub` is only a name, and the token admits every client ID that begins with this.
+    #[serde(rename = "clientIdPrefix", skip_serializing_if = "Option::is_none", default)]
+    pub(super) client_prefix: Option<String>,
 }
 
 /// Checks clients' tokens. Cheap to clone: the clones share the memory of valid signatures. So when many clients
@@ -232,7 +249,10 @@ fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> 
     let acl = claims.topic_acl.resolve(&claims.sub).map_err(|why| Denied::BadClaims(format!("topicAcl: {why}")))?;
     let millis = |seconds: u64| UnixMillis(seconds.saturating_mul(1000));
     let (client_id, jti, expires) = (claims.sub.into(), claims.jti.into(), claims.exp.map(millis));
-    let verified = Verified { broker, client_id, jti, principal: Principal::Token(kid.0), expires, acl: Arc::new(acl) };
+    let ids =
+        claims.client_prefix.map_or(ClientIds::One, |prefix| ClientIds::WithPrefix((prefix, claims.topic_acl).into()));
+    let verified =
+        Verified { broker, client_id, ids, jti, principal: Principal::Token(kid.0), expires, acl: Arc::new(acl) };
     Ok(Signed { verified, not_before: claims.nbf.map(millis) })
 }
 

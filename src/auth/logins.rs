@@ -14,7 +14,7 @@ use rookery_broker::core::Principal;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{Login, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYTES, State};
-use rookery_cluster::topics::Acl;
+use rookery_cluster::topics::{Acl, Variables};
 use serde_json::Value;
 
 use super::admits::Denied;
@@ -95,10 +95,10 @@ fn client_id(text: &str) -> Result<&str, Denied> {
     }
 }
 
-/// The rights of `client`: `topics`, or what the rules say if there are none. `topics` has one of these forms:
+/// The rights of a client: `topics`, or what the rules say if there are none. `topics` has one of these forms:
 /// - a filter, or a list of filters, to publish and to subscribe to
 /// - an object with such filters as `publish`, `subscribe` or `all`; `pub` and `sub` mean the same
-fn rights(topics: Option<&Value>, rules: &LoginRules, client: &str) -> Result<Acl, Denied> {
+fn rights(topics: Option<&Value>, rules: &LoginRules, values: &Variables<'_>) -> Result<Acl, Denied> {
     let bad = |why: String| Denied::BadClaims(format!("topics: {why}"));
     let (mut publish, mut subscribe) = (Vec::new(), Vec::new());
     match topics {
@@ -122,7 +122,7 @@ fn rights(topics: Option<&Value>, rules: &LoginRules, client: &str) -> Result<Ac
             subscribe = publish.clone();
         }
     }
-    Acl::new(&publish, &subscribe, client).map_err(|why| bad(why.to_string()))
+    Acl::with(&publish, &subscribe, values).map_err(|why| bad(why.to_string()))
 }
 
 fn filters_of(value: &Value) -> Option<Vec<String>> {

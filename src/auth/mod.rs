@@ -9,7 +9,9 @@ mod cache;
 mod certificates;
 mod client_ids;
 mod expiration;
+mod hashes;
 mod hubs;
+mod identities;
 mod ingest_keys;
 mod issue;
 mod jwt;
@@ -22,14 +24,16 @@ mod revoking;
 mod sealing;
 mod tokens;
 
-pub use admits::{Denied, Reason, Verified, admits, still_valid};
+pub use admits::{ClientIds, Denied, Reason, Verified, admits, still_valid};
 pub use certificates::{
-    Certified, certified, issue_certificates, new_authority, outdated_authorities, reseal_client_authority,
-    still_certified,
+    Certified, certified, certified_by_proxy, issue_certificates, new_authority, outdated_authorities,
+    reseal_client_authority, still_certified,
 };
-pub use client_ids::{derived_client_id, new_client_id};
+pub use client_ids::{chosen_client_id, derived_client_id, new_client_id};
 pub use expiration::{Lifetime, effective_lifetime};
+pub use hashes::{BadHash, GoodPasswords, PasswordHash, algorithm_of_hash, hash_password, hash_text};
 pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
+pub use identities::{anonymous, owner, user, user_acl};
 pub use ingest_keys::{
     IngestKey, bucket_purpose, hash_of_key, is_ingest_bearer, is_ingest_key, key_still_valid, name_of_key,
     new_ingest_key, reseal_bucket,

@@ -13,7 +13,7 @@ use rookery_cluster::rng::Rng;
 use rookery_cluster::topics::Acl;
 use ulid::Ulid;
 
-use super::admits::{Denied, Verified};
+use super::admits::{ClientIds, Denied, Verified};
 use super::expiration::effective_lifetime;
 use super::issue::{Credential, IssueError, Order, client_ids};
 use super::jwt::{Rights, TopicAcl, sha256};
@@ -82,17 +82,15 @@ pub fn new_passwords(
     for client in &clients {
         order.acl.resolve(client)?;
     }
-    let (publish, subscribe) = match order.acl {
-        TopicAcl::Both(filter) => (vec![filter.clone()], vec![filter]),
-        TopicAcl::Apart(Rights { publish, subscribe }) => (publish, subscribe),
-    };
+    let Rights { publish, subscribe } = order.acl.into_rights();
     let credentials = clients.into_iter().enumerate().map(|(n, client)| NewStored {
         hash: sha256(seed.password(n).as_bytes()),
         issued: issue_time(state, broker, &client, now),
         client: client.into(),
     });
     let credentials = credentials.collect();
-    let grant = Grant { broker, kind: StoredKind::Password, expires, publish, subscribe };
+    let grant =
+        Grant { broker, kind: StoredKind::Password, expires, publish, subscribe, client_prefix: order.client_prefix };
     Ok(StoredChange::Issue { grant, credentials })
 }
 
@@ -156,12 +154,14 @@ pub(super) fn check(
 ) -> Result<Verified, Denied> {
     let hash = sha256(text.as_bytes());
     let found = state.stored(&hash).ok_or(Denied::UnknownPassword)?;
-    let Grant { broker, expires, publish, subscribe, .. } = found.grant.as_ref();
+    let Grant { broker, expires, publish, subscribe, client_prefix, .. } = found.grant.as_ref();
     if expected.is_some_and(|expected| expected != *broker) {
         return Err(Denied::OtherBroker);
     }
     let acl = Acl::new(publish, subscribe, &found.client).map_err(|why| Denied::BadClaims(why.to_string()))?;
+    let topics = || TopicAcl::Apart(Rights { publish: publish.clone(), subscribe: subscribe.clone() });
     let verified = Verified {
+        ids: client_prefix.clone().map_or(ClientIds::One, |prefix| ClientIds::WithPrefix((prefix, topics()).into())),
         broker: *broker,
         client_id: found.client.clone(),
         jti: stored_id(&hash, found).into(),

@@ -199,12 +199,23 @@ pub(super) fn serial_id(broker: BrokerId, serial: &str) -> String {
     own.filter(|id| is_issued(broker, id)).unwrap_or_else(|| format!("{SERIAL}{serial}"))
 }
 
-/// The ID of a certificate that somebody names by its serial number: `serial:01:AB`.
+/// The ID of a certificate that somebody names by its serial number: `serial:01:AB`, or `serial:01:AB@ISSUER`.
 fn typed_serial(broker: BrokerId, text: &str) -> Option<String> {
+    let (text, issuer) = text.split_once('@').map_or((text, None), |(serial, issuer)| (serial, Some(issuer)));
     let digits = text.strip_prefix(SERIAL)?.replace(':', "").to_ascii_lowercase();
     let digits = digits.trim_start_matches('0');
     let good = (1..=MAX_SERIAL_DIGITS).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
-    good.then(|| serial_id(broker, digits))
+    good.then(|| issuer.map_or_else(|| serial_id(broker, digits), |issuer| serial_id_at(digits, issuer)))
+}
+
+/// The ID of the certificate with this serial number from the issuer with this common name.
+pub(super) fn serial_id_at(serial: &str, issuer: &str) -> String {
+    let whole = format!("{SERIAL}{serial}@{}", issuer.trim().to_lowercase());
+    whole
+        .char_indices()
+        .take_while(|(at, letter)| at + letter.len_utf8() <= MAX_JTI_BYTES)
+        .map(|(_, letter)| letter)
+        .collect()
 }
 
 fn is_issued(broker: BrokerId, id: &str) -> bool {

@@ -23,6 +23,9 @@ pub(super) struct DevCommand {
     /// standard: the usual ports for node 1, and these plus 10000 N for node N up to 5; auto: any free ports.
     #[arg(long, value_enum, default_value = "standard")]
     ports: PortChoice,
+    /// Admit clients without a credential to the demo broker, until `rookery broker anonymous --off`.
+    #[arg(long)]
+    anonymous: bool,
     /// table: text for people; json: one line of JSON.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
@@ -39,14 +42,19 @@ pub(super) fn run(command: DevCommand) -> Result<(), Failure> {
         regions: command.regions.iter().map(|name| name.trim().to_owned()).collect(),
         data_dir: command.data_dir,
         ports: command.ports,
+        anonymous: command.anonymous,
         json: command.output == Output::Json,
     };
     control_plane()?.block_on(async { dev::run(options, stop_signal()?).await.map_err(Failure::refused) })
 }
 
 fn change(command: &DevCommand, order: &Order) -> Result<(), Failure> {
-    if command.nodes.is_some() || !command.regions.is_empty() || command.ports != PortChoice::Standard {
-        return Err(Failure::usage("--nodes, --regions and --ports apply only when the cluster starts"));
+    if command.nodes.is_some()
+        || !command.regions.is_empty()
+        || command.ports != PortChoice::Standard
+        || command.anonymous
+    {
+        return Err(Failure::usage("--anonymous, --nodes, --regions and --ports apply only when the cluster starts"));
     }
     let done = control_plane()?.block_on(dev::order(&command.data_dir, order)).map_err(|error| match error {
         DevError::NotRunning(_) => Failure::unreachable(error),

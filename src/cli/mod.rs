@@ -15,6 +15,7 @@ pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod serve;
 mod subscribe;
+pub(crate) mod table;
 #[cfg(test)]
 mod tests;
 
@@ -32,12 +33,14 @@ use crate::features::brokers::cli as broker;
 use crate::features::clients::cli::{self as client, trace};
 use crate::features::cluster::cli as cluster;
 use crate::features::hubs::cli as hub;
+use crate::features::imports::cli as import;
 use crate::features::ingest::cli::{self as ingest, datagen};
 use crate::features::links::cli as link;
 use crate::features::namespaces::cli as namespace;
 use crate::features::push::cli as push;
 use crate::features::queues::cli as queue;
 use crate::features::tokens::cli as token;
+use crate::features::users::cli as user;
 use crate::telemetry;
 
 /// A clustered MQTT pub/sub service that you run yourself.
@@ -64,6 +67,10 @@ enum Command {
     Namespace(WithApi<namespace::NamespaceCommand>),
     /// Manage brokers and their clients' credentials.
     Broker(WithApi<broker::BrokerCommand>),
+    /// Manage users: a name and a password, for any client ID.
+    User(WithApi<user::UserCommand>),
+    /// Carry over the users, rights and bridges of another broker.
+    Import(WithApi<import::ImportCommand>),
     /// Manage hubs: brokers for the SDKs of Azure Web PubSub.
     Hub(WithApi<hub::HubCommand>),
     /// Show who is connected, and disconnect clients.
@@ -150,6 +157,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Account(with) => account::run(&Api::find(&with.api)?, with.command),
         Command::Namespace(with) => namespace::run(&Api::find(&with.api)?, with.command),
         Command::Broker(with) => broker::run(&Api::find(&with.api)?, with.command),
+        Command::User(with) => user::run(&Api::find(&with.api)?, with.command),
+        Command::Import(with) => import::run(&with.api, with.command),
         Command::Hub(with) => hub::run(&Api::find(&with.api)?, with.command),
         Command::Client(with) => client::run(&Api::find(&with.api)?, with.command),
         Command::Push(with) => push::run(&Api::find(&with.api)?, with.command),

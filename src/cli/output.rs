@@ -84,6 +84,9 @@ fn cell(value: &Value) -> String {
         Value::Array(items) if items.is_empty() => "-".to_owned(),
         Value::String(text) => plain(text).into_owned(),
         Value::Array(items) => items.iter().map(cell).collect::<Vec<_>>().join(","),
+        Value::Object(members) if members.values().all(Value::is_array) && !members.is_empty() => {
+            Vec::from_iter(members.iter().map(|(name, list)| format!("{} {}", plain(name), cell(list)))).join("; ")
+        }
         other => other.to_string(),
     }
 }

@@ -156,6 +156,19 @@ pub const FIELDS: &[Field] = &[
         doc: "PEM file with the private key of `listeners.tls_cert`.",
     },
     Field {
+        key: "listeners.tls_rsa_cert",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with a second certificate chain, for clients that know only RSA. Without it, the cluster's authority \
+              signs one for them.",
+    },
+    Field {
+        key: "listeners.tls_rsa_key",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with the private key of `listeners.tls_rsa_cert`.",
+    },
+    Field {
         key: "listeners.default_broker",
         kind: Kind::Brokers,
         default: "",

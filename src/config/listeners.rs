@@ -22,6 +22,8 @@ pub struct ListenersConfig {
     pub wss: Vec<SocketAddr>,
     /// `listeners.tls_cert` and `listeners.tls_key`; `None`: the cluster's authority signs a certificate.
     pub tls: Option<TlsFiles>,
+    /// The same for clients that know only RSA.
+    pub tls_rsa: Option<TlsFiles>,
     /// `listeners.proxy`: those of the addresses above where each connection begins with a PROXY header.
     pub proxy: Vec<SocketAddr>,
     /// `listeners.proxy_from`: the networks that may connect there.
@@ -41,15 +43,11 @@ pub struct TlsFiles {
 
 impl ListenersConfig {
     pub(super) fn from_values(values: &Values) -> Result<Self, ConfigError> {
-        let tls = match (values.path("listeners.tls_cert"), values.path("listeners.tls_key")) {
-            (Some(cert), Some(key)) => Some(TlsFiles { cert, key }),
-            (None, None) => None,
-            (Some(_), None) => {
-                return Err(values.refuse("listeners.tls_cert", "needs listeners.tls_key as well".into()));
-            }
-            (None, Some(_)) => {
-                return Err(values.refuse("listeners.tls_key", "needs listeners.tls_cert as well".into()));
-            }
+        let files = |cert, key| match (values.path(cert), values.path(key)) {
+            (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key })),
+            (None, None) => Ok(None),
+            (Some(_), None) => Err(values.refuse(cert, format!("needs {key} as well"))),
+            (None, Some(_)) => Err(values.refuse(key, format!("needs {cert} as well"))),
         };
         let mut config = Self {
             default_brokers: BTreeMap::new(),
@@ -57,7 +55,8 @@ impl ListenersConfig {
             mqtts: values.listeners("listeners.mqtts")?,
             ws: values.listeners("listeners.ws")?,
             wss: values.listeners("listeners.wss")?,
-            tls,
+            tls: files("listeners.tls_cert", "listeners.tls_key")?,
+            tls_rsa: files("listeners.tls_rsa_cert", "listeners.tls_rsa_key")?,
             proxy: values.listeners("listeners.proxy")?,
             proxy_from: values.networks("listeners.proxy_from")?,
         };

@@ -38,6 +38,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 const STOPPED: Duration = Duration::from_secs(15);
 /// The setting `outbound.allow` as an environment variable, which overrides the settings file.
 const ALLOW: &str = "ROOKERY_OUTBOUND_ALLOW";
+/// The variable for `listeners.default_broker`.
+const DEFAULT_BROKER: &str = "ROOKERY_LISTENERS_DEFAULT_BROKER";
 
 /// Runs the cluster until `stop` resolves, then stops it.
 ///
@@ -96,7 +98,7 @@ impl Nodes {
             self.ready(id).await?;
         }
         let settled = self.settled().await?;
-        let info = self.describe(settled).await?;
+        let info = self.describe(settled, options.anonymous).await?;
         self.layout.write_info(&info)?;
         print::ready(&info, &self.layout, options.json);
         self.watch(&orders, options).await
@@ -138,7 +140,10 @@ impl Nodes {
         let settings = std::fs::read_to_string(&config).map_err(DevError::io(&config))?;
         self.reserved.release(id);
         let regions = self.layout.regions_file().exists().then_some(["--dev-regions".as_ref(), self.layout.root()]);
+        // Users and anonymous clients do not name their broker.
+        let has_default = settings.contains("default_broker") || std::env::var_os(DEFAULT_BROKER).is_some();
         let child = Command::new(&program)
+            .envs((!has_default).then(|| (DEFAULT_BROKER, format!("{}.{}", super::BROKER, super::NAMESPACE))))
             .envs(default_allow(&settings, std::env::var_os(ALLOW)).map(|allow| (ALLOW, allow)))
             .arg("serve")
             .arg("--config")
@@ -224,7 +229,7 @@ impl Nodes {
         Ok(token.trim().to_owned())
     }
 
-    async fn describe(&self, settled: bool) -> Result<DevInfo, DevError> {
+    async fn describe(&self, settled: bool, anonymous: bool) -> Result<DevInfo, DevError> {
         let mut nodes = Vec::new();
         for (id, child) in &self.children {
             nodes.push(describe_node(*id, child.id().unwrap_or(0), &self.layout.config(*id)?));
@@ -234,6 +239,9 @@ impl Nodes {
         let (known, more) = known.map(|info| (info.credentials, info.more_credentials)).unwrap_or_default();
         let grpc = nodes.first().map(|node| node.grpc.clone()).unwrap_or_default();
         let demo = Demo::ensure(&grpc, &token).await.map_err(DevError::Demo)?;
+        if anonymous {
+            demo.admit_anonymous().await.map_err(DevError::Demo)?;
+        }
         let credentials = demo.credentials(known, CREDENTIALS).await.map_err(DevError::Demo)?;
         let more_credentials = demo.credentials(more, MORE_CREDENTIALS).await.map_err(DevError::Demo)?;
         for (client, token) in credentials.iter().chain(&more_credentials) {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_proto::admin::access_client::AccessClient;
 use rookery_proto::admin::accounts_client::AccountsClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::{
-    CreateBrokerRequest, CreateJoinTokenRequest, CreateNamespaceRequest, IssueRequest, ListAccountsRequest,
+    CreateBrokerRequest, CreateJoinTokenRequest, CreateNamespaceRequest, IssueRequest, ListAccountsRequest, Topics,
+    UpdateAccessRequest,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -55,6 +57,21 @@ impl Demo {
             .await,
         )?;
         Ok(Self { channel, token: token.to_owned(), fresh })
+    }
+
+    /// Admits clients without a credential to all topics.
+    ///
+    /// # Errors
+    /// The error of the node.
+    pub async fn admit_anonymous(&self) -> Result<(), String> {
+        let all = Topics { publish: vec!["#".into()], subscribe: vec!["#".into(), "$SYS/#".into()], deny: Vec::new() };
+        let (namespace, broker) = (NAMESPACE.to_owned(), BROKER.to_owned());
+        let message = UpdateAccessRequest { namespace, broker, anonymous_topics: Some(all), ..Default::default() };
+        let reply = call(&self.token, message, |request| {
+            let mut client = AccessClient::new(self.channel.clone());
+            async move { client.update(request).await }
+        });
+        reply.await.map(drop).map_err(|status| status.message().to_owned())
     }
 
     /// The ID of the account that has the namespace, which is the cluster's first one.

@@ -53,6 +53,8 @@ pub struct DevOptions {
     pub ports: PortChoice,
     /// Print one line of JSON.
     pub json: bool,
+    /// Whether the demo broker admits clients without a credential.
+    pub anonymous: bool,
 }
 
 /// How ports are chosen for new nodes.

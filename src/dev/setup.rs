@@ -189,7 +189,14 @@ mod tests {
     use super::*;
 
     fn options(nodes: Option<u64>, root: &Path) -> DevOptions {
-        DevOptions { nodes, regions: Vec::new(), data_dir: root.to_owned(), ports: PortChoice::Auto, json: true }
+        DevOptions {
+            nodes,
+            regions: Vec::new(),
+            data_dir: root.to_owned(),
+            ports: PortChoice::Auto,
+            json: true,
+            anonymous: false,
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! - `feature.rs`: what the node calls: start and stop, metrics, and answers to other nodes. Threads start when the
 //!   feature is first used.
 
+pub(crate) mod access;
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod brokers;
@@ -17,6 +18,7 @@ pub mod fuzz;
 pub mod hooks;
 mod http;
 pub mod hubs;
+pub(crate) mod imports;
 pub(crate) mod ingest;
 pub(crate) mod keys;
 pub(crate) mod links;
@@ -25,6 +27,7 @@ pub(crate) mod namespaces;
 pub mod push;
 pub(crate) mod queues;
 pub(crate) mod tokens;
+pub(crate) mod users;
 
 use std::sync::Arc;
 
@@ -44,6 +47,7 @@ use crate::telemetry::Page;
 /// Everything that the ports of the API serve.
 pub fn catalog() -> Catalog {
     let mut catalog = Catalog::default();
+    access::api::register(&mut catalog);
     accounts::api::register(&mut catalog);
     audit::api::register(&mut catalog);
     brokers::api::register(&mut catalog);
@@ -60,6 +64,7 @@ pub fn catalog() -> Catalog {
     push::api::register(&mut catalog);
     queues::api::register(&mut catalog);
     tokens::api::register(&mut catalog);
+    users::api::register(&mut catalog);
     catalog
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_broker::core::{Admitted, Certificate, Passed, Principal, Settings, Transport};
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::handle::Ownership;
 use rookery_cluster::ids::{BrokerId, ClientId, LogIndex};
 use rookery_cluster::metadata::State;
 use rookery_cluster::topics::Acl;
@@ -62,11 +63,13 @@ pub(super) struct Connection {
     transport: Transport,
     is_local: bool,
     read: Bytes,
+    ownership: Ownership,
 }
 
 impl Opening {
     pub fn of(Passed { admitted, from, transport, is_local, read }: Passed, as_of: LogIndex) -> Self {
-        let Admitted { broker, client, subject, principal, jti, expires, acl, settings, certificate } = admitted;
+        let Admitted { broker, client, subject, principal, jti, expires, acl, settings, certificate, ownership } =
+            admitted;
         let own_limits =
             settings.exempt.then(|| (settings.max_session_expiry, settings.send_maximum, settings.receive_maximum));
         let name_rules = (settings.max_client_id, settings.user_name.is_client_id);
@@ -82,6 +85,7 @@ impl Opening {
             transport,
             is_local,
             read,
+            ownership,
         };
         Self { broker, client, jti, as_of, cargo: Cargo::Connection(Box::new(connection)) }
     }
@@ -101,6 +105,7 @@ impl Opening {
             transport,
             is_local,
             read,
+            ownership,
         } = *connection;
         let mut settings = settings_of(state, state.broker(broker)?);
         if let Some((max_session_expiry, send_maximum, receive_maximum)) = own_limits {
@@ -109,7 +114,8 @@ impl Opening {
         }
         (settings.max_client_id, settings.user_name.is_client_id) = name_rules;
         let settings = Arc::new(settings);
-        let admitted = Admitted { broker, client, subject, principal, jti, expires, acl, settings, certificate };
+        let admitted =
+            Admitted { broker, client, subject, principal, jti, expires, acl, settings, certificate, ownership };
         Some(Passed { admitted, from, transport, is_local, read })
     }
 }

@@ -20,7 +20,9 @@ const DEPTH: u32 = 4;
 /// The mistakes, one line each. Changes nothing; opens each port for a moment and looks up host names.
 pub fn mistakes(config: &Config, now: UnixMillis) -> Vec<String> {
     let mut found: Vec<String> = config.log.mistake().into_iter().collect();
-    found.extend(config.listeners.tls.as_ref().and_then(|files| pem::check(files, now).err()));
+    found.extend(
+        config.listeners.tls.iter().chain(&config.listeners.tls_rsa).filter_map(|files| pem::check(files, now).err()),
+    );
     found.extend(unusable(&config.node.data_dir).map(|why| format!("node.data_dir: {why}")));
     found.extend(sealing_key::mistake(config));
     found.extend(outbound::authorities(&config.outbound).err());

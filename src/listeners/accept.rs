@@ -65,6 +65,8 @@ struct Accepted {
 struct Caller {
     from: SocketAddr,
     names: Names,
+    /// See [`super::proxy::Proxied::certified`].
+    certified: Option<Arc<str>>,
 }
 
 impl Listener {
@@ -143,7 +145,7 @@ impl Listener {
     }
 
     fn caller(&self, from: SocketAddr) -> Caller {
-        Caller { from, names: Names { default: self.default_broker.clone(), ..Names::default() } }
+        Caller { from, names: Names { default: self.default_broker.clone(), ..Names::default() }, certified: None }
     }
 
     fn admit(&self, socket: TcpStream, from: SocketAddr) -> Result<Accepted, Lost> {
@@ -198,6 +200,7 @@ impl Listener {
             let proxied = read_header(&mut accepted.socket).await?;
             accepted.from = proxied.from.unwrap_or(accepted.from);
             (caller.from, caller.names.proxied) = (accepted.from, proxied.server_name);
+            caller.certified = proxied.certified;
             accepted = self.count_source(accepted)?;
         }
         let Accepted { socket, worker, _handshake, .. } = accepted;
@@ -229,12 +232,13 @@ impl Listener {
             from,
             server_name,
             is_default,
+            proxy_certified: caller.certified.clone(),
             transport: self.transport,
             spent,
         })
     }
 
-    fn count(&self, lost: &Lost, Caller { from, names }: &Caller) {
+    fn count(&self, lost: &Lost, Caller { from, names, .. }: &Caller) {
         match lost {
             Lost::Refused(refusal) => *self.stats.lock().refused.entry(*refusal).or_default() += 1,
             Lost::Failed(failure) => *self.stats.lock().handshake_failures.entry(*failure).or_default() += 1,

@@ -1,17 +1,18 @@
 //! The handshakes that turn a socket into a client's stream: TLS, then WebSocket, as the listener requires.
 
 use std::io;
+use std::sync::Arc;
 
 use rookery_broker::core::Transport;
 use rookery_broker::transport::{Incoming, Movable};
 use rustls::HandshakeKind;
-use rustls::server::Acceptor;
-use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::StartHandshake;
 use tokio_rustls::server::TlsStream;
 
 use super::Failure;
 use super::lost::Lost;
 use super::naming::Names;
+use super::records::read_hello;
 use super::tls::ClientTls;
 use super::visit::{Stream, Visit};
 use super::websocket::{Request, accept, request};
@@ -79,14 +80,18 @@ pub(super) async fn shake(
 
 async fn secure(
     transport: Transport,
-    socket: Movable,
+    mut socket: Movable,
     tls: Option<&ClientTls>,
     names: &mut Names,
 ) -> Result<TlsStream<Movable>, Lost> {
     let tls = tls.ok_or(Failure::Tls)?;
-    let begun = LazyConfigAcceptor::new(Acceptor::default(), socket).await.map_err(|error| fault(&error))?;
-    names.own = begun.client_hello().server_name().map(|name| name.to_ascii_lowercase().into());
-    begun.into_stream(tls.config(transport, names.chosen().as_deref())).await.map_err(|error| fault(&error))
+    let (hello, record_bytes) = read_hello(&mut socket).await.map_err(|error| fault(&error))?;
+    names.own = hello.client_hello().server_name().map(|name| name.to_ascii_lowercase().into());
+    let mut config = tls.config(transport, names.chosen().as_deref());
+    if record_bytes.is_some() {
+        Arc::make_mut(&mut config).max_fragment_size = record_bytes;
+    }
+    StartHandshake::from_parts(hello, socket).into_stream(config).await.map_err(|error| fault(&error))
 }
 
 fn resumed(stream: &TlsStream<Movable>) -> bool {

@@ -11,6 +11,7 @@ mod lost;
 mod naming;
 pub mod pem;
 pub mod proxy;
+mod records;
 pub mod reload;
 mod stats;
 pub mod tls;

@@ -18,6 +18,10 @@ const LEAST_BYTES: usize = "PROXY UNKNOWN\r\n".len();
 const MAX_LINE_BYTES: usize = 107;
 /// The extra field with the host name that the client has asked for.
 const AUTHORITY: u8 = 0x02;
+/// The field about TLS, a field inside it, and its flags for a certificate in this or in the resumed handshake.
+const TLS: u8 = 0x20;
+const COMMON_NAME: u8 = 0x22;
+const HAS_CERTIFICATE: u8 = 0x02 | 0x04;
 /// Bytes of the signature, the version and command, the address family, and the length of the rest.
 const FIXED_BYTES: usize = 16;
 /// Largest rest: addresses and extra fields (TLVs), among them the names in a certificate.
@@ -45,6 +49,8 @@ pub struct Proxied {
     pub from: Option<SocketAddr>,
     /// The host name that it has asked for, in lower case.
     pub server_name: Option<Arc<str>>,
+    /// The common name in the client's certificate, if the proxy has verified one.
+    pub certified: Option<Arc<str>>,
 }
 
 /// Reads the bytes that have arrived so far.
@@ -73,7 +79,7 @@ fn version_1(read: &[u8]) -> Result<Header, Failure> {
         }
         _ => return Err(Failure::Proxy),
     };
-    Ok(Header::Whole(Proxied { from, server_name: None }))
+    Ok(Header::Whole(Proxied { from, ..Proxied::default() }))
 }
 
 fn version_2(read: &[u8]) -> Result<Header, Failure> {
@@ -97,20 +103,31 @@ fn version_2(read: &[u8]) -> Result<Header, Failure> {
         IPV6_BYTES => source::<16>(rest),
         _ => None,
     };
-    Ok(Header::Whole(Proxied { from, server_name: authority(&rest[least..length]).filter(|_| fixed[12] == 0x21) }))
+    let fields = if fixed[12] == 0x21 { &rest[least..length] } else { &[] };
+    Ok(Header::Whole(Proxied { from, server_name: authority(fields), certified: certified(fields) }))
 }
 
-/// The host name among the extra fields. Each has a type, a length and a value.
-fn authority(mut fields: &[u8]) -> Option<Arc<str>> {
+/// The value of one of the fields that follow the addresses.
+fn field(mut fields: &[u8], wanted: u8) -> Option<&[u8]> {
     loop {
         let (&[kind, high, low], rest) = fields.split_first_chunk()?;
         let (value, rest) = rest.split_at_checked(u16::from_be_bytes([high, low]).into())?;
-        if kind == AUTHORITY {
-            let name = std::str::from_utf8(value).ok()?.trim_end_matches('.');
-            return (1..=253).contains(&name.len()).then(|| name.to_ascii_lowercase().into());
+        if kind == wanted {
+            return Some(value);
         }
         fields = rest;
     }
+}
+
+fn authority(fields: &[u8]) -> Option<Arc<str>> {
+    let name = std::str::from_utf8(field(fields, AUTHORITY)?).ok()?.trim_end_matches('.');
+    (1..=253).contains(&name.len()).then(|| name.to_ascii_lowercase().into())
+}
+
+fn certified(fields: &[u8]) -> Option<Arc<str>> {
+    // The four bytes are the result of the proxy's check.
+    let [flags, 0, 0, 0, 0, inner @ ..] = field(fields, TLS)? else { return None };
+    std::str::from_utf8(field(inner, COMMON_NAME)?).ok().filter(|_| flags & HAS_CERTIFICATE != 0).map(Arc::from)
 }
 
 /// The source address. Source and destination address come first, then their ports.
@@ -149,10 +166,10 @@ mod tests {
 
     const V4: [u8; 12] = [192, 0, 2, 7, 198, 51, 100, 1, 0x12, 0x34, 0x22, 0xb3];
 
-    const LOCAL: Header = Header::Whole(Proxied { from: None, server_name: None });
+    const LOCAL: Header = Header::Whole(Proxied { from: None, server_name: None, certified: None });
 
     fn of(from: &str) -> Header {
-        Header::Whole(Proxied { from: from.parse().ok(), server_name: None })
+        Header::Whole(Proxied { from: from.parse().ok(), server_name: None, certified: None })
     }
 
     fn v6() -> Vec<u8> {
@@ -174,7 +191,7 @@ mod tests {
             (header(0x21, 0x12, &V4), of("192.0.2.7:4660")),
             (
                 header(0x21, 0x31, &[&[0; 216][..], tlvs, b"\x02\0\x04A.b."].concat()),
-                Header::Whole(Proxied { from: None, server_name: Some("a.b".into()) }),
+                Header::Whole(Proxied { from: None, server_name: Some("a.b".into()), certified: None }),
             ),
             (header(0x20, 0x00, &[]), LOCAL),
             (header(0x20, 0x11, &V4), LOCAL),
@@ -218,5 +235,11 @@ mod tests {
             assert_eq!(parse(&bad), Err(Failure::Proxy), "{bad:x?}");
         }
         assert_eq!(parse(&header(0x20, 0x00, &too_long[1..])), Ok(LOCAL));
+    }
+
+    #[test]
+    fn only_a_verified_certificate_has_a_name() {
+        let name = |flags, result| certified(&[TLS, 0, 9, flags, 0, 0, 0, result, COMMON_NAME, 0, 1, b'a']);
+        assert_eq!([name(7, 0), name(5, 0), name(1, 0), name(7, 21)], [Some("a".into()), Some("a".into()), None, None]);
     }
 }

@@ -147,6 +147,12 @@ impl Reload {
         self.stats.clone()
     }
 
+    /// Shares its counts with other files.
+    #[must_use]
+    pub fn counting_in(self, stats: Arc<ReloadStats>) -> Self {
+        Self { stats, ..self }
+    }
+
     /// Passes the files to `take` whenever they change. Checks every `look_every`, and at once when `asked` is
     /// notified. If `take` refuses them, that is logged once and counted. The next change, or the next `asked`, tries
     /// again.

@@ -42,7 +42,7 @@ impl Local {
         options(&mut connect);
         let kept_for = connect.properties.session_expiry.map(|seconds| by.settings.session_expiry(seconds));
         let mut session = kept_for.map(|_| self.use_session(by, id.clone())).transpose()?;
-        let by = Admitted { client: id, subject: Some(by.client.clone()), ..by.clone() };
+        let by = Admitted { client: id, subject: by.subject.clone().or_else(|| Some(by.client.clone())), ..by.clone() };
         let (client, connack) = self.connect(by, (from, Transport::Http), connect).await?;
         if let Some(session) = &mut session {
             session.kept_for = Duration::from_secs(kept_for.unwrap_or_default().into());

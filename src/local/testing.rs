@@ -70,6 +70,7 @@ impl Fake {
             acl: Arc::new(Acl::new(&own, &own, "till").unwrap()),
             settings: self.settings.clone(),
             certificate: None,
+            ownership: Default::default(),
         }
     }
 

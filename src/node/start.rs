@@ -250,7 +250,7 @@ impl Node {
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
         keep_keys(&mut tasks, &authority, &consensus);
-        tasks.spawn(services.admission.logins.key_sets.clone().keep_fresh(consensus.clone()));
+        tasks.spawn(services.admission.clone().keep_fresh(consensus.clone()));
         tasks.spawn(expired_passwords::sweep(metadata.clone(), consensus.clone(), clock.clone()));
         let placement = Placement::start(files.node, clock.clone(), consensus, metadata.clone());
         Ok(Self {

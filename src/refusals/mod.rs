@@ -39,8 +39,10 @@ impl Refusal {
 }
 
 impl From<core::Refusal> for Refusal {
-    fn from(core::Refusal { who, attempt, why, topic, times, .. }: core::Refusal) -> Self {
-        Self { detail: topic, times, ..Self::new(who, attempt, Kind::of(attempt, why.reason), why.what) }
+    fn from(it: core::Refusal) -> Self {
+        let kind = if it.is_for_other_owner() { Kind::OTHER_OWNER } else { Kind::of(it.attempt, it.why.reason) };
+        let core::Refusal { who, attempt, why, topic, times, .. } = it;
+        Self { detail: topic, times, ..Self::new(who, attempt, kind, why.what) }
     }
 }
 

@@ -8,10 +8,12 @@ use rookery_cluster::ids::{Epoch, Nonce};
 use super::clients::{Client, Clients, Credentials, Durable, Importing};
 use super::home::CUT_OFF;
 use super::read::Fault;
+use super::refusals::OTHER_OWNER;
 use super::switch::SWITCHING;
 use super::tenants::{of_session, of_will};
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
+use crate::mqtt::session::allow;
 use crate::mqtt::session::{Ending, Session, connect};
 
 const NOT_SERVING: Ending =
@@ -22,6 +24,10 @@ const SHARD_FULL: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has reached its limit of stored subscriptions");
 const NO_MEMORY: Ending =
     Ending::with(ReasonCode::QUOTA_EXCEEDED, "the broker has no memory for another session or will on this node");
+const WILL_DROPPED: Ending = Ending::with(
+    ReasonCode::NOT_AUTHORIZED,
+    "the topic of the will is forbidden, so the client is served without a will",
+);
 
 /// How much more memory a new will of this size needs than the client's current will.
 fn more_for_will(clients: &Clients, admitted: &Admitted, bytes: usize) -> usize {
@@ -89,11 +95,17 @@ impl Core {
             return self.redirect(key, out);
         }
         let (broker, client) = (admitted.broker, admitted.client.clone());
-        let clean_start = connect.clean_start;
+        let (clean_start, ownership) = (connect.clean_start, admitted.ownership);
         let session_expiry = connect::session_expiry(connect, &admitted.settings);
+        let has_forbidden_will =
+            connect.will.as_ref().is_some_and(|it| !allow::has_will_right(it, &client, &admitted.acl));
+        let (is_will_dropped, will) = (has_forbidden_will && will.is_some(), will.filter(|_| !has_forbidden_will));
         let will_bytes = will.as_ref().map_or(0, |(message, _)| message.len());
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
         let watched = self.describe_connection(key, connect, &admitted);
+        if is_will_dropped {
+            self.note_refused_connect(key, Some(broker), &client, WILL_DROPPED);
+        }
         if !self.tenants.may_keep(broker, more_for_will(&self.clients, &admitted, will_bytes)) {
             self.note_refused_connect(key, Some(admitted.broker), &admitted.client, NO_MEMORY);
             return self.fault(key, Fault::Refuse(NO_MEMORY, version), out);
@@ -102,8 +114,18 @@ impl Core {
             return self.stats.impossible("a claim for a connect that was not checked");
         };
         let worker = self.worker;
-        let claim =
-            ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient: true };
+        let claim = ClaimRequest {
+            broker,
+            client,
+            nonce,
+            worker,
+            clean_start,
+            session_expiry,
+            will,
+            watched,
+            patient: true,
+            ownership,
+        };
         out.extend(self.switch.pass(claim).map(Effect::Claim));
     }
 
@@ -215,6 +237,7 @@ impl Core {
             ClaimRefusal::Unavailable => {
                 Ending::with(ReasonCode::SERVER_UNAVAILABLE, "too few nodes can be reached to admit the client")
             }
+            ClaimRefusal::OtherOwner => OTHER_OWNER,
             ClaimRefusal::TooFast => {
                 Ending::with(ReasonCode::CONNECTION_RATE_EXCEEDED, "this client ID is taken over too often")
             }

@@ -40,6 +40,7 @@ impl Core {
                     Err(Skipped::MemoryLimit) => ("dropped", limit.map_or("", |limit| limit.drop_reason().label())),
                     Err(Skipped::Gone) => ("dropped", "the client has left"),
                     // Its shard says what becomes of the message.
+                    Err(Skipped::Forbidden) => ("dropped", "the client may not receive this topic"),
                     Err(Skipped::Fed) => continue,
                 };
                 self.note_delivery(tenant, receiver.conn, (message.topic, message.dedup_key.value()), step, why);
@@ -54,7 +55,7 @@ impl Core {
                         self.drop_delivery(tenant, limit.drop_reason(), receiver.conn, message);
                     }
                 }
-                Err(Skipped::Gone | Skipped::Fed) => {}
+                Err(Skipped::Gone | Skipped::Fed | Skipped::Forbidden) => {}
             }
         }
         self.stats.publishes_delivered += delivered;

@@ -244,6 +244,11 @@ impl Core {
         self.clients.named_by_default(conn);
     }
 
+    /// A proxy has verified the client's certificate, which has this name.
+    pub fn certified_by_proxy(&mut self, key: ConnKey, name: Arc<str>) {
+        self.clients.certified_by_proxy(key, name);
+    }
+
     /// The client showed these certificates (DER) in the TLS handshake, its own one first.
     pub fn certified(&mut self, conn: ConnKey, certificates: Arc<[Bytes]>) {
         self.clients.certified(conn, certificates);

@@ -191,6 +191,18 @@ impl Core {
             self.drop_message(tenant, DropReason::PublishRate, Missed::From(&id), &Message::new(topic, publish));
             return Ok(Taken::Yes);
         }
+        if why.reason == ReasonCode::NOT_AUTHORIZED
+            && client.admitted().acl.drops()
+            && !(publish.packet_id.is_some() && can_refuse(client, why))
+        {
+            // The client cannot be told, and the broker's owner wants it to stay connected.
+            *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1;
+            if let Some(packet_id) = publish.packet_id {
+                let nowhere = Published { reason: ReasonCode::SUCCESS, waiting: 0, confirmations: None };
+                self.acknowledge(now, key, packet_id, publish.qos, nowhere);
+            }
+            return Ok(Taken::Yes);
+        }
         let Some(packet_id) = publish.packet_id.filter(|_| can_refuse(client, why)) else { return Err(why.into()) };
         let ack = client.session().acks.next_number();
         client.session_mut().acks.push(packet_id, publish.qos, why.reason, 0, now);

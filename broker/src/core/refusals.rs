@@ -51,6 +51,16 @@ pub struct Refusal {
     pub times: u64,
 }
 
+pub(super) const OTHER_OWNER: Ending =
+    Ending::with(ReasonCode::CLIENT_ID_INVALID, "another identity has a connection or a session with this client ID");
+
+impl Refusal {
+    /// Whether the client ID belongs to another identity. MQTT has no reason code for that.
+    pub fn is_for_other_owner(&self) -> bool {
+        self.why == OTHER_OWNER
+    }
+}
+
 impl Core {
     /// The refusals since the last call.
     pub fn take_refusals(&mut self) -> Vec<Refusal> {

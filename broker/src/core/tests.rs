@@ -165,6 +165,7 @@ impl World {
             ),
             settings: Arc::new(Settings::default()),
             certificate: None,
+            ownership: Default::default(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_cluster::handle::Ownership;
 use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
 use rookery_cluster::retained::RetainedFull;
 use rookery_cluster::topics::Acl;
@@ -96,6 +97,10 @@ pub struct AuthRequest {
     pub from: SocketAddr,
     /// Shared with the connection, if the check may have to wait for a login server.
     pub presence: Option<Arc<()>>,
+    /// The name in a certificate that a proxy has verified.
+    pub proxy_certified: Option<Arc<str>>,
+    /// Whether the credentials are those of an HTTP request instead.
+    pub is_http: bool,
 }
 
 impl AuthRequest {
@@ -134,7 +139,7 @@ pub struct Admitted {
     pub broker: BrokerId,
     /// The client ID of its connection.
     pub client: ClientId,
-    /// The client ID in its credential, if the connection has another one because it serves an HTTP request.
+    /// The name in its credential, if the client has chosen its ID or the connection serves an HTTP request.
     pub subject: Option<ClientId>,
     /// What it was admitted with.
     pub principal: Principal,
@@ -148,6 +153,8 @@ pub struct Admitted {
     pub settings: Arc<Settings>,
     /// The client's certificate, if the broker wants one.
     pub certificate: Option<Arc<Certificate>>,
+    /// Whose sessions it may take over.
+    pub ownership: Ownership,
 }
 
 /// An admitted client on its way to the cell that serves its broker.
@@ -169,7 +176,18 @@ impl Admitted {
     /// A client that may use all topics, and has no credential that expires or can be revoked by its ID.
     pub fn new(broker: BrokerId, client: ClientId, principal: Principal, settings: Arc<Settings>) -> Self {
         let (jti, acl) = (Arc::default(), Arc::new(Acl::all()));
-        Self { broker, client, subject: None, principal, jti, expires: None, acl, settings, certificate: None }
+        Self {
+            broker,
+            client,
+            subject: None,
+            principal,
+            jti,
+            expires: None,
+            acl,
+            settings,
+            certificate: None,
+            ownership: Ownership::default(),
+        }
     }
 
     /// The ingest whose log gets the client's messages.
@@ -207,6 +225,10 @@ pub enum Principal {
     Ingest(IngestId),
     /// Nothing: the session came from a disk or from another node, and its client has not connected here.
     Absent,
+    /// A user's password. The number is a fingerprint of the user and of the rules for it.
+    User(u64),
+    /// No credential. The number is a fingerprint of the rules for anonymous clients.
+    Anonymous(u64),
 }
 
 /// What must stay true about the certificate of a client.
@@ -218,6 +240,13 @@ pub struct Certificate {
     pub checked: LogIndex,
     /// When it ends; `None`: never.
     pub expires: Option<UnixMillis>,
+    /// The client's name in it.
+    pub name: ClientId,
+    /// For it and each authority above it: what a revocation list has for it, and its ID with the issuer's name. Empty if a
+    /// proxy has verified it.
+    pub chain: Vec<(u128, Box<str>)>,
+    /// A fingerprint of the broker's rules for it.
+    pub rules: u64,
 }
 
 /// Why a retained message is not kept.

@@ -24,7 +24,7 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
         match item {
             Mail::Cluster(event) => on_cluster(shared, event),
-            Mail::Adopt { mut incoming, from, server_name, is_default, transport, spent } => {
+            Mail::Adopt { mut incoming, from, server_name, is_default, proxy_certified, transport, spent } => {
                 if let Err(error) = incoming.attach() {
                     tracing::warn!(%error, "a new connection cannot be served");
                     continue;
@@ -33,6 +33,9 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
                 let key = shared.core.borrow_mut().open(accepted, from, server_name, transport);
                 if is_default {
                     shared.core.borrow_mut().named_by_default(key);
+                }
+                if let Some(name) = proxy_certified {
+                    shared.core.borrow_mut().certified_by_proxy(key, name);
                 }
                 if let Some(certificates) = incoming.certificates() {
                     shared.core.borrow_mut().certified(key, certificates);

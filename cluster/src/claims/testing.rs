@@ -451,6 +451,7 @@ impl Node {
             session_expiry,
             will: None,
             watched: None,
+            ownership: Default::default(),
         });
     }
 

@@ -42,4 +42,6 @@ pub enum ClaimRefusal {
     QuotaExceeded,
     /// Too many of the broker's client events are not published yet: CONNACK 0x89.
     EventsBehind,
+    /// Another identity has a connection or a session with this client ID.
+    OtherOwner,
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::access::{self, AccessChange, AccessCursor};
 use super::accounts::{Account, MAX_ACCOUNTS};
 use super::apply::{Answer, Cx};
 use super::audit::{self, AuditRecord};
@@ -82,6 +83,8 @@ pub enum Entry {
     Queue(NamedQueue),
     /// Its secrets are encrypted like the keys of its broker.
     Link(Link),
+    /// Comes after its broker.
+    Access(BrokerId, AccessChange),
 }
 
 impl Entry {
@@ -101,7 +104,7 @@ impl Entry {
             Self::Push(_) => Level::PUSH_SUBSCRIPTIONS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             // A new cluster is restored before it switches to queues.
-            Self::Queue(_) | Self::Link(_) => Level::REPLICATED_QUEUES,
+            Self::Queue(_) | Self::Link(_) | Self::Access(..) => Level::REPLICATED_QUEUES,
             _ => Level::BACKUPS,
         }
     }
@@ -122,6 +125,7 @@ pub enum Cursor {
     Ingests(Option<IngestId>),
     /// A part has one link, which may have 30 KiB.
     Links(Option<(BrokerId, LinkId)>),
+    Access(AccessCursor),
 }
 
 impl Cursor {
@@ -192,13 +196,17 @@ impl State {
             }
             Cursor::Ingests(after) => match ingests::entries(self, after) {
                 Some((part, id)) => (part.into_iter().map(Entry::Ingest).collect(), Some(Cursor::Ingests(Some(id)))),
-                // With links, all nodes know what follows.
-                None => (Vec::new(), (!self.links.is_empty()).then_some(Cursor::Links(None))),
+                // With such records, all nodes know what follows.
+                None => (Vec::new(), (self.links.len() + self.access.len() > 0).then_some(Cursor::Links(None))),
             },
             Cursor::Links(after) => match self.links.iter().find(|(key, _)| Some(**key) > after) {
                 Some((key, link)) => (vec![Entry::Link(link.as_ref().clone())], Some(Cursor::Links(Some(*key)))),
-                None => (Vec::new(), None),
+                None => (Vec::new(), self.access.keys().next().map(|first| Cursor::Access((*first, None)))),
             },
+            Cursor::Access(from) => {
+                let (broker, part, next) = access::entries(self, from).unwrap_or_default();
+                (part.into_iter().map(|change| Entry::Access(broker, change)).collect(), next.map(Cursor::Access))
+            }
         }
     }
 
@@ -287,6 +295,7 @@ pub(super) fn restore(state: &mut State, cx: Cx, entries: &[Entry]) -> Answer {
             Entry::Push(push) => pushes::restore(state, push),
             Entry::Ingest(entry) => ingests::restore(state, entry),
             Entry::Hub(hub) => hubs::restore(state, hub),
+            Entry::Access(broker, change) => access::restore(state, *broker, change),
             Entry::Link(link) => links::restore(state, link),
             Entry::Queue(queue) => queues::restore(state, cx, queue),
         }

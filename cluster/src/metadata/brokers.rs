@@ -217,6 +217,7 @@ pub(super) fn delete(state: &mut State, cx: Cx, id: BrokerId) -> Answer {
     super::pushes::forget(state, id);
     super::links::forget(state, id);
     state.queues.remove(&id);
+    state.access.remove(&id);
     super::ingests::forget(state, id);
     state.hubs.forget(id);
     homes::forget(state, &broker);

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::access::AccessChange;
 use super::administration::Administer;
 use super::backup::Entry;
 use super::brokers::rules::RulesChange;
@@ -241,6 +242,8 @@ pub enum CommandBody {
     Link(Box<LinkChange>),
     /// Proposed only once a home exists, so every node knows it.
     Home(HomeChange),
+    /// Changes a broker's users, revocation lists, or rules for them.
+    Access(BrokerId, Box<AccessChange>),
 }
 
 impl CommandBody {
@@ -262,6 +265,7 @@ impl CommandBody {
             Self::Ingest(_) => Level::INGESTS_AND_HUBS,
             Self::Hub(_) => Level::INGESTS_AND_HUBS,
             Self::Queue(_) => Level::NAMED_QUEUES,
+            Self::Access(..) => Level::IDENTITIES,
             Self::Link(_) => Level::LINKS,
             Self::Maintenance(_) => Level::MAINTENANCE,
             _ => Level::FIRST,

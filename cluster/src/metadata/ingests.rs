@@ -206,7 +206,14 @@ fn edit(state: &mut State, cx: Cx, id: IngestId, change: impl FnOnce(&mut Ingest
 
 fn add_key(state: &mut State, ingest: &Ingest, key: NewIngestKey) -> Answer {
     let kind = StoredKind::IngestKey { ingest: ingest.id, scopes: key.scopes };
-    let grant = Grant { broker: ingest.broker, kind, expires: None, publish: key.topics, subscribe: Vec::new() };
+    let grant = Grant {
+        broker: ingest.broker,
+        kind,
+        expires: None,
+        publish: key.topics,
+        subscribe: Vec::new(),
+        client_prefix: None,
+    };
     stored::issue(state, &grant, &[key.stored])
 }
 

@@ -8,6 +8,7 @@
 //!
 //! [`handle`] is the driver: the [`Metadata`] handle over `consensus::Consensus`.
 
+mod access;
 mod accounts;
 mod administration;
 mod apply;
@@ -53,6 +54,9 @@ mod tokens;
 mod trust;
 
 pub use crate::level::Level;
+pub use access::revocation_lists::{ListHead, ListPart, MAX_LISTED_CERTIFICATES, MAX_REVOCATION_LISTS, RevocationList};
+pub use access::users::User;
+pub use access::{AccessChange, AccessPatch, AccessRules, Anonymous};
 pub use accounts::{Account, MAX_ACCOUNTS};
 pub use administration::Administer;
 pub use apply::apply;

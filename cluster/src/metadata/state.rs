@@ -6,6 +6,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::access::BrokerAccess;
 use super::accounts::Account;
 use super::audit::AuditLog;
 use super::brokers::Broker;
@@ -74,6 +75,7 @@ pub struct State {
     pub(super) links: OrdMap<(BrokerId, LinkId), Arc<Link>>,
     pub(super) homes: Homes,
     pub(super) recovery: Recovery,
+    pub(super) access: OrdMap<BrokerId, BrokerAccess>,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

@@ -64,6 +64,8 @@ pub struct Grant {
     pub publish: Vec<String>,
     /// The same for subscribing.
     pub subscribe: Vec<String>,
+    /// If set, they admit every client ID that begins with it, and their `client` is only a name.
+    pub client_prefix: Option<String>,
 }
 
 /// A new credential.

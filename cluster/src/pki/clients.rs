@@ -14,16 +14,15 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::ResolvesServerCert;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
-};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme};
+use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::PkiError;
 use super::ca::params;
+use super::chains::topics_extension;
 use super::tls::Time;
 use crate::clock::{SharedClock, UnixMillis};
 use crate::rng::Rng;
@@ -34,7 +33,7 @@ const MAX_AUTHORITIES: usize = 8;
 /// Longest common name, characters (RFC 5280, appendix A.1).
 pub const MAX_COMMON_NAME: usize = 64;
 /// The year after which a certificate has no end (RFC 5280, 4.1.2.5).
-const NO_END: i32 = 9999;
+pub(super) const NO_END: i32 = 9999;
 
 /// The part of a certificate that is the client ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +61,8 @@ pub struct NewClient<'a> {
     pub lifetime: Option<u64>,
     /// A certificate signing request, PEM. Only its key is used. Without one, a key is made.
     pub request: Option<&'a str>,
+    /// The topics that it allows, as the caller has encoded them; at most 4 KiB.
+    pub topics: Option<&'a [u8]>,
 }
 
 /// The own authority of a broker, with its private key.
@@ -131,6 +132,7 @@ impl ClientCa {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
+        params.custom_extensions.extend(client.topics.map(topics_extension));
         match client.request {
             Some(request) => {
                 let request = CertificateSigningRequestParams::from_pem(request)
@@ -173,86 +175,13 @@ pub fn check_authorities(pem: &str) -> Result<String, PkiError> {
     Ok(blocks.map(|block| format!("{begin}\n{block}\n{end}\n")).collect())
 }
 
-fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
+pub(super) fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     let all = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>();
     all.map_err(|e| PkiError::unreadable("certificate of an authority", e))
 }
 
-/// What a client's certificate says, once its chain is verified.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientCertificate {
-    /// Its serial number: hexadecimal, in lower case, without zeros in front.
-    pub serial: String,
-    /// When it ends; `None`: never.
-    pub until: Option<UnixMillis>,
-    /// The client ID; `None` if the certificate has no such name, or several.
-    pub client: Option<String>,
-}
-
-/// Verifies a client's certificate, which is the first one of `chain` (DER). One of the `authorities` (PEM) must have signed
-/// it, directly or through others. It must be valid now, and meant for clients.
-///
-/// # Errors
-/// [`PkiError::Expired`], or what else is wrong with it.
-pub fn verify_client<C: AsRef<[u8]>>(
-    authorities: &str,
-    chain: &[C],
-    named_in: NamedIn,
-    now: UnixMillis,
-) -> Result<ClientCertificate, PkiError> {
-    let mut roots = RootCertStore::empty();
-    for der in self::authorities(authorities)? {
-        roots.add(der)?;
-    }
-    let chain: Vec<CertificateDer<'_>> = chain.iter().map(|der| CertificateDer::from(der.as_ref())).collect();
-    let (leaf, between) = chain.split_first().ok_or_else(|| PkiError::unreadable("certificate", "there is none"))?;
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::new(default_provider()))
-        .build()
-        .map_err(|e| PkiError::unreadable("certificate of an authority", e))?;
-    let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-    verifier.verify_client_cert(leaf, between, now).map_err(|error| match error {
-        rustls::Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
-            PkiError::Expired
-        }
-        other => other.into(),
-    })?;
-    let (_, parsed) = X509Certificate::from_der(leaf).map_err(|e| PkiError::unreadable("certificate", e))?;
-    let serial: String = parsed.raw_serial().iter().map(|byte| format!("{byte:02x}")).collect();
-    let until = parsed.validity().not_after;
-    let ends = until.to_datetime().year() < NO_END;
-    Ok(ClientCertificate {
-        serial: serial.trim_start_matches('0').to_owned(),
-        until: ends.then(|| UnixMillis(u64::try_from(until.timestamp()).unwrap_or_default() * 1000)),
-        client: client_of(&parsed, named_in),
-    })
-}
-
-/// The subject of a certificate (DER), such as `CN=dev-7, O=Example`. `None` if it cannot be read.
-pub fn subject_of(certificate: &[u8]) -> Option<String> {
-    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    Some(parsed.subject().to_string())
-}
-
-fn client_of(certificate: &X509Certificate<'_>, named_in: NamedIn) -> Option<String> {
-    let mut found: Vec<&str> = Vec::new();
-    if named_in == NamedIn::CommonName {
-        found.extend(certificate.subject().iter_common_name().filter_map(|name| name.as_str().ok()));
-    } else if let Ok(Some(others)) = certificate.subject_alternative_name() {
-        found.extend(others.value.general_names.iter().filter_map(|name| match (named_in, name) {
-            (NamedIn::Dns, GeneralName::DNSName(name))
-            | (NamedIn::Uri, GeneralName::URI(name))
-            | (NamedIn::Email, GeneralName::RFC822Name(name)) => Some(*name),
-            _ => None,
-        }));
-    }
-    match found[..] {
-        [one] => Some(one.to_owned()),
-        _ => None,
-    }
-}
-
 /// As [`super::server_config_for_clients`], and asks for a client certificate. The handshake only proves that the client
-/// has the certificate's key. [`verify_client`] has to verify the certificate at each CONNECT, because a client that
+/// has the certificate's key. [`super::verify_client`] has to verify the certificate at each CONNECT, because a client that
 /// resumes a TLS session shows none: its certificate is kept in the session.
 pub fn server_config_with_certificates(
     resolver: Arc<dyn ResolvesServerCert>,
@@ -278,6 +207,11 @@ const MAX_CHAIN_BYTES: usize = 16 << 10;
 /// says more than a failed handshake.
 #[derive(Debug)]
 struct HasKey(Arc<CryptoProvider>);
+
+/// The certificate if it has X.509 version 1, from which rustls cannot take the key.
+fn of_version_1(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509Certificate::from_der(der).ok().map(|(_, it)| it).filter(|it| it.version() == X509Version::V1)
+}
 
 impl ClientCertVerifier for HasKey {
     fn client_auth_mandatory(&self) -> bool {
@@ -307,7 +241,14 @@ impl ClientCertVerifier for HasKey {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls12_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+        let all = &self.0.signature_verification_algorithms;
+        let Some(old) = of_version_1(cert) else {
+            return rustls::crypto::verify_tls12_signature(message, cert, dss, all);
+        };
+        let key = &old.public_key().subject_public_key.data;
+        let mut fitting = all.mapping.iter().filter(|(scheme, _)| *scheme == dss.scheme).flat_map(|(_, some)| *some);
+        let is_valid = fitting.any(|algorithm| algorithm.verify_signature(key, message, dss.signature()).is_ok());
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -316,7 +257,13 @@ impl ClientCertVerifier for HasKey {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        rustls::crypto::verify_tls13_signature(message, cert, dss, &self.0.signature_verification_algorithms)
+        let all = &self.0.signature_verification_algorithms;
+        match of_version_1(cert) {
+            Some(old) => {
+                rustls::crypto::verify_tls13_signature_with_raw_key(message, &old.public_key().raw.into(), dss, all)
+            }
+            None => rustls::crypto::verify_tls13_signature(message, cert, dss, all),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -327,6 +274,7 @@ impl ClientCertVerifier for HasKey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::pki;
     use crate::rng::SystemRng;
 
     const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
@@ -335,8 +283,36 @@ mod tests {
         vec![CertificateDer::from_pem_slice(pem.as_bytes()).unwrap().to_vec()]
     }
 
+    fn verify_client(
+        authorities: &str,
+        chain: &[Vec<u8>],
+        named_in: NamedIn,
+        now: UnixMillis,
+    ) -> Result<pki::ClientCertificate, PkiError> {
+        pki::verify_client(pki::ClientTrust { authorities, named_in, admits_version_1: false }, chain, now)
+    }
+
+    #[test]
+    fn a_certificate_carries_its_topics() {
+        let ca = ClientCa::generate("b", NOW, &SystemRng).unwrap();
+        for topics in [1, 100, 4096].map(|length| vec![0xe4; length]) {
+            let issued = ca.issue(NewClient { topics: Some(&topics), ..client("a") }, NOW, &SystemRng).unwrap();
+            assert_eq!(
+                verify_client(ca.cert_pem(), &der(&issued), NamedIn::CommonName, NOW).unwrap().topics,
+                Some(topics)
+            );
+        }
+    }
+
     fn client(id: &str) -> NewClient<'_> {
-        NewClient { id, named_in: NamedIn::CommonName, serial: 0x0190_0000_abcd, lifetime: Some(60), request: None }
+        NewClient {
+            id,
+            named_in: NamedIn::CommonName,
+            serial: 0x0190_0000_abcd,
+            lifetime: Some(60),
+            request: None,
+            topics: None,
+        }
     }
 
     #[test]
@@ -346,16 +322,27 @@ mod tests {
         let chain = der(&ca.issue(client("dev-7"), NOW, &SystemRng).unwrap());
         let at = |seconds: u64| UnixMillis(NOW.0 + seconds * 1000);
         let verify = |now| verify_client(ca.cert_pem(), &chain, NamedIn::CommonName, now);
-        let expected =
-            ClientCertificate { serial: "1900000abcd".into(), until: Some(at(60)), client: Some("dev-7".into()) };
-        assert_eq!(verify(at(59)).unwrap(), expected);
+        let found = verify(at(59)).unwrap();
+        assert_eq!(
+            (&*found.serials[0].number, found.until, found.client),
+            ("1900000abcd", Some(at(60)), Some("dev-7".into()))
+        );
         assert!(matches!(verify(at(61)), Err(PkiError::Expired)));
         assert!(verify(UnixMillis(NOW.0 - 7_200_000)).is_err(), "it is not valid yet");
         let other = ClientCa::generate("b", NOW, &SystemRng).unwrap();
         assert!(verify_client(other.cert_pem(), &chain, NamedIn::CommonName, NOW).is_err());
         let endless = ca.issue(NewClient { lifetime: None, ..client("x") }, NOW, &SystemRng).unwrap();
         let found = verify_client(ca.cert_pem(), &der(&endless), NamedIn::CommonName, NOW).unwrap();
-        assert_eq!(found.until, None);
+        let end = AUTHORITY_LIFETIME.as_secs();
+        assert_eq!(found.until, Some(at(end)), "it ends with its authority");
+        let later = ClientCa::generate("c", at(end), &SystemRng).unwrap();
+        let found = verify_client(
+            &[ca.cert_pem(), later.cert_pem()].concat(),
+            &der(&endless),
+            NamedIn::CommonName,
+            at(end + 1),
+        );
+        assert!(matches!(found, Err(PkiError::AuthorityExpired)));
     }
 
     #[test]

@@ -6,7 +6,9 @@
 
 mod ageless;
 mod ca;
+mod chains;
 mod clients;
+mod lists;
 mod names;
 mod resolver;
 mod secrets;
@@ -16,12 +18,11 @@ use std::fmt;
 use std::str::FromStr;
 
 pub use ca::{ClusterCa, IssuedKey, KeyAndRequest, NODE_CERT_LIFETIME, SERVER_CERT_LIFETIME, request_key_hash};
-pub use clients::{
-    ClientCa, ClientCertificate, MAX_COMMON_NAME, NamedIn, NewClient, check_authorities,
-    server_config_with_certificates, subject_of, verify_client,
-};
+pub use chains::{ClientCertificate, ClientTrust, Serial, subject_of, verify_client};
+pub use clients::{ClientCa, MAX_COMMON_NAME, NamedIn, NewClient, check_authorities, server_config_with_certificates};
+pub use lists::{Crl, read_crls};
 pub use names::{NodeName, Validity, node_of, public_key_hash, validity_of};
-pub use resolver::{DynamicResolver, NameVerdict};
+pub use resolver::{DynamicResolver, KeyKind, NameVerdict, WithRsa};
 pub use secrets::ClusterSecrets;
 pub use tls::{
     ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, join_client_config, server_config_for_clients,
@@ -62,6 +63,12 @@ pub enum PkiError {
     /// The certificate has expired.
     #[error("the certificate has expired")]
     Expired,
+    /// The authority that has signed it has expired.
+    #[error("the broker's authority has expired")]
+    AuthorityExpired,
+    /// The broker does not allow X.509 version 1.
+    #[error("it has X.509 version 1, which needs `rookery broker certificates --version-1`")]
+    Version1,
     /// Making or signing a key failed.
     #[error("cannot sign: {0}")]
     Signing(#[from] rcgen::Error),

@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use rcgen::KeyPair;
+use rsa::pkcs8::EncodePrivateKey as _;
+use rustls::SignatureScheme;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::server::{ClientHello, ResolvesServerCert};
@@ -32,6 +34,49 @@ pub enum NameVerdict {
     Refuse,
 }
 
+/// The kind of key in the certificates that a node signs for itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyKind {
+    /// ECDSA with P-256.
+    Ecdsa,
+    /// RSA with 2048 bits.
+    Rsa,
+}
+
+impl KeyKind {
+    fn generate(self) -> Result<KeyPair, rcgen::Error> {
+        if self == Self::Ecdsa {
+            return KeyPair::generate();
+        }
+        let key = rsa::PrivateKey::new(&mut rand::rand_core::UnwrapErr(rand::rngs::SysRng), 2048).ok();
+        let der = key.and_then(|key| key.to_pkcs8_der().ok()).ok_or(rcgen::Error::KeyGenerationUnavailable)?;
+        KeyPair::try_from(der.as_bytes())
+    }
+}
+
+/// Gives an RSA certificate to the clients that cannot use the usual one.
+#[derive(Debug)]
+pub struct WithRsa {
+    /// For all clients that can use it.
+    pub usual: Arc<DynamicResolver>,
+    /// For the others.
+    pub rsa: Arc<DynamicResolver>,
+}
+
+impl ResolvesServerCert for WithRsa {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        // rustls has removed the schemes that none of the client's cipher suites can use.
+        let (name, schemes) = (hello.server_name(), hello.signature_schemes());
+        let usual = self.usual.certificate_for(name)?;
+        let knows_rsa =
+            [SignatureScheme::RSA_PKCS1_SHA256, SignatureScheme::RSA_PSS_SHA256].iter().any(|it| schemes.contains(it));
+        if knows_rsa && usual.key.choose_scheme(schemes).is_none() {
+            return self.rsa.certificate_for(name).or(Some(usual));
+        }
+        Some(usual)
+    }
+}
+
 type Judge = Box<dyn Fn(&str) -> NameVerdict + Send + Sync>;
 
 /// Chooses the certificate for each TLS handshake with a client.
@@ -47,8 +92,9 @@ type FromFile = (Vec<String>, Arc<CertifiedKey>);
 
 struct Signer {
     ca: Arc<ClusterCa>,
-    key: KeyPair,
-    key_pem: String,
+    kind: KeyKind,
+    /// All names share one key, because the same process serves them anyway. It is made when a client first needs it.
+    key: OnceLock<Result<KeyPair, rcgen::Error>>,
     clock: SharedClock,
     rng: SharedRng,
     cache: Mutex<Cache>,
@@ -90,12 +136,9 @@ impl DynamicResolver {
     }
 
     /// Signs certificates on demand with `ca`, for names that the files do not cover.
-    pub fn with_signer(mut self, ca: Arc<ClusterCa>, clock: SharedClock, rng: SharedRng) -> Result<Self, PkiError> {
-        // All names share one key, because the same process serves them anyway.
-        let key = KeyPair::generate()?;
-        let key_pem = key.serialize_pem();
-        self.signer = Some(Signer { ca, key, key_pem, clock, rng, cache: Mutex::default() });
-        Ok(self)
+    #[must_use]
+    pub fn with_signer(self, ca: Arc<ClusterCa>, kind: KeyKind, clock: SharedClock, rng: SharedRng) -> Self {
+        Self { signer: Some(Signer { ca, kind, key: OnceLock::new(), clock, rng, cache: Mutex::default() }), ..self }
     }
 
     /// The certificate for the host name `name`, which may be absent. `None` refuses the handshake.
@@ -113,6 +156,11 @@ impl DynamicResolver {
             (Some(name), NameVerdict::Issue) if self.signer.is_some() => self.sign(&[name]),
             _ => files.first().map(|(_, key)| key.clone()).or_else(|| self.sign(&self.default_names)),
         }
+    }
+
+    /// Whether a certificate from a file has an RSA key.
+    pub fn has_rsa_file(&self) -> bool {
+        self.files.read().iter().any(|(_, it)| it.key.algorithm() == rustls::SignatureAlgorithm::RSA)
     }
 
     fn sign(&self, names: &[String]) -> Option<Arc<CertifiedKey>> {
@@ -138,9 +186,10 @@ impl Signer {
         if let Some(cached) = self.cache.lock().get(&first, now) {
             return Ok(cached);
         }
-        let leaf = self.ca.sign_server_key(names, &self.key, now, self.rng.as_ref())?;
+        let key = self.key.get_or_init(|| self.kind.generate()).as_ref().map_err(Clone::clone)?;
+        let leaf = self.ca.sign_server_key(names, key, now, self.rng.as_ref())?;
         let until = validity_of(leaf.der())?.until;
-        let made = certified_key(vec![leaf.der().clone(), self.ca.der().clone()], &self.key_pem)?;
+        let made = certified_key(vec![leaf.der().clone(), self.ca.der().clone()], &key.serialize_pem())?;
         self.cache.lock().put(first, made.clone(), until);
         Ok(made)
     }

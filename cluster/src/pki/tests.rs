@@ -126,9 +126,12 @@ fn the_resolver_signs_brokers_names_and_refuses_unknown_ones() {
         None => NameVerdict::Default,
     };
     let ca = Arc::new(ca(CLUSTER));
-    let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".to_owned()])
-        .with_signer(ca, Arc::new(At(now().0)), Arc::new(SystemRng))
-        .unwrap();
+    let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".to_owned()]).with_signer(
+        ca,
+        KeyKind::Ecdsa,
+        Arc::new(At(now().0)),
+        Arc::new(SystemRng),
+    );
     let names = |host| resolver.certificate_for(host).map(|key| names::dns_names(&key.cert[0]).unwrap());
     assert_eq!(names(Some("A.ns.mq.example")), Some(vec!["a.ns.mq.example".to_owned()]));
     assert_eq!(names(Some("b.ns.mq.example")), None);
@@ -143,8 +146,7 @@ fn a_certificate_file_goes_before_signing() {
     let ca = Arc::new(ca(CLUSTER));
     let file = ca.issue_server_cert(&["*.ns.mq.example".to_owned()], now(), &SystemRng).unwrap();
     let resolver = DynamicResolver::new(Box::new(|_| NameVerdict::Issue), Vec::new())
-        .with_signer(ca, clock(), Arc::new(SystemRng))
-        .unwrap()
+        .with_signer(ca, KeyKind::Ecdsa, clock(), Arc::new(SystemRng))
         .with_files(&file.chain_pem, &file.key_pem)
         .unwrap();
     let names = |host| names::dns_names(&resolver.certificate_for(Some(host)).unwrap().cert[0]).unwrap();

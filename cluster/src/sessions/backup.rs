@@ -12,6 +12,7 @@ use super::durable::Session;
 use super::snapshot::EPOCHS;
 use super::{ClaimKey, Outcome, Queued, QueuedMessage, SavedPartition, ShardState};
 use crate::consensus::UnknownCommand;
+use crate::handle::Owner;
 use crate::handle::{Home, Keep, Subscription};
 use crate::ids::{ClientId, Epoch, QueueId, SessionId, SessionName};
 use crate::queues::Key;
@@ -84,6 +85,13 @@ pub enum BackupEntry {
         /// The partition.
         saved: SavedPartition,
     },
+    /// The owner of a session. It comes after the session.
+    Owner {
+        /// The client.
+        key: ClaimKey,
+        /// The owner.
+        owner: Owner,
+    },
 }
 
 /// A message as a queue has it.
@@ -103,6 +111,7 @@ impl BackupEntry {
         let (Self::Session { key, .. }
         | Self::Filters { key, .. }
         | Self::Will { key, .. }
+        | Self::Owner { key, .. }
         | Self::Shared { key, .. }
         | Self::Messages { key, .. }
         | Self::Partition { key, .. }) = self;
@@ -179,6 +188,7 @@ impl ShardState {
             let mut last = begun.and_then(|(_, filter)| filter.clone());
             if last.is_none() {
                 entries.push(BackupEntry::Session { key: key.clone(), id: session.id, expiry });
+                entries.extend(session.owner.map(|owner| BackupEntry::Owner { key: key.clone(), owner }));
                 bytes += ENTRY_BYTES + key.client.len();
             }
             while let Some(filters) = some_filters(session, last.as_ref()) {
@@ -275,6 +285,9 @@ impl ShardState {
         for entry in entries {
             match entry {
                 BackupEntry::Session { key, id, expiry } if id.0 < EPOCHS => self.take_session(key, id, expiry, home),
+                BackupEntry::Owner { key, owner } => {
+                    _ = self.sessions.entry(key).and_modify(|it| it.owner = Some(owner))
+                }
                 BackupEntry::Filters { key, filters } => self.take_filters(&key, filters),
                 BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {
                     self.take_will(&key, epoch, delay, message);
@@ -307,7 +320,8 @@ impl ShardState {
         }
         self.names.insert(id);
         self.add_queue(&key, id);
-        let session = Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None };
+        let session =
+            Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None, owner: None };
         self.sessions.insert(key.clone(), session);
         self.recount(key.broker, |tally| tally.sessions += 1);
         self.keep(&key, Some(Keep { expiry: Some(expiry), home: Some(home) }));

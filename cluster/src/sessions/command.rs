@@ -250,6 +250,8 @@ pub enum Refusal {
     Outdated,
     /// The broker has [`super::EVENT_BACKLOG`] unpublished client events in this shard. Since level 9.
     EventsBehind,
+    /// Another identity has a connection or a session with this client ID. Since level 13.
+    OtherOwner,
 }
 
 /// What the driver on the leader should do at once. A lost effect costs time, never safety: revocations stay in

@@ -14,6 +14,7 @@ use super::wills::{DueWill, Will};
 use super::{
     ClaimKey, Claimant, EXPIRY_STEP, Effect, Outcome, Queue, RECALL_BYTES, Refusal, Resumption, ShardLimits, ShardState,
 };
+use crate::handle::Owner;
 use crate::handle::{Home, Keep, Leave, SessionGrant, Subscription};
 use crate::ids::{Epoch, Incarnation, SessionId, WorkerId};
 use crate::level::Level;
@@ -35,6 +36,9 @@ pub(super) struct Session {
     pub(super) kept_for: Option<u32>,
     /// Shard time at which it expires. `None` while it is served, or if it never expires.
     pub(super) ends: Option<u64>,
+    /// The owner of its last claim. Snapshots have it in a table of its own.
+    #[serde(skip)]
+    pub(super) owner: Option<Owner>,
 }
 
 impl Session {
@@ -84,6 +88,7 @@ impl ShardState {
         }
         let mut forestalled = None;
         if let Some(session) = self.sessions.get_mut(key) {
+            session.owner = claim.owner;
             let ends = session.ends.take();
             self.homeless.remove(key);
             self.unschedule(key, ends);
@@ -95,6 +100,7 @@ impl ShardState {
                 home: None,
                 kept_for: None,
                 ends: None,
+                owner: claim.owner,
             };
             self.names.insert(session.id);
             self.add_queue(key, session.id);

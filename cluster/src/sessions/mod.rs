@@ -26,6 +26,7 @@ mod news;
 mod numbered;
 mod once;
 mod outbox;
+mod owners;
 mod partitions;
 mod queue;
 mod queue_limits;

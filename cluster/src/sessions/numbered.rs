@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::Claim;
 use super::{ClaimKey, Claimant, Effect, Outcome, Progress, Refusal, ShardLimits, ShardState, Will};
+use crate::handle::Ownership;
 use crate::handle::{Home, Leave, Membership, Report};
 use crate::ids::{Epoch, Incarnation, Nonce, Sequence, SessionId};
 use crate::retained::Time;
@@ -170,16 +171,39 @@ pub enum Proposal {
         /// The session, and what it does.
         membership: Membership,
     },
+    /// Like [`Proposal::Claim`] or [`Proposal::WatchedClaim`], and says who claims. Since level 13.
+    #[expect(missing_docs, reason = "the fields of `Claim`")]
+    OwnedClaim {
+        key: ClaimKey,
+        nonce: Nonce,
+        clean_start: bool,
+        session_expiry: u32,
+        heard: Epoch,
+        will: Option<Will>,
+        connection: Option<Bytes>,
+        ownership: Ownership,
+    },
 }
 
 impl Proposal {
     /// If this is a claim: the last epoch that its node had heard of.
     pub fn heard_mut(&mut self) -> Option<&mut Epoch> {
         match self {
-            Self::Claim { heard, .. } | Self::WatchedClaim { heard, .. } => Some(heard),
+            Self::Claim { heard, .. } | Self::WatchedClaim { heard, .. } | Self::OwnedClaim { heard, .. } => {
+                Some(heard)
+            }
             _ => None,
         }
     }
+}
+
+/// What a proposal says about its claim besides the [`Claim`].
+struct ClaimTerms {
+    heard: Epoch,
+    will: Option<Will>,
+    connection: Option<Bytes>,
+    is_shared: bool,
+    limits: Option<ShardLimits>,
 }
 
 impl ShardState {
@@ -209,9 +233,23 @@ impl ShardState {
         match what {
             Proposal::Nothing => Outcome::Done,
             Proposal::Claim { key, nonce, clean_start, session_expiry, heard, will } => {
-                let claim = Claim { by: by(nonce), clean_start, session_expiry };
-                let answer = self.claim(key.clone(), claim, will, Some(heard), limits, out);
-                self.with_resumption(&key, claim.by, answer)
+                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
+                self.proposed_claim(
+                    &key,
+                    claim,
+                    ClaimTerms { heard, will, connection: None, is_shared: false, limits },
+                    out,
+                )
+            }
+            Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
+                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
+                let terms = ClaimTerms { heard, will, connection: Some(connection), is_shared: false, limits };
+                self.proposed_claim(&key, claim, terms, out)
+            }
+            Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership } => {
+                let Ownership { owner, is_shared } = ownership;
+                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner };
+                self.proposed_claim(&key, claim, ClaimTerms { heard, will, connection, is_shared, limits }, out)
             }
             Proposal::Release { key, nonce, epoch, leave } => {
                 self.release(&key, by(nonce), Some(epoch), Some(leave), out)
@@ -232,13 +270,6 @@ impl ShardState {
             Proposal::Renew { key, nonce, epoch } => self.renew(&key, by(nonce), epoch, out),
             Proposal::Rehome { key, session, from, to } => self.rehome(&key, session, from, to),
             Proposal::Describe { key, session, after } => self.describe(&key, session, after.as_ref()),
-            Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
-                let claim = Claim { by: by(nonce), clean_start, session_expiry };
-                let answer = self.watching(key.clone(), claim.by, connection, |it| {
-                    it.claim(key.clone(), claim, will, Some(heard), limits, out)
-                });
-                self.with_resumption(&key, claim.by, answer)
-            }
             Proposal::Progress { key, nonce, epoch, progress } => self.progress(&key, by(nonce), epoch, &progress),
             Proposal::Share { key, membership } => self.change_membership(&key, membership),
             Proposal::Report { key, nonce, report } => self.report(&key, by(nonce), report),
@@ -251,6 +282,7 @@ impl ShardState {
         let standing = match what {
             Proposal::Claim { key, nonce, .. }
             | Proposal::WatchedClaim { key, nonce, .. }
+            | Proposal::OwnedClaim { key, nonce, .. }
             | Proposal::Renew { key, nonce, .. } => self.standing(key, Claimant { incarnation, nonce: *nonce }),
             Proposal::Recall { key, nonce, after } => {
                 Some(self.recall(key, Claimant { incarnation, nonce: *nonce }, after.as_ref()))
@@ -261,5 +293,20 @@ impl ShardState {
             _ => None,
         };
         standing.unwrap_or(Outcome::Spent)
+    }
+
+    fn proposed_claim(&mut self, key: &ClaimKey, claim: Claim, terms: ClaimTerms, out: &mut Vec<Effect>) -> Outcome {
+        let ClaimTerms { heard, will, connection, is_shared, limits } = terms;
+        let claim = match self.check_owner(key, claim) {
+            _ if is_shared => claim,
+            Ok(claim) => claim,
+            Err(why) => return Outcome::Refused(why),
+        };
+        let run = |it: &mut Self| it.claim(key.clone(), claim, will, Some(heard), limits, out);
+        let answer = match connection {
+            Some(connection) => self.watching(key.clone(), claim.by, connection, run),
+            None => run(self),
+        };
+        self.with_resumption(key, claim.by, answer)
     }
 }

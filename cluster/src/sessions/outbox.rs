@@ -216,6 +216,7 @@ fn broker_of(what: &Proposal) -> BrokerId {
         | Proposal::Rehome { key, .. }
         | Proposal::Describe { key, .. }
         | Proposal::WatchedClaim { key, .. }
+        | Proposal::OwnedClaim { key, .. }
         | Proposal::Report { key, .. }
         | Proposal::Progress { key, .. }
         | Proposal::Share { key, .. }

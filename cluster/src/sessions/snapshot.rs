@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{decode, encode};
 use super::durable::{Attached, Session};
 use super::events::Events;
+use super::owners::Owners;
 use super::queues::Queues;
 use super::state::{Bucket, Record, Revocation, Sweep};
 use super::tick::Timer;
@@ -19,6 +20,8 @@ use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Sequence};
 use crate::level::Level;
 use crate::queues::Retention;
 
+/// The fields of version 7, and [`Owners`]. A shard writes this version only while a claim or a session has an owner.
+const WITH_OWNERS: u8 = 8;
 /// The [`Retention`] of the queued messages, the fields of version 6, and the queues. A shard writes this version only
 /// once it has used its queues.
 const WITH_QUEUES: u8 = 7;
@@ -63,7 +66,7 @@ struct Stored {
 /// That part is not valid.
 pub fn retention_of(snapshot: &[u8]) -> io::Result<Retention> {
     match snapshot.split_first() {
-        Some((&WITH_QUEUES, rest)) => {
+        Some((&(WITH_QUEUES | WITH_OWNERS), rest)) => {
             postcard::from_bytes(rest).map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))
         }
         _ => Ok(Retention::default()),
@@ -92,6 +95,9 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
+        if let Some(owners) = self.owners() {
+            return encode(WITH_OWNERS, &(self.retention(), &stored, &self.events, &self.queues, owners));
+        }
         if !self.queues.are_unused() {
             return encode(WITH_QUEUES, &(self.retention(), &stored, &self.events, &self.queues));
         }
@@ -113,8 +119,13 @@ impl ShardState {
     /// The bytes are not a snapshot, or one of a version that this binary does not know.
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
-        let mut queues = Queues::default();
+        let (mut queues, mut owners) = (Queues::default(), Owners::default());
         let (stored, events): (Stored, Events) = match bytes.first() {
+            Some(&WITH_OWNERS) => {
+                let all: (Retention, _, _, _, _) = decode(WITH_OWNERS, bytes, WHAT)?;
+                (queues, owners) = (all.3, all.4);
+                (all.1, all.2)
+            }
             Some(&WITH_QUEUES) => {
                 let all: (Retention, _, _, _) = decode(WITH_QUEUES, bytes, WHAT)?;
                 queues = all.3;
@@ -166,6 +177,7 @@ impl ShardState {
         (state.timers_set, state.level) = (stored.timers_set, stored.level);
         let numbers = stored.numbers.into_iter().map(|number| number.min(stored.timers_set));
         state.unstarted = stored.unstarted.into_iter().zip(numbers).filter(waits).collect();
+        state.restore_owners(owners);
         state.count_all();
         state.count_filters();
         state.note_all_homes();

@@ -16,6 +16,7 @@ use super::subscribers::Subscribers;
 use super::tick::Timer;
 use super::wills::DueWill;
 use super::{ClaimKey, Claimant, Command, Effect, GONE_MEMORY, Outcome, Queue, SWEEP_STEP, Tally};
+use crate::handle::Owner;
 use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Sequence, SessionId};
 use crate::level::Level;
 
@@ -129,6 +130,9 @@ pub struct Claim {
     pub clean_start: bool,
     /// Session expiry, seconds.
     pub session_expiry: u32,
+    /// Who claims. Snapshots have it in a table of its own.
+    #[serde(skip)]
+    pub owner: Option<Owner>,
 }
 
 /// A client's takeover allowance.
@@ -230,7 +234,7 @@ impl ShardState {
     pub(super) fn apply_queueing(&mut self, command: Command, queued: &mut Queued, out: &mut Vec<Effect>) -> Outcome {
         let outcome = match command {
             Command::Claim { key, by, clean_start, session_expiry } => {
-                self.claim(key, Claim { by, clean_start, session_expiry }, None, None, None, out)
+                self.claim(key, Claim { by, clean_start, session_expiry, owner: None }, None, None, None, out)
             }
             Command::Release { key, by, epoch } => self.release(&key, by, Some(epoch), None, out),
             Command::Abandon { key, by } => self.release(&key, by, None, None, out),

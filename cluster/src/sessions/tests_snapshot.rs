@@ -92,8 +92,14 @@ fn a_timer_of_no_session_or_will_is_dropped() {
 
 #[test]
 fn a_queue_of_ends_without_sessions_comes_to_its_end() {
-    let session =
-        Session { id: SessionId(1), subscriptions: Default::default(), home: None, kept_for: None, ends: Some(40) };
+    let session = Session {
+        id: SessionId(1),
+        subscriptions: Default::default(),
+        home: None,
+        kept_for: None,
+        ends: Some(40),
+        owner: None,
+    };
     let mut state = ShardState { sessions: [(key(), session)].into(), ..ShardState::default() };
     state.ending = [(5, key()), (40, key())].into();
     state.due = [(5, key())].into();

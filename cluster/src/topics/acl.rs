@@ -2,15 +2,16 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::cover::covers;
-use super::grammar::{ParsedFilter, TopicError, matches, validate_filter};
+use super::cover::{covers, overlap};
+use super::grammar::{ParsedFilter, TopicError, matches};
+use super::variables::{VARIABLES, Variables, check_template};
 
 /// Most filters to publish to, and as many to subscribe to: each publish may have to be matched against all of them.
 pub const MAX_ACL_FILTERS: usize = 64;
-/// Stands for the client ID in a filter of an ACL.
-pub const CLIENT_ID_VARIABLE: &str = "${clientid}";
-/// Begins every variable. [`CLIENT_ID_VARIABLE`] is the only one.
-const VARIABLE: &str = "${";
+/// Most filters in each list of [`TopicRules`].
+const MAX_RULE_FILTERS: usize = 256;
+/// Most bytes of all filters of [`TopicRules`].
+const MAX_RULE_BYTES: usize = 8 << 10;
 /// Topics of the server itself. An ACL can allow publishing only the states of bridges there (MQTT 5 §4.7.2).
 const SYSTEM: &str = "$SYS";
 
@@ -24,6 +25,56 @@ pub fn bridge_of_state_topic(topic: &str) -> Option<&str> {
 pub struct Acl {
     publish: Rights,
     subscribe: Rights,
+    exceptions: Option<Box<Exceptions>>,
+}
+
+/// What only the rights of users, anonymous clients and certificates have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Exceptions {
+    deny: Box<[Box<str>]>,
+    /// Decides about topics that the ACL neither allows nor denies.
+    fallback: Option<Acl>,
+    /// Each of them must allow a topic too.
+    outer: Vec<Acl>,
+    drops: bool,
+}
+
+/// Topic filters with variables, as an administrator has set them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicRules {
+    /// What a client may publish to.
+    pub publish: Vec<String>,
+    /// What it may receive.
+    pub subscribe: Vec<String>,
+    /// Exceptions from both.
+    pub deny: Vec<String>,
+}
+
+impl TopicRules {
+    /// All its filters.
+    pub fn filters(&self) -> impl Iterator<Item = &String> {
+        self.publish.iter().chain(&self.subscribe).chain(&self.deny)
+    }
+
+    /// Refuses invalid filters, and too many.
+    pub fn check(&self) -> Result<(), BadAcl> {
+        let longest = self.publish.len().max(self.subscribe.len()).max(self.deny.len());
+        if longest > MAX_RULE_FILTERS || self.filters().map(String::len).sum::<usize>() > MAX_RULE_BYTES {
+            return Err(BadAcl::TooLarge);
+        }
+        self.filters().try_for_each(|filter| check_template(filter))
+    }
+
+    /// One client's rights. If a variable has no fitting value, its filter allows nothing, or denies everything from the
+    /// level of its first variable on.
+    pub fn acl(&self, values: &Variables<'_>) -> Acl {
+        let allowed = |filters: &[String]| filters.iter().filter_map(|it| values.resolve(it).ok()).collect();
+        let mut acl = Acl { publish: allowed(&self.publish), subscribe: allowed(&self.subscribe), exceptions: None };
+        if !self.deny.is_empty() {
+            acl.exceptions_mut().deny = self.deny.iter().map(|it| values.resolve_or_widen(it)).collect();
+        }
+        acl
+    }
 }
 
 /// The filters of one kind of right.
@@ -40,6 +91,9 @@ pub enum BadAcl {
     /// More than [`MAX_ACL_FILTERS`].
     #[error("an acl has at most {MAX_ACL_FILTERS} filters to publish to and as many to subscribe to")]
     TooMany,
+    /// Too much for [`TopicRules`].
+    #[error("topics have at most {MAX_RULE_FILTERS} filters of each kind, with {MAX_RULE_BYTES} bytes together")]
+    TooLarge,
     /// Not a topic filter.
     #[error("{0:?} in an acl is not a topic filter: {1}")]
     Filter(String, TopicError),
@@ -47,157 +101,146 @@ pub enum BadAcl {
     #[error("{0:?} in an acl is a shared subscription; name the filter alone")]
     Shared(String),
     /// A variable that does not exist.
-    #[error("{0:?} in an acl has an unknown variable; the only one is {CLIENT_ID_VARIABLE}")]
+    #[error("{0:?} in an acl has an unknown variable; there are {VARIABLES}")]
     Variable(String),
-    /// The client ID would fill more than a part of one level, or make a `$`-topic. That would grant more than the
-    /// filter's author meant.
-    #[error("{0:?} in an acl refuses client ids that contain /, + or #, or begin with $")]
-    ClientId(String),
+    /// The client has no value for this variable.
+    #[error("{0:?} in an acl needs ${{{1}}}, which the credential does not have")]
+    NoValue(String, String),
+    /// The value of this variable would fill more than a part of one level, or make a `$`-topic. That would grant more
+    /// than the filter's author meant.
+    #[error("{0:?} in an acl refuses values of ${{{1}}} that contain /, + or #, or begin with $")]
+    Value(String, String),
 }
 
 impl Acl {
     /// Allows all topics that do not begin with `$`, as the filter `#` does.
     pub fn all() -> Self {
         let all = Rights { all: true, ..Rights::default() };
-        Self { publish: all.clone(), subscribe: all }
+        Self { publish: all.clone(), subscribe: all, exceptions: None }
     }
 
-    /// The rights of `client`, whose ID replaces [`CLIENT_ID_VARIABLE`] in the filters.
+    /// The rights of a credential for one client ID.
     ///
     /// # Errors
     /// Names the filter that is not valid.
     pub fn new(publish: &[String], subscribe: &[String], client: &str) -> Result<Self, BadAcl> {
-        Ok(Self { publish: Rights::new(publish, client)?, subscribe: Rights::new(subscribe, client)? })
+        Self::with(publish, subscribe, &Variables::named(client, client))
+    }
+
+    /// The rights of any credential.
+    ///
+    /// # Errors
+    /// Names the filter that is not valid, or whose variable has no fitting value.
+    pub fn with(publish: &[String], subscribe: &[String], values: &Variables<'_>) -> Result<Self, BadAcl> {
+        if publish.len().max(subscribe.len()) > MAX_ACL_FILTERS {
+            return Err(BadAcl::TooMany);
+        }
+        let rights = |filters: &[String]| filters.iter().map(|it| values.resolve(it)).collect::<Result<_, _>>();
+        Ok(Self { publish: rights(publish)?, subscribe: rights(subscribe)?, exceptions: None })
+    }
+
+    /// Lets `fallback` decide about the topics that this ACL neither allows nor denies.
+    #[must_use]
+    pub fn or(mut self, fallback: Self) -> Self {
+        self.exceptions_mut().fallback = Some(fallback);
+        self
+    }
+
+    /// Allows only what `outer` allows too.
+    #[must_use]
+    pub fn within(mut self, outer: Self) -> Self {
+        self.exceptions_mut().outer.push(outer);
+        self
+    }
+
+    /// See [`Acl::drops`].
+    #[must_use]
+    pub fn dropping(mut self) -> Self {
+        self.exceptions_mut().drops = true;
+        self
+    }
+
+    fn exceptions_mut(&mut self) -> &mut Exceptions {
+        self.exceptions.get_or_insert_default()
+    }
+
+    /// Whether forbidden messages are dropped, where otherwise the subscription or the connection would be refused.
+    pub fn drops(&self) -> bool {
+        self.exceptions.as_ref().is_some_and(|it| it.drops)
     }
 
     /// Approximate memory of its filters, bytes.
     pub fn bytes(&self) -> usize {
-        let of =
-            |rights: &Rights| rights.filters.iter().map(|filter| size_of::<Box<str>>() + filter.len()).sum::<usize>();
-        of(&self.publish) + of(&self.subscribe)
+        let of = |filters: &[Box<str>]| filters.iter().map(|it| size_of::<Box<str>>() + it.len()).sum::<usize>();
+        let more = |it: &Exceptions| of(&it.deny) + it.fallback.iter().chain(&it.outer).map(Self::bytes).sum::<usize>();
+        of(&self.publish.filters) + of(&self.subscribe.filters) + self.exceptions.as_deref().map_or(0, more)
     }
 
     /// Whether the client may publish to this valid topic name. Allocates nothing.
     #[inline]
     pub fn may_publish(&self, topic: &str) -> bool {
-        if topic.starts_with('$') {
+        let is_listed = if topic.starts_with('$') {
             let system = topic.strip_prefix(SYSTEM).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
             let counts = |filter: &str| !system || bridge_of_state_topic(filter).is_some();
-            return self.publish.filters.iter().any(|filter| counts(filter) && matches(filter, topic));
-        }
-        self.publish.all || self.publish.filters.iter().any(|filter| matches(filter, topic))
+            self.publish.filters.iter().any(|filter| counts(filter) && matches(filter, topic))
+        } else {
+            self.publish.all || self.publish.filters.iter().any(|filter| matches(filter, topic))
+        };
+        self.decide(is_listed, &|denied| matches(denied, topic), &|other| other.may_publish(topic))
     }
 
     /// Whether the client may receive messages with this valid topic name. Allocates nothing.
     pub fn may_receive(&self, topic: &str) -> bool {
         let all = self.subscribe.all && !topic.starts_with('$');
-        all || self.subscribe.filters.iter().any(|filter| matches(filter, topic))
+        let is_listed = all || self.subscribe.filters.iter().any(|filter| matches(filter, topic));
+        self.decide(is_listed, &|denied| matches(denied, topic), &|other| other.may_receive(topic))
     }
 
-    /// Whether the client may subscribe to this filter: one filter of the ACL must cover it completely.
+    /// Whether a message must be withheld although it matches a subscription that this ACL has allowed.
+    #[inline]
+    pub fn hides(&self, topic: &str) -> bool {
+        self.exceptions.is_some() && !self.may_receive(topic)
+    }
+
+    /// Whether the client may subscribe to this filter: one filter of the ACL must cover it completely. See also
+    /// [`Acl::hides`].
     pub fn may_subscribe(&self, filter: &ParsedFilter<'_>) -> bool {
+        if filter.share.is_some() {
+            return self.may_receive_all(filter);
+        }
+        self.drops()
+            || self.decide(self.covers(filter), &|denied| covers(denied, filter), &|other| other.may_subscribe(filter))
+    }
+
+    /// Whether no message that matches the filter is forbidden. A member of a group needs this, because the other members
+    /// would not get what is withheld from it.
+    pub fn may_receive_all(&self, filter: &ParsedFilter<'_>) -> bool {
+        self.decide(self.covers(filter), &|denied| overlap(denied, filter.filter), &|other| {
+            other.may_receive_all(filter)
+        })
+    }
+
+    fn covers(&self, filter: &ParsedFilter<'_>) -> bool {
         let all = self.subscribe.all && !filter.filter.starts_with('$');
         all || self.subscribe.filters.iter().any(|allowed| covers(allowed, filter))
     }
-}
 
-impl Rights {
-    fn new(filters: &[String], client: &str) -> Result<Self, BadAcl> {
-        if filters.len() > MAX_ACL_FILTERS {
-            return Err(BadAcl::TooMany);
-        }
-        let all = filters.iter().any(|filter| filter == "#");
-        let others = filters.iter().filter(|filter| *filter != "#");
-        Ok(Self { all, filters: others.map(|filter| resolve(filter, client)).collect::<Result<_, _>>()? })
+    #[inline]
+    fn decide(&self, is_listed: bool, denies: &dyn Fn(&str) -> bool, allows: &dyn Fn(&Self) -> bool) -> bool {
+        let Some(Exceptions { deny, fallback, outer, .. }) = self.exceptions.as_deref() else { return is_listed };
+        !deny.iter().any(|filter| denies(filter))
+            && (is_listed || fallback.as_ref().is_some_and(allows))
+            && outer.iter().all(allows)
     }
 }
 
-fn resolve(template: &str, client: &str) -> Result<Box<str>, BadAcl> {
-    check(template)?;
-    if !template.contains(CLIENT_ID_VARIABLE) {
-        return Ok(template.into());
+impl FromIterator<Box<str>> for Rights {
+    fn from_iter<T: IntoIterator<Item = Box<str>>>(filters: T) -> Self {
+        let mut all = false;
+        let filters = filters.into_iter().inspect(|it| all |= &**it == "#").filter(|it| &**it != "#").collect();
+        Self { all, filters }
     }
-    let unfit = BadAcl::ClientId(template.to_owned());
-    if client.contains(['/', '+', '#']) || client.starts_with('$') {
-        return Err(unfit);
-    }
-    let filter = template.replace(CLIENT_ID_VARIABLE, client);
-    match validate_filter(&filter) {
-        Ok(ParsedFilter { share: None, .. }) => Ok(filter.into()),
-        _ => Err(unfit),
-    }
-}
-
-fn check(template: &str) -> Result<(), BadAcl> {
-    let parsed = validate_filter(template).map_err(|why| BadAcl::Filter(template.to_owned(), why))?;
-    if parsed.share.is_some() {
-        return Err(BadAcl::Shared(template.to_owned()));
-    }
-    if template.replace(CLIENT_ID_VARIABLE, "").contains(VARIABLE) {
-        return Err(BadAcl::Variable(template.to_owned()));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn acl(publish: &[&str], subscribe: &[&str], client: &str) -> Result<Acl, BadAcl> {
-        let owned = |list: &[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
-        Acl::new(&owned(publish), &owned(subscribe), client)
-    }
-
-    fn may_subscribe(acl: &Acl, filter: &str) -> bool {
-        acl.may_subscribe(&validate_filter(filter).unwrap())
-    }
-
-    #[test]
-    fn rights_are_apart() {
-        let acl = acl(&["up/${clientid}/#"], &["down/${clientid}/+", "all/#"], "dev-7").unwrap();
-        assert!(acl.may_publish("up/dev-7/x/y") && acl.may_publish("up/dev-7"));
-        assert!(!acl.may_publish("up/dev-70/x") && !acl.may_publish("down/dev-7/x"));
-        assert!(may_subscribe(&acl, "down/dev-7/+") && may_subscribe(&acl, "$share/g/down/dev-7/x"));
-        assert!(may_subscribe(&acl, "all/+/x"));
-        assert!(!may_subscribe(&acl, "down/+/x") && !may_subscribe(&acl, "#") && !may_subscribe(&acl, "up/dev-7"));
-    }
-
-    #[test]
-    fn nothing_listed_is_nothing_allowed() {
-        let none = acl(&[], &[], "c").unwrap();
-        assert!(!none.may_publish("a") && !may_subscribe(&none, "a"));
-    }
-
-    #[test]
-    fn topics_of_the_server_must_be_named() {
-        let all = Acl::all();
-        assert!(all.may_publish("a") && may_subscribe(&all, "#") && may_subscribe(&all, "+/a"));
-        assert!(!may_subscribe(&all, "$SYS/#") && !may_subscribe(&all, "$share/g/$SYS/#"));
-        assert!(!all.may_publish("$SYS/x") && !all.may_publish("$other"));
-        let named = acl(&["$SYS/#", "$other/#", "#"], &["#", "$SYS/broker/#"], "c").unwrap();
-        assert!(may_subscribe(&named, "$SYS/broker/+") && !may_subscribe(&named, "$SYS/#"));
-        assert!(named.may_publish("$other/x") && !named.may_publish("$SYS/x") && !named.may_publish("$SYS"));
-        assert_eq!(acl(&["#"], &["#"], "c"), Ok(Acl::all()));
-    }
-
-    #[test]
-    fn a_client_id_is_never_more_than_a_part_of_a_level() {
-        for client in ["a/b", "+", "#", "x#", "$SYS"] {
-            let refused = acl(&[], &["${clientid}/#"], client);
-            assert_eq!(refused, Err(BadAcl::ClientId("${clientid}/#".into())), "{client}");
-            assert!(acl(&[], &["x/#"], client).is_ok(), "{client}");
-        }
-        let within = acl(&["a/dev-${clientid}-x"], &[], "1").unwrap();
-        assert!(within.may_publish("a/dev-1-x") && !within.may_publish("a/dev-2-x"));
-    }
-
-    #[test]
-    fn what_is_no_acl_is_refused() {
-        assert_eq!(acl(&["a#"], &[], "c"), Err(BadAcl::Filter("a#".into(), TopicError::MisplacedWildcard)));
-        assert_eq!(acl(&[""], &[], "c"), Err(BadAcl::Filter(String::new(), TopicError::Empty)));
-        assert_eq!(acl(&[], &["$share/g/a"], "c"), Err(BadAcl::Shared("$share/g/a".into())));
-        assert_eq!(acl(&[], &["${username}/a"], "c"), Err(BadAcl::Variable("${username}/a".into())));
-        assert_eq!(acl(&["a"; MAX_ACL_FILTERS + 1], &[], "c"), Err(BadAcl::TooMany));
-        assert!(acl(&["a"; MAX_ACL_FILTERS], &[], "c").is_ok());
-    }
-}
+mod tests;

@@ -31,6 +31,21 @@ pub fn covers(outer: &str, inner: &ParsedFilter<'_>) -> bool {
     levels.next().is_none()
 }
 
+/// Whether some topic name may match both of these valid filters.
+pub(super) fn overlap(one: &str, other: &str) -> bool {
+    if one.starts_with('$') != other.starts_with('$') {
+        return false;
+    }
+    let (mut ones, mut others) = (one.split('/'), other.split('/'));
+    loop {
+        match (ones.next(), others.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(one), Some(other)) if one == other || one == "+" || other == "+" => {}
+            _ => return false,
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

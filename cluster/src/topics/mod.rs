@@ -8,8 +8,9 @@ mod hash;
 mod index;
 mod named;
 mod share;
+mod variables;
 
-pub use acl::{Acl, BadAcl, CLIENT_ID_VARIABLE, MAX_ACL_FILTERS, bridge_of_state_topic};
+pub use acl::{Acl, BadAcl, MAX_ACL_FILTERS, TopicRules, bridge_of_state_topic};
 pub use cover::covers;
 pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,
@@ -18,3 +19,4 @@ pub use hash::Seeded;
 pub use index::{Fingerprints, Index};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};
+pub use variables::{CLIENT_ID_VARIABLE, Claims, VARIABLES, Variables};

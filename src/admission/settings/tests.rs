@@ -151,6 +151,7 @@ impl World {
             acl: Arc::new(self.acl.clone()),
             settings: Arc::new(settings(&self.limits)),
             certificate: None,
+            ownership: Default::default(),
         };
         self.step(Input::Authenticated { conn, result: Ok(admitted) })
     }

@@ -17,7 +17,7 @@ pub enum Place {
 }
 
 /// A field of requests.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Field {
     /// Its name. In the query, any letter case is accepted.
     pub name: &'static str,
@@ -97,6 +97,10 @@ pub enum Kind {
     Limits,
     /// True or false.
     Flag,
+    /// An object with some of these members.
+    Object(&'static [Field]),
+    /// A list of such values.
+    List(&'static Kind),
 }
 
 impl Kind {
@@ -131,6 +135,14 @@ impl Kind {
                 texts.collect::<Option<Map<_, _>>>().map(Value::Object)
             }
             (Self::Flag, Value::Bool(on)) => Some(on.into()),
+            (Self::Object(members), Value::Object(object)) => {
+                let read = |(name, value): (String, Value)| {
+                    let kind = members.iter().find(|member| member.name == name)?.kind;
+                    Some((name, kind.read(value).ok()?))
+                };
+                object.into_iter().map(read).collect::<Option<Map<_, _>>>().map(Value::Object)
+            }
+            (Self::List(kind), Value::Array(list)) => list.into_iter().map(|item| kind.read(item).ok()).collect(),
             _ => None,
         };
         read.ok_or_else(|| self.expected())
@@ -163,6 +175,11 @@ impl Kind {
             Self::Hook => "an object such as {\"url\": \"https://example.com\"}, or null".to_owned(),
             Self::Limits => "an object with a text, a number or a boolean for each limit".to_owned(),
             Self::Flag => "true or false".to_owned(),
+            Self::Object(members) => {
+                let members = members.iter().map(|it| format!("{} ({})", it.name, it.kind.expected()));
+                format!("an object with {}", Vec::from_iter(members).join(", "))
+            }
+            Self::List(kind) => format!("a list, of which each item is {}", kind.expected()),
         }
     }
 
@@ -192,6 +209,16 @@ impl Kind {
                 "additionalProperties": {"type": ["string", "integer", "boolean"]},
             }),
             Self::Flag => json!({"type": "boolean"}),
+            Self::Object(members) => {
+                let described = |member: &Field| {
+                    let mut schema = member.kind.schema();
+                    schema["description"] = member.doc.into();
+                    (member.name.to_owned(), schema)
+                };
+                let properties = Map::from_iter(members.iter().map(described));
+                json!({"type": "object", "properties": properties, "additionalProperties": false})
+            }
+            Self::List(kind) => json!({"type": "array", "items": kind.schema()}),
         }
     }
 }

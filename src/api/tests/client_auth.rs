@@ -63,7 +63,7 @@ async fn a_broker_moves_from_tokens_to_certificates_of_its_own_authority() {
     assert_eq!((updated.auth_type.as_str(), updated.client_id_from.as_str()), ("MTLS", "CN"));
     assert!(updated.client_ca.contains("BEGIN CERTIFICATE") && !updated.client_ca.contains("PRIVATE"));
     assert_eq!(world.others.waited.load(Ordering::Relaxed), 1, "no node admits tokens any more (P2)");
-    assert_eq!(&*world.shown(&one.token).unwrap().client, "dev-7");
+    assert_eq!(&*world.shown(&one.token).unwrap().certificate.name, "dev-7");
 
     world.revoke_one(&one.jti).await;
     assert_eq!(world.shown(&one.token), Err(Denied::Revoked));
@@ -90,12 +90,19 @@ async fn certificates_of_another_authority_have_the_client_id_where_the_rule_say
     let world = World::at_latest_level().await;
     let now = SystemClock.wall();
     let ca = ClientCa::generate("factory", now, &SystemRng).unwrap();
-    let new = NewClient { id: "urn:dev:7", named_in: NamedIn::Uri, serial: 0x0a1b, lifetime: None, request: None };
+    let new = NewClient {
+        id: "urn:dev:7",
+        named_in: NamedIn::Uri,
+        serial: 0x0a1b,
+        lifetime: None,
+        request: None,
+        topics: None,
+    };
     let pem = ca.issue(new, now, &SystemRng).unwrap();
     assert_eq!(world.update_auth("", "", &pem).await.unwrap_err().code(), Code::InvalidArgument, "it is no authority");
     assert_eq!(world.update_auth("MTSL", "", "").await.unwrap_err().code(), Code::InvalidArgument);
     world.update_auth("MTLS_AND_TOKEN", "SAN_URI", ca.cert_pem()).await.unwrap();
-    assert_eq!(&*world.shown(&pem).unwrap().client, "urn:dev:7");
+    assert_eq!(&*world.shown(&pem).unwrap().certificate.name, "urn:dev:7");
     let refused = world.certificate("a", "").await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "the cluster does not have the key of that authority");
     world.revoke_one("serial:0A:1B").await;

@@ -9,8 +9,8 @@ use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::features::{
-    accounts, audit, brokers, clients, cluster, credentials, hubs, keys, links, logins, namespaces, push, queues,
-    tokens,
+    access, accounts, audit, brokers, clients, cluster, credentials, hubs, keys, links, logins, namespaces, push,
+    queues, tokens, users,
 };
 
 /// A call of an action.
@@ -55,6 +55,16 @@ fn one_of_each() -> Vec<Case> {
     }
     const VIEW: &str = super::ingests::VIEW;
     cases! {
+        Viewer "" access::actions::describe, a::DescribeAccessRequest { namespace, broker };
+        User "update access" access::actions::update, a::UpdateAccessRequest { namespace, broker };
+        User "add revocation list" access::actions::add_crl, a::AddCrlRequest { namespace, broker, pem };
+        User "remove revocation list" access::actions::remove_crl, a::RemoveCrlRequest { namespace, broker };
+        User "create user" users::actions::create, a::CreateUserRequest { namespace, broker, name };
+        User "update user" users::actions::update, a::UpdateUserRequest { namespace, broker, name };
+        User "import users" users::actions::import, a::ImportUsersRequest { namespace, broker };
+        User "delete user" users::actions::delete, a::UserRequest { namespace, broker, name };
+        Viewer "" users::actions::list, a::ListUsersRequest { namespace, broker };
+        Viewer "" users::actions::describe, a::UserRequest { namespace, broker, name };
         Viewer "" accounts::actions::list, a::ListAccountsRequest {};
         Admin "create account" accounts::actions::create, a::CreateAccountRequest {};
         Admin "update account" accounts::actions::update, a::UpdateAccountRequest { account: nobody(), max_namespaces: Some(1) };

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::topics::Variables;
 use serde_json::{Value, json};
 
 use super::{LoginRequest, client_id, rights, time};
+use crate::auth::ClientIds;
 use crate::auth::admits::{Denied, Verified};
 use crate::auth::revoking::id_of;
 
@@ -42,13 +44,20 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
     let named = answer.get("clientid").and_then(Value::as_str).unwrap_or(asked.client_id);
     let verified = client_id(named).and_then(|client| {
         let topics = answer.get("topicAcl").or_else(|| answer.get("acl"));
+        let name = answer.get("username").and_then(Value::as_str).or(asked.user_name).filter(|name| !name.is_empty());
+        let ids = match name {
+            _ if !asked.login.rules.any_client_id => ClientIds::One,
+            Some(name) => ClientIds::ChosenBy(client_id(name)?.into()),
+            None => return Err(Denied::User("the client sent no user name, and the login server has named none")),
+        };
         Ok(Verified {
+            ids,
             broker: asked.broker,
             client_id: client.into(),
             jti: id(asked, client).into(),
             principal: asked.principal(None),
             expires,
-            acl: Arc::new(rights(topics, &asked.login.rules, client)?),
+            acl: Arc::new(rights(topics, &asked.login.rules, &Variables { name, ..Variables::of(client) })?),
         })
     });
     match verified {

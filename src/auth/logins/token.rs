@@ -5,11 +5,13 @@ use std::sync::Arc;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{LoginFrom, LoginKey, State, TokenRules};
+use rookery_cluster::topics::Variables;
 use rookery_jwt::{Malformed, Token};
 use serde_json::{Map, Value};
 
 use super::keys::{has_name, verifies};
 use super::{LoginRequest, client_id, rights, time};
+use crate::auth::ClientIds;
 use crate::auth::admits::{Denied, Verified};
 use crate::auth::jwt::sha256;
 use crate::auth::revoking::id_of;
@@ -47,20 +49,30 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
     if moment("nbf")?.is_some_and(|begins| begins.0 > now.0.saturating_add(CLOCK_AHEAD_MS)) {
         return Err(Denied::NotYetValid);
     }
-    let client = match rules.client_claim.as_str() {
-        "" => client_id(asked.client_id)?,
+    let name = match rules.client_claim.as_str() {
+        "" => None,
         name => match claims.get(name) {
-            Some(Value::String(client)) if !client.is_empty() => client_id(client)?,
+            Some(Value::String(client)) if !client.is_empty() => Some(client_id(client)?),
             _ => return Err(bad(format!("{name}, which is the client ID, is missing or not a text"))),
         },
     };
+    let (client, ids) = match name {
+        Some(name) if asked.login.rules.any_client_id => {
+            (client_id(asked.client_id)?, ClientIds::ChosenBy(name.into()))
+        }
+        Some(name) => (name, ClientIds::One),
+        None => (client_id(asked.client_id)?, ClientIds::One),
+    };
+    let claim = |name: &str| claim_text(&claims, name);
+    let values = Variables { client, name, certificate: None, claims: Some(&claim) };
     Ok(Verified {
+        ids,
         broker: asked.broker,
         client_id: client.into(),
         jti: id(asked.broker, asked.password, moment("iat")?).into(),
         principal: asked.principal(Some(key)),
         expires: moment("exp")?,
-        acl: Arc::new(rights(claims.get(&rules.topics_claim), &asked.login.rules, client)?),
+        acl: Arc::new(rights(claims.get(&rules.topics_claim), &asked.login.rules, &values)?),
     })
 }
 
@@ -78,6 +90,17 @@ fn id(broker: BrokerId, token: &str, issued: Option<UnixMillis>) -> String {
     let signed = Token::split(token).map_or(token, |token| token.signed);
     let hash = sha256(signed.as_bytes());
     id_of(broker, issued, hash.iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte)))
+}
+
+/// A claim that is a text or a number. Dots lead into objects, unless a claim has that very name.
+fn claim_text(claims: &Map<String, Value>, name: &str) -> Option<String> {
+    let mut path = name.split('.');
+    let first = path.next().and_then(|first| claims.get(first));
+    match claims.get(name).or_else(|| path.try_fold(first?, |value, member| value.get(member)))? {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        _ => None,
+    }
 }
 
 impl From<Malformed> for Denied {

@@ -78,7 +78,7 @@ impl World {
     fn set_login(&mut self, from: LoginFrom) {
         self.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
         let (publish, subscribe) = (vec!["up/${clientid}".to_owned()], vec!["down/#".to_owned()]);
-        let rules = Some(LoginRules { from, publish, subscribe });
+        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false });
         self.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules }));
     }
 

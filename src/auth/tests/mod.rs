@@ -94,7 +94,7 @@ impl World {
         acl: &TopicAcl,
         lifetime: Option<Lifetime>,
     ) -> Result<Vec<Credential>, IssueError> {
-        let order = Order { clients, acl: acl.clone(), lifetime };
+        let order = Order { clients, acl: acl.clone(), lifetime, client_prefix: None };
         issue(&self.state, &self.sealer, broker, order, NOW, &self.rng)
     }
 

@@ -21,7 +21,7 @@ impl World {
     ) -> Vec<Credential> {
         let clients = Clients::Named(clients.iter().map(ToString::to_string).collect());
         let (count, seed) = (clients.count(), Seed::random(&self.rng));
-        let order = Order { clients, acl, lifetime };
+        let order = Order { clients, acl, lifetime, client_prefix: None };
         let change = new_passwords(&self.state, broker, order, &seed, NOW, &self.rng).unwrap();
         self.apply(CommandBody::Stored(change));
         issued_passwords(&self.state, broker, &seed, count).unwrap()
@@ -57,7 +57,7 @@ fn a_password_fits_into_small_devices_and_nobody_guesses_it() {
 #[test]
 fn a_request_has_the_same_passwords_at_each_try() {
     let (world, ids) = (World::upgraded(), [RequestId(1), RequestId(2)]);
-    let order = || Order { clients: Clients::Generate(2), acl: TopicAcl::all(), lifetime: None };
+    let order = || Order { clients: Clients::Generate(2), acl: TopicAcl::all(), lifetime: None, client_prefix: None };
     let hashes = |sealer: &Sealer, ids| {
         let seed = Seed::of_request(sealer, ids);
         match new_passwords(&world.state, A, order(), &seed, NOW, &world.rng).unwrap() {

@@ -56,6 +56,7 @@ fn a_token_has_the_documented_shape() {
         principal: Principal::Token(kid.0),
         expires: Some(UnixMillis(exp * 1000)),
         acl: Acl::all().into(),
+        ids: Default::default(),
     };
     assert_eq!(verified, expected);
     assert_eq!(credential.expires, verified.expires);
@@ -95,7 +96,7 @@ fn a_hundred_at_a_time() {
     let credentials = world.issue(A, Clients::Generate(100), None).unwrap();
     let jtis: std::collections::BTreeSet<_> = credentials.iter().flat_map(|c| [&c.jti, &c.client_id]).collect();
     assert_eq!(jtis.len(), 200);
-    let order = Order { clients: Clients::Generate(1), acl: TopicAcl::all(), lifetime: None };
+    let order = Order { clients: Clients::Generate(1), acl: TopicAcl::all(), lifetime: None, client_prefix: None };
     let other_node = issue(&world.state, &Sealer::new([1; 32], &[]), A, order, NOW, &world.rng);
     assert_eq!(other_node, Err(IssueError::Sealed));
 }

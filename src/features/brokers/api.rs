@@ -84,7 +84,7 @@ const PRESET: Field = body("preset", PRESETS, "Sets all limits to those of this 
 const LIMITS: Field = body("limits", Kind::Limits, "Limits that differ from the preset, by name.");
 const AUTH_TYPE: Field = body(
     "auth_type",
-    Kind::Word(&["TOKEN", "MTLS", "MTLS_AND_TOKEN"]),
+    Kind::Word(&["TOKEN", "MTLS", "MTLS_AND_TOKEN", "MTLS_OR_TOKEN"]),
     "What clients must show: a token, a certificate, or both for the same client ID.",
 );
 const CLIENT_ID_FROM: Field = body(

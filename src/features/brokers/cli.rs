@@ -18,6 +18,7 @@ use crate::cli::args::{Condition, WhichBroker, seconds};
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::pages::{Paging, read_pages};
 use crate::cli::{Failure, output};
+use crate::features::access::cli as access;
 use crate::features::credentials::cli as credentials;
 use crate::features::hooks::cli::HookFlags;
 use crate::features::keys::cli as keys;
@@ -27,8 +28,8 @@ use crate::features::namespaces::cli::name_is_free;
 /// How clients authenticate.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Auth {
-    /// What clients must show: a token, a certificate, or both for the same client ID.
-    #[arg(long, value_parser = ["TOKEN", "MTLS", "MTLS_AND_TOKEN"], ignore_case = true)]
+    /// What clients must show: a token, a certificate, both for the same client ID, or either.
+    #[arg(long, value_parser = ["TOKEN", "MTLS", "MTLS_AND_TOKEN", "MTLS_OR_TOKEN"], ignore_case = true)]
     auth_type: Option<String>,
     /// The part of a certificate that is the client ID.
     #[arg(long, value_name = "PART", value_parser = ["CN", "SAN_DNS", "SAN_URI", "SAN_EMAIL"], ignore_case = true)]
@@ -146,6 +147,8 @@ pub enum BrokerCommand {
     #[command(flatten)]
     Credentials(credentials::CredentialCommand),
     #[command(flatten)]
+    Access(access::AccessCommand),
+    #[command(flatten)]
     Keys(keys::KeyCommand),
     /// Rename a broker. The old host name goes on working until `free-name` gives it up.
     Rename {
@@ -260,6 +263,7 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             call!(api, BrokersClient.delete(message))?;
             output::done(api.output, &format!("broker {name} is deleted"));
         }
+        BrokerCommand::Access(command) => return access::run(api, command),
         BrokerCommand::Keys(command) => return keys::run(api, command),
         BrokerCommand::Rename { which: WhichBroker { name, namespace }, new_name } => {
             let (broker, name, request_id) = (name, Some(new_name), request_id());

@@ -10,7 +10,7 @@ use rookery_cluster::metadata::{CommandBody, Position, State};
 use rookery_proto::admin;
 
 use crate::api::audit::About;
-use crate::api::filters::topic_acl;
+use crate::api::filters::{check_upgraded, check_variables, topic_acl};
 use crate::api::parse::{self, BrokerRef};
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer, rfc3339};
 use crate::auth::{self, Clients, Credential, Order, Revoked, TopicAcl, issue_certificates, revocable, revoked_client};
@@ -21,6 +21,9 @@ const NOBODY: &str = "-";
 /// The actions in the audit log that hand out credentials.
 const ISSUE_CREDENTIALS: &str = "issue credentials";
 const ISSUE_PASSWORDS: &str = "issue passwords";
+
+/// Longest prefix of client IDs, bytes.
+const MAX_PREFIX_BYTES: usize = 128;
 
 /// The kind of credential that a caller asks for.
 enum Wanted {
@@ -34,7 +37,8 @@ enum Wanted {
 
 pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::IssueReply> {
     let (clients, acl) = (clients(r.number, r.client_ids)?, topic_acl(r.topic_acl, r.publish, r.subscribe)?);
-    let order = Order { clients, acl, lifetime: parse::lifetime(r.expiration)? };
+    let client_prefix = Some(r.client_id_prefix).filter(|prefix| r.any_client_id || !prefix.is_empty());
+    let order = Order { clients, acl, client_prefix, lifetime: parse::lifetime(r.expiration)? };
     let (target, wanted) = (BrokerRef::parse(&r.namespace, &r.broker)?, wanted(&r.r#type, &r.csr)?);
     if let Wanted::Password = wanted {
         return stored::issue_passwords(call, &target, order, &r.request_id).await.map(reply);
@@ -42,6 +46,7 @@ pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::Issue
     parse::request_id(&r.request_id)?;
     let caller = call.audited(Access::USER, ISSUE_CREDENTIALS, |it| it.about_broker(&target)).await?;
     let (state, broker) = (&caller.state, caller.broker(&target)?.id);
+    check_order(state, &order)?;
     let issued = match wanted {
         Wanted::Certificate(request) => certificates(&caller, broker, order, request.as_deref()).await?,
         Wanted::Enough if !state.auth_type(broker).has_token() => certificates(&caller, broker, order, None).await?,
@@ -51,6 +56,19 @@ pub async fn issue(call: Call, r: admin::IssueRequest) -> ApiResult<admin::Issue
     let named: Vec<_> = issued.iter().map(|one| format!("{} for client {}", one.jti, one.client_id)).collect();
     caller.note(named.join(", ")).await?;
     Ok(reply(issued))
+}
+
+fn check_order(state: &State, order: &Order) -> ApiResult<()> {
+    if let Some(prefix) = &order.client_prefix {
+        check_upgraded(state, "a credential for many client IDs")?;
+        if prefix.len() > MAX_PREFIX_BYTES || prefix.chars().any(char::is_control) || prefix.contains("${") {
+            return Err(ApiError::invalid(format!(
+                "client_id_prefix has at most {MAX_PREFIX_BYTES} bytes, and no variables or control characters"
+            )));
+        }
+    }
+    let rights = order.acl.clone().into_rights();
+    check_variables(state, rights.publish.iter().chain(&rights.subscribe))
 }
 
 pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::RevokeReply> {
@@ -63,6 +81,9 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
         let (broker, now) = (record.id, caller.clock.wall().max(latest_issue(state, record.namespace)));
         for text in &named {
             let revoked = revocable(state, broker, text).map_err(|why| ApiError::invalid(why.to_string()))?;
+            if text.trim().starts_with("serial:") && text.contains('@') {
+                check_upgraded(state, "a serial number with its issuer")?;
+            }
             jtis.extend(revoked.entries(state, broker, now));
             replaced.extend(revoked.replaces(state, broker));
         }
@@ -137,13 +158,15 @@ async fn certificates(
     order: Order,
     csr: Option<&str>,
 ) -> ApiResult<Vec<Credential>> {
-    if order.acl != TopicAcl::all() {
+    if order.client_prefix.is_some() {
         return Err(ApiError::invalid(
-            "a certificate allows all topics: leave the topics out, or let the broker want a token as well \
-             (auth_type MTLS_AND_TOKEN)",
+            "certificates admit other client IDs after `rookery broker certificates --as-users`",
         ));
     }
-    let (now, asked) = (caller.clock.wall(), (order.clients, order.lifetime, csr));
+    if order.acl != TopicAcl::all() {
+        check_upgraded(&caller.state, "a certificate with topics")?;
+    }
+    let (now, asked) = (caller.clock.wall(), (order, csr));
     let state = auth_type::with_authority(caller, broker).await?;
     Ok(issue_certificates(&state, &caller.sealer, broker, asked, now, caller.rng.as_ref())?)
 }

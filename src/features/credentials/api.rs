@@ -96,6 +96,8 @@ pub fn register(catalog: &mut Catalog) {
                  certificate. If it is not given: a token, unless the broker wants none."),
             csr: query("csr", Kind::Text, "For a certificate: a signing request, PEM, whose key it is for. Without it, a key is made."),
             client_ids: query("clientid", Kind::Texts, "A client ID to issue a credential for; may be repeated."),
+            any_client_id: query("any_client_id", Kind::Flag, "Each admits every client ID. `clientid` is then only its name."),
+            client_id_prefix: query("client_id_prefix", Kind::Text, "The same for the client IDs that begin with this."),
             expiration: query("expiration", Kind::Seconds,
                 "Lifetime in seconds. A shorter limit of the broker wins. -1: no limit, whatever the broker's is."),
             topic_acl: query("topicAcl", Kind::Filter,

@@ -54,6 +54,12 @@ pub enum CredentialCommand {
         /// A client ID to issue a credential for; may be repeated.
         #[arg(long, value_name = "ID")]
         client_id: Vec<String>,
+        /// Let each credential admit every client ID. --client-id then gives it a name, for `${username}` and `revoke`.
+        #[arg(long)]
+        any_client_id: bool,
+        /// The same for the client IDs that begin with this.
+        #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        client_id_prefix: Option<String>,
         /// How long they are valid: 90s, 15m, 48h, 30d, 1w. A shorter limit of the broker wins. -1: no expiry, whatever
         /// the broker's limit is.
         #[arg(long, visible_alias = "exp", value_name = "DURATION", allow_hyphen_values = true)]
@@ -130,6 +136,8 @@ pub fn run(api: &Api, command: CredentialCommand) -> Result<(), Failure> {
             which: WhichBroker { name, namespace },
             number,
             client_id,
+            any_client_id,
+            client_id_prefix,
             expiration,
             publish,
             subscribe,
@@ -148,6 +156,8 @@ pub fn run(api: &Api, command: CredentialCommand) -> Result<(), Failure> {
                 subscribe,
                 r#type: kind.unwrap_or_default().to_ascii_uppercase(),
                 csr,
+                any_client_id,
+                client_id_prefix: client_id_prefix.unwrap_or_default(),
                 ..IssueRequest::default()
             };
             let number = number as usize;

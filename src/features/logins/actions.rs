@@ -4,7 +4,7 @@ use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginRules, RulesChange,
 use rookery_proto::admin;
 
 use super::fetch::fetch_keys;
-use crate::api::filters::check_rights;
+use crate::api::filters::{check_rights, check_upgraded, check_variables};
 use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, broker_gone};
 use crate::auth::{algorithm_name, keys_for_level, login_keys};
@@ -41,6 +41,10 @@ async fn replace(call: Call, target: &BrokerRef, mut rules: Option<LoginRules>, 
     let caller = call.change(Access::USER, "set login", id, |it| it.about_broker(target).with(details)).await?;
     let broker = caller.broker(target)?.id;
     if let Some(rules) = &mut rules {
+        check_variables(&caller.state, rules.publish.iter().chain(&rules.subscribe))?;
+        if rules.any_client_id {
+            check_upgraded(&caller.state, "any_client_id")?;
+        }
         complete(&caller, rules).await?;
     }
     let now = caller.apply(|| Ok(CommandBody::Rules(RulesChange::SetLogin { broker, rules }))).await?;
@@ -78,6 +82,7 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
         topics_claim,
         publish,
         subscribe,
+        any_client_id,
         ..
     } = r;
     let [url, keys_url, keys] = [url, keys_url, keys].map(|text| text.trim().to_owned());
@@ -87,7 +92,12 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
     if other_issuers.iter().any(|other| other.is_empty() || issuer.is_empty()) {
         return Err(ApiError::invalid("with other_issuers, neither issuer nor one of them may be empty"));
     }
-    let about_tokens = client_id_claim.is_some() || [&issuer, &audience, &topics_claim].iter().any(|it| !it.is_empty());
+    if any_client_id && client_id_claim.as_deref() == Some("") {
+        return Err(ApiError::invalid("with any_client_id, client_id_claim names the client, so it cannot be empty"));
+    }
+    let has_claims = publish.iter().chain(&subscribe).any(|filter| filter.contains("${claim."));
+    let about_tokens =
+        has_claims || client_id_claim.is_some() || [&issuer, &audience, &topics_claim].iter().any(|it| !it.is_empty());
     let from = if !url.is_empty() {
         if about_tokens {
             return Err(ApiError::invalid("issuer, audience and claims are about tokens, so they do not go with url"));
@@ -111,14 +121,14 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
     let all = || vec!["#".to_owned()];
     let (publish, subscribe) =
         if publish.is_empty() && subscribe.is_empty() { (all(), all()) } else { (publish, subscribe) };
-    Ok(LoginRules { from, publish, subscribe })
+    Ok(LoginRules { from, publish, subscribe, any_client_id })
 }
 
 /// All is empty if the broker's clients can log in nowhere else.
 fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<admin::Login> {
     let Some(login) = caller.state.login(caller.broker(target)?.id) else { return Ok(admin::Login::default()) };
-    let LoginRules { from, publish, subscribe } = login.rules.clone();
-    let topics = admin::Login { publish, subscribe, ..<_>::default() };
+    let LoginRules { from, publish, subscribe, any_client_id } = login.rules.clone();
+    let topics = admin::Login { publish, subscribe, any_client_id, ..<_>::default() };
     let name = |text: String| if text.contains("://") { caller.shown_url(&text) } else { text };
     Ok(match from {
         LoginFrom::Url(url) => admin::Login { url: caller.shown_url(&url), ..topics },

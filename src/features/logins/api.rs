@@ -16,7 +16,7 @@ view!(admin::Login as "Login", |it| {
     keys_url,
     /// The algorithm and the ID of each key.
     keys,
-    issuer, other_issuers, audience, client_id_claim, topics_claim, publish, subscribe,
+    issuer, other_issuers, audience, client_id_claim, topics_claim, publish, subscribe, any_client_id,
 });
 
 pub fn register(catalog: &mut Catalog) {
@@ -40,6 +40,7 @@ pub fn register(catalog: &mut Catalog) {
             audience: body("audience", Kind::Text, "What the `aud` of tokens must contain."),
             client_id_claim: body("client_id_claim", Kind::Text,
                 "The claim that is the client ID; `sub` if it is not given. Empty: clients choose their client IDs."),
+            any_client_id: body("any_client_id", Kind::Flag, "The login proves a name, and the client chooses its ID."),
             topics_claim: body("topics_claim", Kind::Text, "The claim with the topics; `topicAcl` if it is not given."),
             publish: body("publish", Kind::Texts,
                 "Topic filters to publish to, if the token or the answer has no topics. If neither this nor `subscribe` is \

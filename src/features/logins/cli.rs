@@ -32,27 +32,41 @@ pub struct LoginRules {
     /// The claim with the topics that a token allows [topicAcl].
     #[arg(long, value_name = "CLAIM", requires = "keys")]
     topics_claim: Option<String>,
-    /// A topic filter to publish to, if the token or the answer has no topics; may be repeated. `${clientid}` stands for
-    /// the client ID. If neither --publish nor --subscribe is given, all topics are allowed.
+    /// A topic filter to publish to, if the token or the answer has no topics; may be repeated. It may contain
+    /// `${clientid}`, `${username}`, `${sub}` and `${claim.NAME}`. If neither --publish nor --subscribe is given, all topics are allowed.
     #[arg(long, value_name = "FILTER")]
     publish: Vec<String>,
     /// The same for subscribing.
     #[arg(long, value_name = "FILTER")]
     subscribe: Vec<String>,
+    /// Let clients choose their IDs. The login then proves a name: the claim of --client-id-claim, or the user name.
+    #[arg(long)]
+    any_client_id: bool,
     /// Accept only what the cluster issued. Connections with other logins are closed.
-    #[arg(long, conflicts_with_all = ["ask", "keys", "publish", "subscribe"])]
+    #[arg(long, conflicts_with_all = ["ask", "keys", "publish", "subscribe", "any_client_id"])]
     off: bool,
 }
 
 pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failure> {
     let WhichBroker { name: broker, namespace } = which;
-    let LoginRules { ask, keys, issuer, audience, client_id_claim, topics_claim, publish, subscribe, off } = rules;
+    let LoginRules {
+        ask,
+        keys,
+        issuer,
+        audience,
+        client_id_claim,
+        topics_claim,
+        publish,
+        subscribe,
+        any_client_id,
+        off,
+    } = rules;
     let found = if off {
         let message = RemoveLoginRequest { namespace, broker, request_id: request_id() };
         call!(api, LoginsClient.remove(message))?
     } else if ask.is_none() && keys.is_none() {
-        if !publish.is_empty() || !subscribe.is_empty() {
-            return Err(Failure::usage("--publish and --subscribe need --ask or --keys"));
+        if !publish.is_empty() || !subscribe.is_empty() || any_client_id {
+            return Err(Failure::usage("--any-client-id, --publish and --subscribe need --ask or --keys"));
         }
         let message = DescribeLoginRequest { namespace, broker };
         call!(api, LoginsClient.describe(message))?
@@ -76,6 +90,7 @@ pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failu
             topics_claim: topics_claim.unwrap_or_default(),
             publish,
             subscribe,
+            any_client_id,
             request_id: request_id(),
         };
         call!(api, LoginsClient.set(message))?

@@ -9,22 +9,18 @@ use parking_lot::Mutex;
 use rookery_cluster::backoff::Backoff;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::consensus::SharedConsensus;
-use rookery_cluster::ids::{BrokerId, GroupId, NamespaceId};
+use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{CommandBody, LoginFrom, LoginKey, Metadata, Outcome, RulesChange, State};
-use tokio::sync::{Mutex as AsyncMutex, Semaphore};
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::sync::Mutex as AsyncMutex;
 
+use super::refresh::refresh_regularly;
 use crate::auth::{keys_for_level, login_keys};
 use crate::outbound::{Method, Outbound, Request};
 
-/// How often the node that leads the metadata fetches all key sets.
-const EVERY: Duration = Duration::from_secs(300);
 /// A token with an unknown key makes a node fetch the set of its broker. These are the pauses while such tokens keep coming.
 const AGAIN: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(15));
 /// After this time without one, the pauses are short again.
 const QUIET: Duration = Duration::from_secs(30);
-/// Key sets that are fetched at a time, each for another namespace.
-const AT_ONCE: usize = 8;
 /// Time limit for one.
 const ANSWER: Duration = Duration::from_secs(5);
 /// Largest key set, bytes.
@@ -53,8 +49,6 @@ pub struct KeySets {
     clock: SharedClock,
     /// When the set of a broker was last fetched because of an unknown key.
     fetched: Mutex<HashMap<BrokerId, Arc<AsyncMutex<Option<Fetch>>>>>,
-    /// Permits for the namespaces whose sets are fetched regularly.
-    turns: Semaphore,
 }
 
 #[derive(Clone, Copy)]
@@ -66,7 +60,7 @@ struct Fetch {
 impl KeySets {
     /// Nothing has been fetched yet.
     pub fn new(outbound: Arc<Outbound>, metadata: Metadata, clock: SharedClock) -> Self {
-        Self { outbound, metadata, clock, fetched: Mutex::default(), turns: Semaphore::new(AT_ONCE) }
+        Self { outbound, metadata, clock, fetched: Mutex::default() }
     }
 
     /// Fetches the set of `broker` because a token has an unknown key. Many clients share one request, which begins
@@ -94,27 +88,16 @@ impl KeySets {
     /// namespace's sets in sequence. So URLs that do not answer delay only their own namespace.
     pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
         // At most one task for each namespace. They end when this future is dropped.
-        let mut tasks = JoinSet::new();
-        let mut running: HashMap<NamespaceId, AbortHandle> = HashMap::new();
-        loop {
-            tokio::time::sleep(EVERY).await;
-            while tasks.try_join_next().is_some() {}
-            running.retain(|_, task| !task.is_finished());
-            if !consensus.status(GroupId::METADATA).leads {
-                continue;
-            }
-            for (namespace, brokers) in with_url(&self.metadata.view()) {
-                running.entry(namespace).or_insert_with(|| tasks.spawn(self.clone().refresh_all(brokers)));
-            }
-        }
-    }
-
-    async fn refresh_all(self: Arc<Self>, brokers: Vec<BrokerId>) {
-        for broker in brokers {
-            // The semaphore is never closed.
-            let _turn = self.turns.acquire().await;
-            self.refresh(broker).await;
-        }
+        let has_url = |state: &State, broker| {
+            state
+                .login(broker)
+                .is_some_and(|it| matches!(&it.rules.from, LoginFrom::Tokens(rules) if rules.url.is_some()))
+        };
+        let refresh = |broker| {
+            let sets = self.clone();
+            async move { sets.refresh(broker).await }
+        };
+        refresh_regularly(&self.metadata, consensus, has_url, refresh).await;
     }
 
     async fn refresh(&self, broker: BrokerId) {
@@ -141,18 +124,6 @@ impl KeySets {
             Err(error) => tracing::warn!(%broker, %error, "the new key set of a broker is not stored yet"),
         }
     }
-}
-
-/// The brokers whose key sets come from a URL, by namespace.
-fn with_url(state: &State) -> HashMap<NamespaceId, Vec<BrokerId>> {
-    let mut found: HashMap<NamespaceId, Vec<BrokerId>> = HashMap::new();
-    for (id, login) in state.logins() {
-        let has_url = matches!(&login.rules.from, LoginFrom::Tokens(rules) if rules.url.is_some());
-        if let Some(broker) = state.broker(id).filter(|_| has_url) {
-            found.entry(broker.namespace).or_default().push(id);
-        }
-    }
-    found
 }
 
 /// Whether both sets have the same keys, in any order.

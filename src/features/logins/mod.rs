@@ -8,6 +8,7 @@ mod ask;
 pub(crate) mod cli;
 mod fetch;
 mod quotas;
+mod refresh;
 
 #[cfg(test)]
 mod tests;
@@ -15,3 +16,4 @@ mod tests;
 pub use ask::{LONGEST_ASK, ask};
 pub use fetch::{KeySets, fetch_keys};
 pub use quotas::{LoginQuotas, Waiting};
+pub use refresh::refresh_regularly;

@@ -31,7 +31,7 @@ async fn login_server(answer: String) -> (SocketAddr, JoinSet<()>) {
 async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
     let (at, _server) = login_server(answer).await;
     let from = LoginFrom::Url(format!("http://{at}/?key=hidden"));
-    let rules = LoginRules { from, publish: vec!["#".into()], subscribe: Vec::new() };
+    let rules = LoginRules { from, publish: vec!["#".into()], subscribe: Vec::new(), any_client_id: false };
     let asked = LoginRequest {
         broker: BrokerId(1),
         login: &Login { rules, since: LogIndex(1) },

@@ -118,6 +118,7 @@ impl Fake {
             acl: Arc::new(rookery_cluster::topics::Acl::all()),
             settings: self.settings.clone(),
             certificate: None,
+            ownership: Default::default(),
         }
     }
 

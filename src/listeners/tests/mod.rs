@@ -67,9 +67,12 @@ fn resolver() -> (Arc<DynamicResolver>, String) {
         name if name.ends_with(".rookery.localhost") => NameVerdict::Issue,
         _ => NameVerdict::Default,
     };
-    let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".into()])
-        .with_signer(Arc::new(ca), Arc::new(SystemClock), Arc::new(SystemRng))
-        .unwrap();
+    let resolver = DynamicResolver::new(Box::new(judge), vec!["localhost".into()]).with_signer(
+        Arc::new(ca),
+        rookery_cluster::pki::KeyKind::Ecdsa,
+        Arc::new(SystemClock),
+        Arc::new(SystemRng),
+    );
     (Arc::new(resolver), pem)
 }
 

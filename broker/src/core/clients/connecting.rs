@@ -80,6 +80,13 @@ impl Clients {
         }
     }
 
+    /// See [`AuthRequest::proxy_certified`].
+    pub fn certified_by_proxy(&mut self, key: ConnKey, name: Arc<str>) {
+        if let Some(conn) = self.conn_mut(key) {
+            conn.proxy_certified = Some(name);
+        }
+    }
+
     /// See [`AuthRequest::is_default`].
     pub fn named_by_default(&mut self, key: ConnKey) {
         if let Some(conn) = self.conn_mut(key) {
@@ -128,6 +135,8 @@ impl Clients {
         let request = AuthRequest {
             server_name: conn.server_name.clone(),
             is_default: conn.is_default,
+            proxy_certified: conn.proxy_certified.take(),
+            is_http: false,
             presence: conn.presence.clone(),
             client_id: connect.client_id.clone(),
             user_name: connect.user_name.clone(),

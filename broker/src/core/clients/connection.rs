@@ -28,6 +28,8 @@ pub(super) struct Conn {
     pub server_name: Option<Arc<str>>,
     /// See [`AuthRequest`](crate::core::AuthRequest) for these two.
     pub is_default: bool,
+    /// The name in a certificate that a proxy has verified, until the CONNECT.
+    pub proxy_certified: Option<Arc<str>>,
     pub presence: Option<Arc<()>>,
     /// Set after a long wait for the CONNACK. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,
@@ -168,6 +170,7 @@ impl Conn {
             from,
             server_name,
             is_default: false,
+            proxy_certified: None,
             presence: None,
             listens: false,
             certificates: None,

@@ -27,6 +27,8 @@ pub enum Skipped {
     MemoryLimit,
     /// The client gets the message from its session's shard.
     Fed,
+    /// The client may have the subscription, but not this topic.
+    Forbidden,
 }
 
 impl Conn {
@@ -62,6 +64,7 @@ impl Clients {
         let parked = match &mut conn.phase {
             Phase::Active(client) if is_queued && client.session.feed().is_some() => return Err(Skipped::Fed),
             Phase::Importing(it) if is_queued && it.client().session.feed().is_some() => return Err(Skipped::Fed),
+            Phase::Active(client) if client.admitted().acl.hides(message.topic) => return Err(Skipped::Forbidden),
             Phase::Active(client) => {
                 if limited && !conn.out.is_empty() {
                     return Err(Skipped::MemoryLimit);
@@ -80,6 +83,9 @@ impl Clients {
             Phase::Importing(importing) => importing.client_mut(),
             _ => return Err(Skipped::Gone),
         };
+        if parked.admitted().acl.hides(message.topic) {
+            return Err(Skipped::Forbidden);
+        }
         if limited {
             return Err(Skipped::MemoryLimit);
         }
@@ -106,7 +112,7 @@ impl Clients {
         topic: &str,
         payloads: impl Iterator<Item = &'a [u8]>,
     ) -> Option<GroupDelivery> {
-        let (client, out) = self.connected(key)?;
+        let (client, out) = self.connected(key).filter(|(client, _)| !client.admitted().acl.hides(topic))?;
         let delivered = client.session.deliver_group(out, topic, payloads);
         if delivered.written > 0 {
             self.mark_dirty(key);
@@ -125,7 +131,7 @@ impl Clients {
         retain: bool,
         ids: &[u32],
     ) -> Option<Delivery> {
-        let (client, out) = self.connected(key)?;
+        let (client, out) = self.connected(key).filter(|(client, _)| !client.admitted().acl.hides(message.topic))?;
         Some(client.session.deliver(now, out, message, qos, retain, ids))
     }
 

@@ -57,6 +57,7 @@ impl Core {
                 will,
                 watched,
                 patient: false,
+                ownership: Default::default(),
             }));
             return;
         };

@@ -130,7 +130,10 @@ impl Core {
         };
         let mut message = Message::new(publish.topic, &publish);
         message.expiry = left.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
-        if client.has_seen(&message) || options.no_local && by == Some(Publisher::of(client.id())) {
+        if client.has_seen(&message)
+            || client.admitted().acl.hides(message.topic)
+            || options.no_local && by == Some(Publisher::of(client.id()))
+        {
             return;
         }
         if self.queue_retained(key, options, &mut message, found.stamp.time.0) {

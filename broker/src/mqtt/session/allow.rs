@@ -100,11 +100,16 @@ pub(super) fn will(will: &Will, client: &str, settings: &Settings, acl: &Acl) ->
         return Err(Ending::with(ReasonCode::TOPIC_NAME_INVALID, "will topic is not a valid topic name"));
     }
     topic_of_broker(&will.topic, settings)?;
-    let is_bare = will.properties == Default::default();
-    if acl.may_publish(&will.topic) || is_bare && is_bridge_state(client, &will.topic, &will.payload) {
+    if acl.drops() || has_will_right(will, client, acl) {
         return Ok(());
     }
     Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "the token does not allow the topic of the will"))
+}
+
+/// Whether the client has the right to publish this will.
+pub fn has_will_right(will: &Will, client: &str, acl: &Acl) -> bool {
+    let is_bare = will.properties == Default::default();
+    acl.may_publish(&will.topic) || is_bare && is_bridge_state(client, &will.topic, &will.payload)
 }
 
 /// Whether this is a mosquitto bridge's status message: connected or disconnected. Every client may
@@ -220,7 +225,7 @@ pub fn filter(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &
 /// Whether the token allows a valid filter. For a named queue, it must allow the queue's filter.
 pub fn may_subscribe(text: &str, parsed: &ParsedFilter<'_>, settings: &Settings, acl: &Acl) -> bool {
     match settings.queue_for(text) {
-        Some((queue, _)) => acl.may_subscribe(&ParsedFilter { share: None, filter: &queue.filter }),
+        Some((queue, _)) => acl.may_receive_all(&ParsedFilter { share: None, filter: &queue.filter }),
         None => acl.may_subscribe(parsed),
     }
 }

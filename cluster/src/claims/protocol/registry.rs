@@ -90,7 +90,7 @@ struct Connection {
     by: Claimant,
     worker: WorkerId,
     claim: Claim,
-    /// Whether it has neither a will nor events, and its session ends with it. Only then may its claim rest.
+    /// Whether it has no will, events or owner, and its session ends with it. Only then may its claim rest.
     can_rest: bool,
     /// The session that came with the grant, until the worker asks for it.
     resumption: Option<Box<Resumption>>,
@@ -152,8 +152,18 @@ impl Registry {
     /// A connection claims its client ID. `incarnation` is this node's own.
     pub fn claim(&mut self, now: Moment, incarnation: Option<Incarnation>, request: ClaimRequest) -> Vec<Action> {
         self.stats.claims += 1;
-        let ClaimRequest { broker, client, nonce, worker, clean_start, session_expiry, will, watched, patient } =
-            request;
+        let ClaimRequest {
+            broker,
+            client,
+            nonce,
+            worker,
+            clean_start,
+            session_expiry,
+            will,
+            watched,
+            patient,
+            ownership,
+        } = request;
         let key = ClaimKey { broker, client };
         let Some(incarnation) = incarnation else {
             return vec![post_refusal(key, nonce, worker, ClaimRefusal::Unavailable)];
@@ -161,8 +171,8 @@ impl Registry {
         if self.connections.contains_key(&nonce) {
             return Vec::new();
         }
-        let (by, can_rest) =
-            (Claimant { incarnation, nonce }, will.is_none() && watched.is_none() && session_expiry == 0);
+        let by = Claimant { incarnation, nonce };
+        let can_rest = will.is_none() && watched.is_none() && session_expiry == 0 && ownership.owner.is_none();
         if can_rest && let Some(grant) = self.resting.take(&key, incarnation) {
             return vec![self.reuse(key, by, worker, grant)];
         }
@@ -172,7 +182,7 @@ impl Registry {
         }
         let rested = self.resting.take(&key, incarnation);
         let release = rested.and_then(|grant| self.release_rested(key.clone(), grant, Urgency::Now));
-        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient));
+        let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient, ownership));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
         self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None });

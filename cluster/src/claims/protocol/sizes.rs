@@ -19,8 +19,11 @@ const _: () = assert!(PROPOSAL_OVERHEAD < MAX_COMMAND_BYTES);
 pub(super) fn bytes_of(proposal: &Proposal) -> usize {
     match proposal {
         Proposal::Nothing => 0,
-        Proposal::Claim { key, will, .. } => key.client.len() + will.as_ref().map_or(0, |will| will.message.len()),
-        Proposal::WatchedClaim { key, will, connection, .. } => {
+        Proposal::Claim { key, will, .. } | Proposal::OwnedClaim { key, will, connection: None, .. } => {
+            key.client.len() + will.as_ref().map_or(0, |will| will.message.len())
+        }
+        Proposal::WatchedClaim { key, will, connection, .. }
+        | Proposal::OwnedClaim { key, will, connection: Some(connection), .. } => {
             key.client.len() + will.as_ref().map_or(0, |will| will.message.len()) + connection.len()
         }
         Proposal::Report { key, report: Report::Connected(details) | Report::Disconnected(details), .. } => {

@@ -307,6 +307,7 @@ fn bounded(command: Command, limits: impl Fn(BrokerId) -> Option<ShardLimits>) -
     let limits = match &numbered.what {
         Proposal::Claim { key, session_expiry: 1.., .. }
         | Proposal::WatchedClaim { key, session_expiry: 1.., .. }
+        | Proposal::OwnedClaim { key, session_expiry: 1.., .. }
         | Proposal::Subscribe { key, .. } => limits(key.broker),
         _ => None,
     };

@@ -26,15 +26,22 @@ pub enum AuthType {
     Certificate,
     /// Both, for the same client ID.
     Both,
+    /// One of the two. If the client shows a certificate, that decides.
+    Either,
 }
 
 impl AuthType {
-    /// Whether a certificate is needed.
+    /// Whether clients are asked for a certificate.
     pub fn has_certificate(self) -> bool {
         self != Self::Token
     }
 
-    /// Whether a token is needed.
+    /// Whether a client without a certificate is refused.
+    pub fn needs_certificate(self) -> bool {
+        matches!(self, Self::Certificate | Self::Both)
+    }
+
+    /// Whether tokens count.
     pub fn has_token(self) -> bool {
         self != Self::Certificate
     }

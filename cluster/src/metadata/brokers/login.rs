@@ -11,7 +11,7 @@ use crate::metadata::apply::{Answer, Cx};
 use crate::metadata::brokers::{self, MAX_URL_BYTES};
 use crate::metadata::outcome::{Outcome, Refused};
 use crate::metadata::state::State;
-use crate::topics::Acl;
+use crate::topics::{Acl, Variables};
 
 /// Most keys of one issuer.
 pub const MAX_LOGIN_KEYS: usize = 32;
@@ -101,6 +101,8 @@ pub struct LoginRules {
     pub publish: Vec<String>,
     /// Filters to subscribe to, in the same case.
     pub subscribe: Vec<String>,
+    /// The login proves a name, and the client chooses its ID.
+    pub any_client_id: bool,
 }
 
 /// The rules of a broker.
@@ -145,8 +147,7 @@ impl LoginRules {
         if self.publish.iter().chain(&self.subscribe).map(String::len).sum::<usize>() > MAX_FILTER_BYTES {
             return invalid(format!("the topic filters have more than {MAX_FILTER_BYTES} bytes: name fewer"));
         }
-        // Whether a filter is valid does not depend on the client ID.
-        let acl = Acl::new(&self.publish, &self.subscribe, "client");
+        let acl = Acl::with(&self.publish, &self.subscribe, &Variables { certificate: None, ..Variables::SAMPLE });
         acl.map(drop).map_err(|error| Refused::invalid(error.to_string()))
     }
 }

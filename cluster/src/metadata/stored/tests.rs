@@ -8,7 +8,14 @@ fn the_indexes_follow_each_change_and_a_snapshot() {
     for (n, broker, client, kind) in
         [(0, 1, "a", password), (1, 1, "b", password), (2, 2, "a", password), (3, 1, "k", key), (255, 1, "a", password)]
     {
-        let grant = Grant { broker: BrokerId(broker), kind, expires: None, publish: vec![], subscribe: vec![] };
+        let grant = Grant {
+            broker: BrokerId(broker),
+            kind,
+            expires: None,
+            publish: vec![],
+            subscribe: vec![],
+            client_prefix: None,
+        };
         stored.insert(&Arc::new(grant), &NewStored { hash: [n; 32], client: client.into(), issued: UnixMillis(0) });
     }
     let read = Stored::from(Groups::from(stored.clone()));

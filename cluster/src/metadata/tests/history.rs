@@ -127,7 +127,8 @@ fn access() -> Vec<Body> {
     let patch = |text| BrokerPatch { name: Some(name(text)), expiration: Some(Some(30)), ..Default::default() };
     let limits = vec![("client_events".into(), 1)];
     let (publish, subscribe, expires) = (texts(&["p/#"]), texts(&["s/#"]), Some(UnixMillis(8)));
-    let passwords = Grant { broker: BROKER, kind: StoredKind::Password, expires, publish, subscribe };
+    let passwords =
+        Grant { broker: BROKER, kind: StoredKind::Password, expires, publish, subscribe, client_prefix: None };
     let password = |n| NewStored { hash: [n; 32], client: "plug".into(), issued: UnixMillis(3) };
     let event = |address: &str, protocol| AuditEvent {
         origin: Origin { token: Some(TokenId(2)), name: "t".into(), address: address.parse().ok(), protocol },
@@ -184,7 +185,8 @@ fn rules() -> Vec<Body> {
         topics_claim,
         other_issuers: Vec::new(),
     };
-    let login = |from| Some(LoginRules { from, publish: texts(&["p"]), subscribe: texts(&["s"]) });
+    let login =
+        |from| Some(LoginRules { from, publish: texts(&["p"]), subscribe: texts(&["s"]), any_client_id: false });
     let commands = [
         RulesChange::SetHookRules {
             broker: BROKER,

@@ -41,7 +41,7 @@ fn token_rules(url: Option<&str>, ids: &[&str]) -> TokenRules {
 }
 
 fn set_login(from: LoginFrom) -> CommandBody {
-    let rules = Some(LoginRules { from, publish: vec!["a".into()], subscribe: Vec::new() });
+    let rules = Some(LoginRules { from, publish: vec!["a".into()], subscribe: Vec::new(), any_client_id: false });
     CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
 }
 
@@ -127,7 +127,7 @@ fn the_largest_rules_of_a_login_fit_into_a_command() {
             other_issuers: Vec::new(),
         });
         let (publish, subscribe) = (vec!["p".repeat(filter_bytes)], vec!["s".repeat(2048)]);
-        let rules = Some(LoginRules { from, publish, subscribe });
+        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false });
         CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
     };
     let mut log = upgraded();
@@ -165,7 +165,10 @@ fn the_rules_of_a_new_broker_are_checked_and_kept() {
         CommandBody::CreateBroker { id: BrokerId(2), namespace: NAMESPACE, name: name("c"), settings, keys }
     };
     let from = LoginFrom::Url(String::new());
-    let login = Login { rules: LoginRules { from, publish: vec![], subscribe: vec![] }, since: LogIndex(0) };
+    let login = Login {
+        rules: LoginRules { from, publish: vec![], subscribe: vec![], any_client_id: false },
+        since: LogIndex(0),
+    };
     let auth = ClientAuth { auth_type: AuthType::Certificate, ..ClientAuth::default() };
     let (mut log, none) = (upgraded(), BrokerSettings::default);
     assert_eq!(log.refused(create(BrokerSettings { hook: rules(&["a/#/b"]), ..none() })), RefusedKind::Invalid);

@@ -102,7 +102,8 @@ fn a_namespace_cannot_use_up_the_ingests() {
 fn a_namespace_cannot_use_up_the_passwords() {
     let issue = |broker, numbers: std::ops::Range<u128>| {
         let (broker, kind) = (BrokerId(broker), StoredKind::Password);
-        let grant = Grant { broker, kind, expires: None, publish: Vec::new(), subscribe: Vec::new() };
+        let grant =
+            Grant { broker, kind, expires: None, publish: Vec::new(), subscribe: Vec::new(), client_prefix: None };
         CommandBody::Stored(StoredChange::Issue { grant, credentials: numbers.map(credential).collect() })
     };
     let mut log = two_namespaces(Level::TENANT_SHARES);

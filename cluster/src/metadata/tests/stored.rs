@@ -4,7 +4,14 @@ use super::*;
 
 fn grant(broker: u128) -> Grant {
     let (publish, subscribe) = (vec!["up/${clientid}".to_owned()], Vec::new());
-    Grant { broker: BrokerId(broker), kind: StoredKind::Password, expires: None, publish, subscribe }
+    Grant {
+        broker: BrokerId(broker),
+        kind: StoredKind::Password,
+        expires: None,
+        publish,
+        subscribe,
+        client_prefix: None,
+    }
 }
 
 /// Credentials for the clients `client` to `client + count`. Their hashes are in another order than the numbers.

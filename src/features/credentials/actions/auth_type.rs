@@ -4,18 +4,24 @@ use std::sync::Arc;
 
 use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::{
-    AuthType, ClientAuthPatch, ClientAuthority, ClientIdIn, CommandBody, Level, State, TrustCommand,
+    AuthType, ClientAuthPatch, ClientAuthority, ClientIdIn, CommandBody, Level, RevocationList, State, TrustCommand,
 };
 use rookery_cluster::pki::check_authorities;
 
 use crate::api::audit::About;
+use crate::api::filters::check_upgraded;
 use crate::api::parse::{name_of, word};
 use crate::api::{ApiError, ApiResult, Caller, Writer, broker_by_id};
 use crate::auth::new_authority;
+use crate::features::access::lists::{changes, read_lists};
 
 /// What clients must show, by the names that callers use.
-pub const AUTH_TYPES: &[(&str, AuthType)] =
-    &[("TOKEN", AuthType::Token), ("MTLS", AuthType::Certificate), ("MTLS_AND_TOKEN", AuthType::Both)];
+pub const AUTH_TYPES: &[(&str, AuthType)] = &[
+    ("TOKEN", AuthType::Token),
+    ("MTLS", AuthType::Certificate),
+    ("MTLS_AND_TOKEN", AuthType::Both),
+    ("MTLS_OR_TOKEN", AuthType::Either),
+];
 
 /// The parts of a certificate that can be the client ID, by the names that callers use.
 pub const CLIENT_ID_FROM: &[(&str, ClientIdIn)] = &[
@@ -44,8 +50,8 @@ pub struct AuthChange {
 pub enum NewAuthority {
     /// The broker's own one, with a new key.
     Own,
-    /// These certificates, PEM.
-    Uploaded(String),
+    /// These certificates, PEM, and the revocation lists that came with them.
+    Uploaded(String, Vec<RevocationList>),
 }
 
 impl AuthChange {
@@ -57,16 +63,12 @@ impl AuthChange {
             authority: match client_ca.trim() {
                 "" => None,
                 own if own.eq_ignore_ascii_case(OWN) => Some(NewAuthority::Own),
-                pem if pem.contains("-----BEGIN X509 CRL-----") => {
-                    return Err(ApiError::invalid(
-                        "client_ca: it has a certificate revocation list, which nodes do not check: leave the list out, and \
-                     revoke each certificate with `rookery broker revoke BROKER serial:NUMBER`",
-                    ));
-                }
                 pem => {
                     let checked = check_authorities(pem);
                     let checked = checked.map_err(|error| ApiError::invalid(format!("client_ca: {error}")))?;
-                    Some(NewAuthority::Uploaded(checked))
+                    let lists = pem.contains("-----BEGIN X509 CRL").then(|| read_lists(pem.as_bytes(), "", &checked));
+                    let lists = lists.transpose().map_err(|why| ApiError::invalid(format!("client_ca: {why}")))?;
+                    Some(NewAuthority::Uploaded(checked, lists.unwrap_or_default()))
                 }
             },
         })
@@ -82,6 +84,12 @@ impl AuthChange {
 
     /// Refuses the change if a node would not respect it. To be asked before anything is written.
     pub fn check(&self, state: &State) -> ApiResult<()> {
+        if self.auth_type == Some(AuthType::Either) {
+            check_upgraded(state, "MTLS_OR_TOKEN")?;
+        }
+        if matches!(&self.authority, Some(NewAuthority::Uploaded(_, lists)) if !lists.is_empty()) {
+            check_upgraded(state, "a revocation list")?;
+        }
         if *self == Self::default() || state.level() >= Level::ACCESS_CONTROL {
             return Ok(());
         }
@@ -100,7 +108,11 @@ impl AuthChange {
         let authority = match self.authority {
             None => None,
             Some(NewAuthority::Own) => Some(own_authority(&now, broker)?),
-            Some(NewAuthority::Uploaded(certificates)) => {
+            Some(NewAuthority::Uploaded(certificates, lists)) => {
+                // First, so that no revoked certificate is admitted meanwhile.
+                for command in changes(&now.state, broker, &lists, false).map_err(ApiError::precondition)? {
+                    caller.write_more(None, command).await?;
+                }
                 Some(ClientAuthority { certificates, ..ClientAuthority::default() })
             }
         };

@@ -6,12 +6,16 @@
 
 use std::collections::HashMap;
 
-use csv::{ReaderBuilder, StringRecord, Terminator, WriterBuilder};
-use encoding_rs::{UTF_8, WINDOWS_1252};
+use csv::{ReaderBuilder, Terminator, WriterBuilder};
+use encoding_rs::UTF_8;
 use rookery_proto::admin::Credential;
+
+use crate::cli::table::{Table, is_rounded};
 
 /// The columns of a file with credentials.
 const HEADER: [&str; 4] = ["client_id", "password", "jti", "expires_on"];
+/// The name of the column with client IDs, as [`Table`] compares it.
+const CLIENT_ID: &[&str] = &["clientid"];
 /// What a cell begins with that a spreadsheet takes for a formula. Some take the wide forms of East Asian keyboards, too.
 const FORMULA: [char; 10] = ['=', '+', '-', '@', '\t', '\r', '＝', '＋', '－', '＠'];
 /// Makes a cell text.
@@ -24,41 +28,20 @@ pub struct Row {
     pub client: String,
 }
 
-/// Reads the client IDs of a file, each only once. If the file has several columns, the first line names them.
+/// Reads the client IDs of a file, each only once. If the file has several columns, a header names them.
 ///
 /// # Errors
 /// What is wrong, and in which line.
 pub fn read_clients(bytes: &[u8]) -> Result<Vec<Row>, String> {
-    let text = decode(bytes)?;
-    let mut reader = ReaderBuilder::new();
-    let mut reader = reader.has_headers(false).flexible(true).delimiter(delimiter(&text)).from_reader(text.as_bytes());
-    let (mut lines, mut column, mut header) = (Lines::new(&text), None, false);
-    let (mut rows, mut seen) = (Vec::new(), HashMap::new());
-    for record in reader.records() {
-        let record = record.map_err(|error| error.to_string())?;
-        let line = lines.of(&record);
-        let hint = column.is_none() && record.get(0).is_some_and(|cell| cell.starts_with("sep="));
-        if hint || record.iter().all(|cell| cell.trim().is_empty()) {
-            continue;
-        }
-        let at = match column {
-            Some(at) => at,
-            None => {
-                let named = record.iter().position(is_title);
-                column = Some(named.unwrap_or(0));
-                header = named.is_some();
-                if header {
-                    continue;
-                }
-                0
-            }
-        };
-        if !header && record.iter().skip(1).any(|cell| !cell.trim().is_empty()) {
+    let table = Table::read(bytes, CLIENT_ID)?;
+    let (at, mut rows, mut seen) = (table.column(CLIENT_ID), Vec::new(), HashMap::new());
+    for (line, record) in table.rows {
+        if at.is_none() && record.iter().skip(1).any(|cell| !cell.trim().is_empty()) {
             return Err(format!(
                 "line {line}: there are several columns, so the first line must name the one with the client IDs `client_id`"
             ));
         }
-        let client = plain(record.get(at).unwrap_or_default());
+        let client = plain(record.get(at.unwrap_or(0)).unwrap_or_default());
         check(&client).map_err(|why| format!("line {line}: {why}"))?;
         if let Some(first) = seen.insert(client.clone(), line) {
             return Err(format!("line {line}: client ID {client:?} is in line {first} already"));
@@ -66,6 +49,11 @@ pub fn read_clients(bytes: &[u8]) -> Result<Vec<Row>, String> {
         rows.push(Row { line, client });
     }
     if rows.is_empty() { Err("it has no client IDs".to_owned()) } else { Ok(rows) }
+}
+
+/// Whether a file with client IDs has a column for passwords.
+pub fn has_passwords(bytes: &[u8]) -> bool {
+    Table::read(bytes, CLIENT_ID).is_ok_and(|table| table.column(&["password"]).is_some())
 }
 
 /// The client IDs of the complete lines in a file that [`to_csv`] wrote, and how many bytes these lines have.
@@ -94,30 +82,6 @@ pub fn to_csv(credentials: &[Credential]) -> Vec<u8> {
         let _ = writer.write_record([&client_id, token, jti, &expires_on]);
     }
     writer.into_inner().unwrap_or_default()
-}
-
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let assumed = if std::str::from_utf8(bytes).is_ok() { UTF_8 } else { WINDOWS_1252 };
-    // A byte-order mark decides, if there is one.
-    let (text, _, damaged) = assumed.decode(bytes);
-    if damaged || text.contains('\0') {
-        return Err("it is not text: save it as CSV in UTF-8".to_owned());
-    }
-    Ok(text.into_owned())
-}
-
-/// The separator that the first line has most often. Spreadsheets use semicolons where the comma is the decimal sign.
-fn delimiter(text: &str) -> u8 {
-    let first = text.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-    let outside: String = first.split('"').step_by(2).collect();
-    let count = |delimiter: &u8| outside.bytes().filter(|byte| byte == delimiter).count();
-    // Of equal counts, the last one wins.
-    b"\t;,".iter().copied().max_by_key(count).unwrap_or(b',')
-}
-
-fn is_title(cell: &str) -> bool {
-    let letters: String = cell.chars().filter(|c| c.is_alphanumeric()).collect();
-    letters.eq_ignore_ascii_case("clientid")
 }
 
 /// Whether the client ID would not be read as it is written.
@@ -162,37 +126,6 @@ fn check(client: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether the text looks like `8.67531E+14`, to which spreadsheets shorten long numbers.
-fn is_rounded(text: &str) -> bool {
-    let Some((digits, exponent)) = text.split_once("E+") else { return false };
-    let all = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    all(exponent) && digits.split(['.', ',']).all(all)
-}
-
-/// Finds the lines of records. The reader of the library also counts the empty lines before a record as its own.
-struct Lines<'a> {
-    text: &'a [u8],
-    at: usize,
-    line: usize,
-}
-
-impl<'a> Lines<'a> {
-    fn new(text: &'a str) -> Self {
-        Self { text: text.as_bytes(), at: 0, line: 1 }
-    }
-
-    /// The line in which `record` begins. Records must come in their order.
-    fn of(&mut self, record: &StringRecord) -> usize {
-        let begin = record.position().map_or(0, |position| position.byte() as usize);
-        while let Some(byte) = self.text.get(self.at).filter(|byte| self.at < begin || b"\r\n".contains(byte)) {
-            let ends = *byte == b'\n' || *byte == b'\r' && self.text.get(self.at + 1) != Some(&b'\n');
-            self.line += usize::from(ends);
-            self.at += 1;
-        }
-        self.line
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -209,7 +142,9 @@ mod tests {
     #[test]
     fn files_as_people_save_them() {
         let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
-        let cases: [Case<'_>; 12] = [
+        let cases: [Case<'_>; 14] = [
+            (b"Devices of hall 2\nclient_id\ndev-1\n", &[(3, "dev-1")]),
+            (b"Hall 2, east\n\nx;client_id\n1;dev-1\n", &[(4, "dev-1")]),
             (b"dev-1\ndev-2\n", &[(1, "dev-1"), (2, "dev-2")]),
             (b"\xef\xbb\xbfClient ID\r\ndev-1\r\n\r\n\r\ndev-2", &[(2, "dev-1"), (5, "dev-2")]),
             (b"Serial;client_id;Note\r\n7;dev-1;\"a;b\r\nc\"\r\n8; dev-2 ;\r\n;;\r\n", &[(2, "dev-1"), (4, "dev-2")]),

@@ -3,17 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use rookery_cluster::ids::is_generated_client_id;
+use rookery_cluster::topics::{Acl, Variables};
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::{Credential, DescribeBrokerRequest, IssueReply, IssueRequest};
 use serde_json::json;
 
-use super::csv::{Row, read_clients};
+use super::csv::{Row, has_passwords, read_clients};
 use super::ledger::Ledger;
 use super::show_credentials;
-use crate::auth::{Clients, Rights, TopicAcl};
+use crate::auth::Clients;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, call, request_id};
 use crate::cli::output::{self, Output};
+use crate::telemetry::tell;
 
 /// Most credentials of one call.
 const PER_CALL: usize = 100;
@@ -76,17 +78,21 @@ fn from_file(api: &Api, request: &IssueRequest, file: &Path) -> Result<Vec<Strin
     let refuse = |why: String| Failure::usage(format!("{}: {why}; nothing was issued", file.display()));
     let bytes = std::fs::read(file).map_err(|error| refuse(error.to_string()))?;
     let rows = read_clients(&bytes).map_err(refuse)?;
+    if has_passwords(&bytes) {
+        tell("the passwords in the file are not used: `issue` makes new ones, and `rookery user import` keeps them");
+    }
     let asked = DescribeBrokerRequest { namespace: request.namespace.clone(), broker: request.broker.clone() };
     let broker = call!(api, BrokersClient.describe(asked))?;
     let longest = broker.limits.get("client_id_bytes").and_then(|limit| limit.parse().ok()).unwrap_or(usize::MAX);
-    let (publish, subscribe) = (request.publish.clone(), request.subscribe.clone());
-    let acl = TopicAcl::Apart(Rights { publish, subscribe });
+
     for Row { line, client } in &rows {
         if client.len() > longest && !is_generated_client_id(client) {
             let why = format!("client ID {client:?} is longer than the {longest} bytes that the broker allows");
             return Err(refuse(format!("line {line}: {why}")));
         }
-        acl.resolve(client).map_err(|why| refuse(format!("line {line}: client ID {client:?}: {why}")))?;
+        let values = Variables { certificate: Some(client), ..Variables::named(client, client) };
+        Acl::with(&request.publish, &request.subscribe, &values)
+            .map_err(|why| refuse(format!("line {line}: client ID {client:?}: {why}")))?;
     }
     Ok(rows.into_iter().map(|row| row.client).collect())
 }

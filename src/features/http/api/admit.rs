@@ -54,6 +54,8 @@ pub async fn admit(request: &Routed, given: &Given, from: SocketAddr) -> Result<
         user_name: None,
         password: Some(Bytes::copy_from_slice(secret.as_bytes())),
         certificates: None,
+        proxy_certified: None,
+        is_http: true,
         is_default: false,
         presence: None,
         from,

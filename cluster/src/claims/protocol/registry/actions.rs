@@ -99,6 +99,7 @@ pub(super) fn refusal(why: Refusal) -> ClaimRefusal {
     match why {
         // `Outdated` reaches no worker: the node repeats the claim.
         Refusal::Superseded | Refusal::Outdated => ClaimRefusal::Superseded,
+        Refusal::OtherOwner => ClaimRefusal::OtherOwner,
         Refusal::TooFast => ClaimRefusal::TooFast,
         Refusal::Expired => ClaimRefusal::Unavailable,
         Refusal::QuotaExceeded => ClaimRefusal::QuotaExceeded,

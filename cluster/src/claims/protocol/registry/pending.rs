@@ -11,6 +11,7 @@ use super::{Action, Claim, Connection, GivenUp, MIN_PENDING, Purpose, Registry, 
 use crate::claims::protocol::stream::{Answer, Urgency};
 use crate::clock::Moment;
 use crate::consensus::ProposeError;
+use crate::handle::Ownership;
 use crate::handle::{ClaimRefusal, ClaimWill};
 use crate::ids::{BrokerId, Epoch, GroupId, Nonce};
 use crate::limits::{CLAIM_RESEND, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM};
@@ -45,6 +46,7 @@ pub struct PendingClaim {
     phase: Phase,
     /// Whether the shard has answered that it waits.
     in_shard: bool,
+    ownership: Ownership,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,17 +66,33 @@ impl PendingClaim {
         will: Option<ClaimWill>,
         watched: Option<Bytes>,
         patient: bool,
+        ownership: Ownership,
     ) -> Self {
         let will = will.map(|ClaimWill { message, delay }| Will { message, delay });
         let (deadline, phase) = (now + CLAIM_TIMEOUT, Phase::Proposed(None));
-        Self { clean_start, session_expiry, will, watched, since: now, patient, deadline, phase, in_shard: false }
+        Self {
+            clean_start,
+            session_expiry,
+            will,
+            watched,
+            since: now,
+            patient,
+            deadline,
+            phase,
+            in_shard: false,
+            ownership,
+        }
     }
 
     fn proposal(&self, key: ClaimKey, nonce: Nonce) -> Proposal {
         let (clean_start, session_expiry, will) = (self.clean_start, self.session_expiry, self.will.clone());
         // The stream fills in the epoch.
         let heard = Epoch(0);
+        let ownership = self.ownership;
         match self.watched.clone() {
+            connection if ownership != Ownership::default() => {
+                Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership }
+            }
             Some(connection) => {
                 Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection }
             }

@@ -35,6 +35,7 @@ pub fn request(key: ClaimKey, nonce: u64, session_expiry: u32) -> ClaimRequest {
         will: None,
         watched: None,
         patient: true,
+        ownership: Default::default(),
     }
 }
 

@@ -1,0 +1,107 @@
+//! Keeps an identity that chooses its client IDs away from the connections and sessions of others.
+
+use serde::{Deserialize, Serialize};
+
+use super::state::Claim;
+use super::{ClaimKey, Refusal, ShardState};
+use crate::handle::Owner;
+
+/// The owners in a snapshot, in the order of its claims and sessions. Released snapshots have no room for them in those
+/// records.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Owners(Vec<Option<Owner>>);
+
+impl ShardState {
+    /// The claim as it may go ahead. A credential for this very client ID is never locked out, but it does not inherit the
+    /// session of another identity.
+    pub(super) fn check_owner(&self, key: &ClaimKey, claim: Claim) -> Result<Claim, Refusal> {
+        let record = self.records.get(key).filter(|it| !self.has_ended(it.held.claim.by.incarnation));
+        let claims = record.into_iter().flat_map(|it| [Some(&it.held.claim), it.waiting.as_deref()]).flatten();
+        let mut owners = claims.map(|it| it.owner).chain(self.sessions.get(key).map(|it| it.owner));
+        if owners.all(|owner| owner == claim.owner) || self.standing(key, claim.by).is_some() {
+            Ok(claim)
+        } else if claim.owner.is_none() {
+            Ok(Claim { clean_start: true, ..claim })
+        } else {
+            Err(Refusal::OtherOwner)
+        }
+    }
+
+    /// `None` if nothing has an owner.
+    pub(super) fn owners(&self) -> Option<Owners> {
+        let claims = self.records.values().flat_map(|it| [Some(&it.held.claim), it.waiting.as_deref()]).flatten();
+        let all = claims.map(|it| it.owner).chain(self.sessions.values().map(|it| it.owner));
+        all.clone().any(|owner| owner.is_some()).then(|| Owners(all.collect()))
+    }
+
+    pub(super) fn restore_owners(&mut self, Owners(owners): Owners) {
+        let claims = self.records.values_mut().flat_map(|it| [Some(&mut it.held.claim), it.waiting.as_deref_mut()]);
+        let places = claims.flatten().map(|it| &mut it.owner).chain(self.sessions.values_mut().map(|it| &mut it.owner));
+        places.zip(owners).for_each(|(place, owner)| *place = owner);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handle::{Home, Ownership};
+    use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, WorkerId};
+    use crate::sessions::{Command, Cursor, Numbered, Outcome, Proposal};
+
+    const REFUSED: Outcome = Outcome::Refused(Refusal::OtherOwner);
+
+    fn node(number: u64) -> Incarnation {
+        Incarnation { node: NodeId(number), number: IncarnationNumber(1) }
+    }
+
+    /// The first claim of a node, after the shard has gone through a snapshot. Owner 0 is none.
+    fn claim(state: &mut ShardState, from: u64, owner: u64, is_shared: bool) -> Outcome {
+        *state = ShardState::restore(&state.snapshot()).unwrap();
+        let what = Proposal::OwnedClaim {
+            key: ClaimKey::default(),
+            nonce: Nonce(1),
+            clean_start: false,
+            session_expiry: 60,
+            heard: Epoch(100),
+            will: None,
+            connection: None,
+            ownership: Ownership { owner: Owner::new(owner), is_shared },
+        };
+        state.apply(Command::Numbered(Numbered { incarnation: node(from), number: Sequence(1), what }), &mut Vec::new())
+    }
+
+    fn left_by(owner: u64) -> ShardState {
+        let mut state = ShardState::default();
+        claim(&mut state, 1, owner, false);
+        state.apply(Command::Expire { incarnation: node(1) }, &mut Vec::new());
+        state
+    }
+
+    #[test]
+    fn only_its_owner_takes_over_a_connection() {
+        let mut state = ShardState::default();
+        claim(&mut state, 1, 7, false);
+        assert_eq!(claim(&mut state, 2, 8, false), REFUSED);
+        assert!(matches!(claim(&mut state, 3, 7, false), Outcome::Waiting { .. }));
+        assert!(matches!(claim(&mut state, 4, 7, false), Outcome::Waiting { .. }));
+    }
+
+    #[test]
+    fn only_its_owner_resumes_a_session_unless_sessions_are_shared() {
+        let resumes = |first, second, is_shared| match claim(&mut left_by(first), 2, second, is_shared) {
+            Outcome::GrantedSession { session, .. } => Ok(session.present),
+            other => Err(other),
+        };
+        assert_eq!([resumes(7, 7, false), resumes(7, 0, false)], [Ok(true), Ok(false)]);
+        assert_eq!([resumes(7, 8, false), resumes(0, 8, false)], [Err(REFUSED), Err(REFUSED)]);
+        assert_eq!([resumes(7, 8, true), resumes(7, 0, true)], [Ok(true), Ok(true)]);
+    }
+
+    #[test]
+    fn a_backup_keeps_the_owner() {
+        let (mut state, home) = (ShardState::default(), Home { incarnation: node(9), worker: WorkerId(0) });
+        state.apply(Command::Restore { home, entries: left_by(7).copy(Cursor::START).entries }, &mut Vec::new());
+        assert_eq!(claim(&mut state, 2, 8, false), REFUSED);
+        assert!(matches!(claim(&mut state, 3, 7, false), Outcome::GrantedSession { session, .. } if session.present));
+    }
+}

@@ -1,0 +1,3 @@
+//! Carries over the settings of another broker. It is only a client of the administration API.
+
+pub mod cli;
