@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::BufMut as _;
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_cluster::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::budgets::{Charge, Hold, NoMemory};
@@ -172,6 +172,10 @@ impl<S> Measured<S> {
     }
 
     fn settle(&mut self) -> Result<(), NoMemory> {
+        // One such frame could fill the budget of all connections that have shown no credential yet.
+        if self.frames.held() > 3 * USUAL_PACKET_BYTES && !self.hold.charge().is_authenticated() {
+            return Err(NoMemory);
+        }
         self.hold.resize(self.frames.held() + self.waiting + self.beside)
     }
 }

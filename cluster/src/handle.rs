@@ -248,11 +248,16 @@ pub struct ClaimRequest {
 /// The fingerprint of an identity that chooses its client IDs, such as a user.
 pub type Owner = std::num::NonZeroU64;
 
+/// The owner of all anonymous clients. No other owner is an even number.
+pub const ANONYMOUS: Owner = Owner::MIN.saturating_add(1);
+
 /// On whose behalf a client ID is claimed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Ownership {
-    /// `None`: the credential is for this very client ID.
+    /// `None`: the client ID itself is the identity.
     pub owner: Option<Owner>,
+    /// Whether the client has chosen an ID that its credential does not name.
+    pub is_chosen: bool,
     /// Whether the broker lets one identity take over and resume the sessions of another.
     pub is_shared: bool,
 }

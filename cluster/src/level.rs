@@ -56,6 +56,8 @@ impl Level {
     pub const REPLICATED_QUEUES: Level = Level(11);
     /// Nodes can be drained, dead ones are replaced, and shards can have five replicas.
     pub const MAINTENANCE: Level = Level(11);
+    /// A broker can allow packets of more than 1 MiB.
+    pub const LARGE_PACKETS: Level = Level(11);
     /// Homes give their sessions to the shards.
     pub const QUEUE_IMPORT: Level = Level(12);
     /// Workers use the queues in the shards.
@@ -74,6 +76,8 @@ impl Level {
     pub const MORE_LOGIN_ALGORITHMS: Level = Level(13);
     /// Brokers have users, anonymous clients and revocation lists. Sessions have owners, and filters more variables.
     pub const IDENTITIES: Level = Level(13);
+    /// Messages for push subscriptions carry the client ID of their publisher.
+    pub const NAMED_PUBLISHERS: Level = Level(13);
     /// The highest level that this binary supports.
     pub const LATEST: Level = Level(13);
 }

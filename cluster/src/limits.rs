@@ -20,9 +20,12 @@ pub enum WhenFull {
 // ---- sizes --------------------------------------------------------------------------------------------
 
 /// Largest MQTT packet that any broker may allow, bytes. A tenant's own limit is at most this.
-pub const MAX_PACKET_BYTES: usize = 1 << 20;
+pub const MAX_PACKET_BYTES: usize = 16 << 20;
+/// Largest packet unless the operator allows a broker more, bytes. Batches and windows are made for this size. A larger
+/// packet travels alone.
+pub const USUAL_PACKET_BYTES: usize = 1 << 20;
 /// A batch of publishes to a peer or a worker is sent once it holds this much, bytes.
-pub const FORWARD_BATCH_BYTES: usize = MAX_PACKET_BYTES + (256 << 10);
+pub const FORWARD_BATCH_BYTES: usize = USUAL_PACKET_BYTES + (256 << 10);
 /// Unacknowledged bytes on one data stream (one worker to one peer), reserved by the receiver (R10).
 pub const FORWARD_WINDOW_BYTES: usize = 4 << 20;
 /// Bytes that may wait in a worker for credit towards one peer or one sibling worker, all brokers together. Each broker
@@ -43,12 +46,12 @@ pub const INTEREST_MESSAGE_BYTES: usize = 1 << 30;
 /// above.
 pub const INTEREST_MESSAGE_PARTS: usize = 4096;
 /// Largest gRPC message between nodes, bytes.
-pub const MAX_GRPC_MESSAGE_BYTES: usize = 8 << 20;
+pub const MAX_GRPC_MESSAGE_BYTES: usize = 36 << 20;
 /// Largest command of the metadata group, and of shards below level 11, bytes.
 pub const MAX_COMMAND_BYTES: usize = 48 << 10;
 /// Largest command for a shard, bytes: a batch of publishes and its header. Release 0.1.0 cannot replicate it, so only
 /// commands of level 11 may exceed [`MAX_COMMAND_BYTES`].
-pub const MAX_SHARD_COMMAND_BYTES: usize = FORWARD_BATCH_BYTES + (256 << 10);
+pub const MAX_SHARD_COMMAND_BYTES: usize = MAX_PACKET_BYTES + (512 << 10);
 /// Largest will, bytes of its PUBLISH. The command that claims a client ID contains the will, and must not be larger
 /// than [`MAX_COMMAND_BYTES`].
 pub const MAX_WILL_BYTES: usize = 40 << 10;
@@ -67,11 +70,11 @@ pub const PROPOSAL_QUEUE: usize = 4096;
 /// Longest filter of a session that outlives its connection, bytes: one command carries it to the shard.
 pub const MAX_KEPT_FILTER_BYTES: usize = MAX_WILL_BYTES;
 
-const _: () = assert!(MAX_PACKET_BYTES < FORWARD_BATCH_BYTES);
+const _: () = assert!(USUAL_PACKET_BYTES < FORWARD_BATCH_BYTES);
 const _: () = assert!(FORWARD_BATCH_BYTES < FORWARD_WINDOW_BYTES);
-// So a chunk that one broker closes at a quantum fits into a batch, however large its last packet is.
-const _: () = assert!(FORWARD_QUANTUM_BYTES + MAX_PACKET_BYTES < FORWARD_BATCH_BYTES);
-const _: () = assert!(FORWARD_WINDOW_BYTES < MAX_GRPC_MESSAGE_BYTES);
+// So a chunk that one broker closes at a quantum fits into a batch, unless its last packet is larger than usual.
+const _: () = assert!(FORWARD_QUANTUM_BYTES + USUAL_PACKET_BYTES < FORWARD_BATCH_BYTES);
+const _: () = assert!(FORWARD_WINDOW_BYTES + MAX_SHARD_COMMAND_BYTES < MAX_GRPC_MESSAGE_BYTES);
 const _: () = assert!(PROPOSE_TOGETHER_BYTES + MAX_COMMAND_BYTES < MAX_ENTRY_BYTES);
 // A claim's other fields: a client ID of at most 1,024 bytes, and numbers.
 const _: () = assert!(MAX_WILL_BYTES + 4096 < MAX_COMMAND_BYTES);

@@ -259,7 +259,9 @@ impl RunOptions {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
             }
-            Workload::Named | Workload::Link if plan.upgrades() => Some("needs a cluster whose nodes are all upgraded"),
+            Workload::Named | Workload::Link | Workload::Owners if plan.upgrades() => {
+                Some("needs a cluster whose nodes are all upgraded")
+            }
             _ if hosts.is_empty() => None,
             Workload::Backup => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),

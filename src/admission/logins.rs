@@ -148,7 +148,7 @@ impl Admission {
         let name = state.broker(broker).and_then(|it| Some((state.namespace(it.namespace)?, it)));
         let name = name.map(|(namespace, it)| format!("{}.{}", it.name, namespace.name)).unwrap_or_default();
         drop(state);
-        let (decided, age) = match ask(&self.outbound, &asked, &name).await {
+        let (decided, age) = match ask(&self.outbound, &self.sealer, &asked, &name).await {
             Ok(answer) => answer,
             Err(why) => return Some(Err(Denied::NoAnswer(why))),
         };

@@ -27,7 +27,7 @@ pub use self::rules::still_admits;
 use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
 pub use self::settings::{retained_bounds, settings_of};
 use self::users::Passwords;
-use crate::auth::{Denied, Verified, Verifier, is_ingest_key};
+use crate::auth::{Denied, Sealer, Verified, Verifier, is_ingest_key};
 use crate::features::access::lists::keep_lists_fresh;
 use crate::outbound::Outbound;
 use crate::refusals::Refusals;
@@ -38,6 +38,7 @@ pub struct Admission {
     clock: SharedClock,
     domain: String,
     outbound: Arc<Outbound>,
+    sealer: Sealer,
     control: Handle,
     /// The runtime on which credentials are checked.
     handshakes: Handle,
@@ -57,6 +58,7 @@ impl Admission {
         clock: SharedClock,
         domain: String,
         outbound: Arc<Outbound>,
+        sealer: Sealer,
         handshakes: Handle,
     ) -> Self {
         Self {
@@ -71,6 +73,7 @@ impl Admission {
             clock,
             domain,
             outbound,
+            sealer,
             handshakes,
         }
     }

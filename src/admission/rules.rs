@@ -6,7 +6,8 @@ use rookery_broker::core::{Admitted, AuthRequest, Certificate, Principal, Settin
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::handle::Ownership;
 use rookery_cluster::ids::{BrokerId, ClientId, is_link_client_id};
-use rookery_cluster::metadata::{AuthType, State, is_push_client_id};
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
+use rookery_cluster::metadata::{AuthType, Level, State, is_push_client_id};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::topics::{Acl, Variables};
 
@@ -86,6 +87,11 @@ pub(super) fn admit_certified(
         false => (name.clone(), ClientIds::One),
     };
     check_client_id(request, &client_id)?;
+    // Otherwise, to delete a user would give its certificate all topics.
+    let has_filters = state.access_rules(broker).user_topics.is_some() || certified.has_bounds(state, broker);
+    if is_user && !has_filters && state.user(broker, name).is_none() {
+        return Err(Denied::User("the certificate names no user of the broker, and no topics are set for others"));
+    }
     let values = Variables { certificate: Some(name), ..Variables::named(&client_id, name) };
     let acl = Arc::new(certified.narrow(state, broker, is_user.then(|| user_acl(state, broker, &values)), &values));
     let (jti, principal) = (certified.certificate.id.clone(), Principal::Certificate);
@@ -104,6 +110,11 @@ fn admit(state: &State, verified: Verified, certificate: Option<Certificate>) ->
     {
         acl = Arc::new(Arc::unwrap_or_clone(acl).dropping());
     }
+    let is_chosen = match &ids {
+        ClientIds::ChosenBy(name) => *name != client_id,
+        ClientIds::Unproven => state.level() >= Level::IDENTITIES,
+        ClientIds::One | ClientIds::WithPrefix(_) => false,
+    };
     let subject = if let ClientIds::ChosenBy(name) = ids { Some(name) } else { None };
     if subject.is_some() && is_client_revoked(state, broker, &client_id, &jti) {
         return Err(Denied::Revoked);
@@ -113,6 +124,7 @@ fn admit(state: &State, verified: Verified, certificate: Option<Certificate>) ->
         client: unreserved(client_id)?,
         ownership: Ownership {
             owner: subject.as_ref().map(|name| owner(&principal, name)),
+            is_chosen,
             is_shared: rules.shares_sessions,
         },
         jti,
@@ -145,6 +157,7 @@ pub(super) fn admit_key(
     let settings = Settings {
         max_client_id: key.client_prefix().len()
             + admitted.settings.max_client_id.max(assigned.map_or(0, |id| id.len())),
+        max_packet: admitted.settings.max_packet.min(USUAL_PACKET_BYTES),
         user_name: UserNameRule { is_client_id: false, ..admitted.settings.user_name },
         ..Settings::clone(&admitted.settings)
     };

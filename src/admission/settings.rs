@@ -12,7 +12,13 @@ use rookery_cluster::retained::Bounds;
 /// The broker's limits and queues, and which messages go to its hook.
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {
     let queues = state.queues_of(broker.id).cloned();
-    Settings { hook: hook_topics(state, broker), queues, ..settings(&broker.settings.limits) }
+    let pushes = state.pushes_of(broker.id).filter(|_| state.level() >= Level::NAMED_PUBLISHERS);
+    Settings {
+        pushed: pushes.map(|it| it.filter.clone()).collect(),
+        hook: hook_topics(state, broker),
+        queues,
+        ..settings(&broker.settings.limits)
+    }
 }
 
 /// Which messages go to the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.

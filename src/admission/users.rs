@@ -8,7 +8,7 @@ use rookery_broker::core::AuthRequest;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{AuthType, State};
-use rookery_cluster::quota::Limits;
+use rookery_cluster::quota::{Limits, Quota};
 use rookery_cluster::rng::SystemRng;
 use rookery_cluster::threads::Threads;
 use rookery_cluster::topics::mix;
@@ -17,7 +17,7 @@ use super::Admission;
 use super::checks::{Check, kib_of};
 use super::rules::shown;
 use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, chosen_client_id, user};
-use crate::features::logins::{LoginQuotas, Waiting};
+use crate::features::logins::{LoginQuotas, TURN, Waiting};
 
 /// KiB of the CONNECTs that wait for a slow hash. A usual one counts as one.
 const WAITING: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
@@ -29,6 +29,8 @@ const WRONG_PASSWORD: Denied = Denied::User("wrong password for this user");
 pub(super) struct Passwords {
     good: GoodPasswords,
     quotas: LoginQuotas,
+    /// One check at a time for each user name in an address group. So guesses for one name do not fill the line of that group.
+    names: Quota,
     threads: Threads,
 }
 
@@ -37,7 +39,12 @@ impl Default for Passwords {
         let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
         // One broker gets half of a quota, and that is to keep all threads busy.
         let quotas = LoginQuotas::new(WAITING, Limits { node: 4 * count as u64, ..Limits::NONE });
-        Self { good: GoodPasswords::default(), quotas, threads: Threads::on_demand("passwords", count) }
+        Self {
+            good: GoodPasswords::default(),
+            quotas,
+            names: Quota::new(Limits { client: 1, ..Limits::NONE }),
+            threads: Threads::on_demand("passwords", count),
+        }
     }
 }
 
@@ -110,10 +117,13 @@ impl Admission {
         waiting: Option<Waiting>,
         request: &AuthRequest,
     ) -> Result<(), Denied> {
-        let turn = waiting.as_ref().ok_or(Denied::Busy)?.turn().await;
-        let _turn = turn.filter(|_| !request.is_abandoned()).ok_or(Denied::Busy)?;
         let (name, password) =
             (request.user_name.as_deref().unwrap_or_default(), request.password.clone().unwrap_or_default());
+        let (waiting, group) = (waiting.ok_or(Denied::Busy)?, address_group(request.from.ip()));
+        let holder = self.metadata.view().holder(broker).client(&(group, name));
+        let turns = async { Some((self.passwords.names.take(holder, 1).await, waiting.turn().await?)) };
+        let turns = tokio::time::timeout(TURN, turns).await.ok().flatten();
+        let _turns = turns.filter(|_| !request.is_abandoned()).ok_or(Denied::Busy)?;
         let hash = self.metadata.view().user(broker, name).and_then(|user| user.hash.clone()).ok_or(WRONG_PASSWORD)?;
         let fits = self.passwords.threads.handle().spawn(async move { self.passwords.good.check(&hash, &password) });
         fits.await.map_err(|_| Denied::Busy)?.then_some(()).ok_or(WRONG_PASSWORD)

@@ -18,7 +18,7 @@ pub struct Caller {
     /// What the call covers.
     pub scope: Scope,
     /// What the credential covers. That is more than `scope` if the path of the request names an account.
-    pub(super) own_scope: Scope,
+    pub own_scope: Scope,
     /// How much of the scope it may use.
     pub grant: TokenGrant,
     /// The API token. The owner of a data folder and the holder of an ingest's key have none.

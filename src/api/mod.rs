@@ -15,6 +15,7 @@ pub(crate) mod connections;
 mod error;
 pub(crate) mod filters;
 pub(crate) mod grpc;
+pub(crate) mod headers;
 pub(crate) mod health;
 pub(crate) mod idle;
 mod page;

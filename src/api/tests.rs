@@ -56,6 +56,7 @@ mod retries;
 mod revocations;
 mod roles;
 mod throttle;
+mod users;
 mod viewers;
 
 /// A Raft group with one member, in memory. Its view can be made to lag behind until somebody makes a linearizable

@@ -9,7 +9,6 @@ use rookery_cluster::metadata::State;
 use rookery_cluster::mutants::Mutant;
 use rookery_cluster::topics::Acl;
 
-use super::identities::{anonymous_principal, user_principal};
 use super::jwt::TopicAcl;
 use super::logins;
 use super::passwords::with_id;
@@ -44,6 +43,8 @@ pub enum ClientIds {
     WithPrefix(Arc<(String, TopicAcl)>),
     /// The identity with this name has chosen `client_id`.
     ChosenBy(ClientId),
+    /// The client has chosen `client_id`, and its login names no identity.
+    Unproven,
 }
 
 impl Verified {
@@ -88,8 +89,8 @@ pub fn still_valid(
         Principal::Token(kid) => state.broker_of_key(kid).is_some_and(|owner| owner.id == broker),
         Principal::Password | Principal::Ingest(_) => with_id(state, broker, jti).is_some(),
         Principal::Login { rules, key } => logins::is_current(state, broker, *rules, *key),
-        Principal::User(_) => *principal == user_principal(state, broker, client),
-        Principal::Anonymous(_) => *principal == anonymous_principal(state, broker),
+        Principal::User(version) => state.user_version(broker, client) == Some(*version),
+        Principal::Anonymous(version) => state.access_versions(broker).anonymous == *version,
         Principal::Certificate
         | Principal::ApiToken(_)
         | Principal::Hub(_)

@@ -17,7 +17,6 @@ use ulid::Ulid;
 
 use super::admits::{Denied, admits};
 use super::expiration::effective_lifetime;
-use super::identities::fingerprint;
 use super::issue::{Credential, IssueError, MAX_ISSUED_BYTES, Order, client_ids};
 use super::jwt::{Rights, TopicAcl};
 use super::revoking::{credential_id, is_client_revoked, serial_id, serial_id_at};
@@ -39,6 +38,11 @@ pub struct Certified {
 }
 
 impl Certified {
+    /// Whether [`Certified::narrow`] has anything to keep a client to.
+    pub fn has_bounds(&self, state: &State, broker: BrokerId) -> bool {
+        self.topics.is_some() || state.access_rules(broker).certificate_topics.is_some()
+    }
+
     /// Keeps `acl` to the topics of this certificate, and to those that the broker allows all certificates.
     pub fn narrow(&self, state: &State, broker: BrokerId, acl: Option<Acl>, values: &Variables<'_>) -> Acl {
         let bounds = self.topics.iter().chain(&state.access_rules(broker).certificate_topics);
@@ -227,12 +231,12 @@ fn read_topics(json: &[u8]) -> Option<TopicRules> {
 }
 
 /// See [`Certificate::rules`].
-fn rules_for(state: &State, broker: BrokerId, name: &str) -> u64 {
-    let it = state.access_rules(broker);
-    let as_user = it
-        .certificates_are_users
-        .then(|| (state.user(broker, name).and_then(|user| user.topics.as_ref()), &it.user_topics));
-    fingerprint(&(as_user, &it.certificate_topics, it.admits_version_1, it.trusts_proxy, it.drops_forbidden))
+fn rules_for(state: &State, broker: BrokerId, name: &str) -> [u64; 3] {
+    let versions = state.access_versions(broker);
+    match state.access_rules(broker).certificates_are_users {
+        true => [versions.certificates, versions.users, state.user_version(broker, name).unwrap_or_default()],
+        false => [versions.certificates, 0, 0],
+    }
 }
 
 /// Whether the client may stay, given newer metadata or a later time.

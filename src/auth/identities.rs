@@ -3,37 +3,24 @@
 use std::sync::Arc;
 
 use rookery_broker::core::Principal;
-use rookery_cluster::handle::Owner;
+use rookery_cluster::handle::{ANONYMOUS, Owner};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_cluster::metadata::State;
 use rookery_cluster::topics::{Acl, Variables};
-use serde::Serialize;
 
 use super::admits::{ClientIds, Verified};
 use super::jwt::sha256;
 
-/// The same on every node.
-pub(super) fn fingerprint(of: &impl Serialize) -> u64 {
-    let hash = sha256(&postcard::to_stdvec(of).unwrap_or_default());
-    hash.iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
-}
-
 /// The owner of the sessions that a client with this name makes. Names from an external login are kept apart from those that
-/// administrators choose. All anonymous clients have the empty name.
+/// administrators choose.
 pub fn owner(principal: &Principal, name: &str) -> Owner {
-    Owner::MIN | fingerprint(&(matches!(principal, Principal::Login { .. }), name))
-}
-
-/// The principal of a user. It changes with the user's password and rights, which ends the user's connections.
-pub(super) fn user_principal(state: &State, broker: BrokerId, name: &str) -> Principal {
-    let rules = state.access_rules(broker);
-    Principal::User(fingerprint(&(state.user(broker, name), &rules.user_topics, rules.drops_forbidden)))
-}
-
-/// The same for anonymous clients.
-pub(super) fn anonymous_principal(state: &State, broker: BrokerId) -> Principal {
-    let rules = state.access_rules(broker);
-    Principal::Anonymous(fingerprint(&(&rules.anonymous, rules.drops_forbidden)))
+    let realm: &[u8] = match principal {
+        Principal::Anonymous(_) => return ANONYMOUS,
+        Principal::Login { .. } => b"login/",
+        _ => b"own/",
+    };
+    Owner::MIN
+        | sha256(&[realm, name.as_bytes()].concat()).iter().take(8).fold(0, |all, byte| all << 8 | u64::from(*byte))
 }
 
 /// The topics of the user whose name is in `values`.
@@ -46,13 +33,15 @@ pub fn user_acl(state: &State, broker: BrokerId, values: &Variables<'_>) -> Acl 
 /// A user whose password was right. `certificate` is the name in its certificate, if the broker wants one too.
 pub fn user(state: &State, broker: BrokerId, name: &str, client_id: ClientId, certificate: Option<&str>) -> Verified {
     let acl = Arc::new(user_acl(state, broker, &Variables { certificate, ..Variables::named(&client_id, name) }));
-    let (principal, ids) = (user_principal(state, broker, name), ClientIds::ChosenBy(name.into()));
+    let (principal, ids) =
+        (Principal::User(state.user_version(broker, name).unwrap_or_default()), ClientIds::ChosenBy(name.into()));
     Verified { broker, client_id, ids, jti: Arc::default(), principal, expires: None, acl }
 }
 
 /// An anonymous client, if the broker admits such.
 pub fn anonymous(state: &State, broker: BrokerId, client_id: ClientId) -> Option<Verified> {
     let acl = Arc::new(state.access_rules(broker).anonymous.as_ref()?.topics.acl(&Variables::of(&client_id)));
-    let (principal, ids) = (anonymous_principal(state, broker), ClientIds::ChosenBy(Arc::default()));
+    let (principal, ids) =
+        (Principal::Anonymous(state.access_versions(broker).anonymous), ClientIds::ChosenBy(Arc::default()));
     Some(Verified { broker, client_id, ids, jti: Arc::default(), principal, expires: None, acl })
 }

@@ -10,6 +10,7 @@ mod certificates;
 mod client_ids;
 mod expiration;
 mod hashes;
+mod headers;
 mod hubs;
 mod identities;
 mod ingest_keys;
@@ -32,6 +33,7 @@ pub use certificates::{
 pub use client_ids::{chosen_client_id, derived_client_id, new_client_id};
 pub use expiration::{Lifetime, effective_lifetime};
 pub use hashes::{BadHash, GoodPasswords, PasswordHash, algorithm_of_hash, hash_password, hash_text};
+pub use headers::{Headers, seal_headers, unseal_headers};
 pub use hubs::{access_key, new_access_key, outdated_access_keys, reseal_access_key, still_in_hub};
 pub use identities::{anonymous, owner, user, user_acl};
 pub use ingest_keys::{

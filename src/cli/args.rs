@@ -4,6 +4,8 @@ use std::net::IpAddr;
 
 use clap::Args;
 
+use super::Failure;
+use super::connect::read_file;
 use crate::auth::Lifetime;
 
 /// A broker and its namespace.
@@ -33,6 +35,30 @@ pub struct Condition {
     /// Only if nobody has changed it since: its `modified_on` as you read it.
     #[arg(long, value_name = "TIME", default_value = "", hide_default_value = true)]
     pub unchanged_since: String,
+}
+
+/// Headers for the requests to a URL.
+#[derive(Clone, Debug, Default, Args)]
+pub struct HeaderFlags {
+    /// A header for the requests to the URL, such as 'Authorization: Bearer TOKEN'; may be repeated. @FILE reads one from
+    /// each line. They are stored encrypted, and replace the earlier ones; `none` removes those.
+    #[arg(long, value_name = "HEADER")]
+    header: Vec<String>,
+}
+
+impl HeaderFlags {
+    /// The texts for the API.
+    pub fn lines(self) -> Result<Vec<String>, Failure> {
+        let mut lines = Vec::new();
+        for given in self.header {
+            match given.strip_prefix('@') {
+                Some(file) => lines
+                    .extend(read_file(file.as_ref())?.lines().filter(|it| !it.trim().is_empty()).map(str::to_owned)),
+                None => lines.push(given),
+            }
+        }
+        Ok(lines)
+    }
 }
 
 /// The number that the API expects: -1 means never.

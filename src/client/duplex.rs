@@ -30,6 +30,11 @@ impl Duplex {
         Self { connection, period, next_ping: Box::pin(sleep(period)), silence: Silence::default() }
     }
 
+    /// The largest packet that the server may send, bytes.
+    pub fn max_packet(&self) -> usize {
+        self.connection.max_packet
+    }
+
     /// The write buffer.
     pub fn output(&mut self) -> &mut BytesMut {
         &mut self.connection.output

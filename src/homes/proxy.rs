@@ -13,7 +13,7 @@ use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_broker::mqtt::session::Ending;
 use rookery_broker::transport::Incoming;
 use rookery_broker::{Mail, Mailbox, Published};
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -122,7 +122,7 @@ async fn publish(tunnels: Arc<Tunnels>, mut rest: Publishes) -> Option<u64> {
     loop {
         let ProgramPublish { broker, client, jti, .. } = rest.first()?.0.clone();
         let sums = rest.iter().scan(0, |sum, (it, _)| Some(std::mem::replace(sum, *sum + it.packet.len())));
-        let count = sums.take_while(|before| *before < MAX_PACKET_BYTES).count();
+        let count = sums.take_while(|before| *before < USUAL_PACKET_BYTES).count();
         let cargo = Cargo::Publishes(rest[..count].iter().map(|(it, _)| it.packet.clone()).collect());
         let (jti, as_of) = (jti.unwrap_or_default(), tunnels.parts.metadata.view().applied());
         let stream = match tunnels.open(Opening { broker, client, jti, as_of, cargo }).await {

@@ -25,6 +25,7 @@ use crate::api::{BackupAsked, BackupPart};
 use crate::auth::{
     CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
 };
+use crate::auth::{seal_headers, unseal_headers};
 use crate::homes::calls::{HomeCalls, Question};
 
 /// The most retained messages in one part.
@@ -252,6 +253,15 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
             let sealed = reseal_access_key(hub.broker, key, from, to, rng);
             *key = sealed.map_err(|error| format!("cannot decrypt the access keys of hub {}: {error}", hub.name))?;
         }
+    }
+    if let Some((broker, stored)) = entry.headers_mut() {
+        let headers = unseal_headers(broker, Some(stored), from);
+        *stored = seal_headers(
+            broker,
+            headers.map_err(|error| format!("cannot decrypt the headers of broker {broker}: {error}"))?,
+            to,
+            rng,
+        );
     }
     Ok(Item::Metadata(entry))
 }

@@ -150,6 +150,9 @@ fn tell(services: &NodeServices, retained: &Store, view: &State, seen: &State) {
         let hooked = view.brokers().filter(|broker| broker.settings.on_publish.is_some());
         hooked.for_each(|broker| reconfigure(services, retained, view, broker.id));
     }
+    if seen.level() < Level::NAMED_PUBLISHERS && view.level() >= Level::NAMED_PUBLISHERS {
+        view.pushes().for_each(|push| reconfigure(services, retained, view, push.broker));
+    }
     match view.changes_since(seen.applied()) {
         Some(changes) => changes.for_each(|change| match change {
             Change::Broker { id, restricts } => {

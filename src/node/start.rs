@@ -127,7 +127,8 @@ impl Node {
         let (outbound, budgets, handover) =
             (outbound(config)?, budgets(config, &metadata), Handover::new(peers.clone()));
         let (domain, handshakes) = (config.node.domain.clone(), handshake_threads.handle());
-        let admission = Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), handshakes);
+        let admission =
+            Admission::new(metadata.clone(), clock.clone(), domain, outbound.clone(), sealer.clone(), handshakes);
         let features = Features::new(Context {
             node: files.node,
             config: config.clone(),

@@ -274,6 +274,17 @@ fn client(names: &CheckedNames) -> ClientBuilder {
         .http2_keep_alive_timeout(PING)
 }
 
+/// Refuses headers that cannot be sent.
+pub fn check_headers(given: &[(String, String)]) -> Result<(), OutboundError> {
+    headers(given).map(drop)
+}
+
+/// Whether two URLs have the same scheme, host and port.
+pub fn is_same_origin(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|url| reqwest::Url::parse(url).ok().map(|url| url.origin()));
+    one.is_some() && one == other
+}
+
 fn headers(given: &[(String, String)]) -> Result<HeaderMap, OutboundError> {
     let mut headers = HeaderMap::new();
     for (name, value) in given {

@@ -32,7 +32,7 @@ kinds! {
     NO_BROKER "no_broker" "Use the broker's host name or a credential from `rookery broker issue`, or set listeners.default_broker.";
     CREDENTIAL "credential" "Check the client's password, or give it a new one with `rookery broker issue`.";
     USER "user" "Check the name with `rookery user list`, or set the password with `rookery user update`.";
-    OTHER_OWNER "other_owner" "Use another client ID, end the session with `rookery client kick`, or use `rookery broker access --share-sessions`.";
+    OTHER_OWNER "other_owner" "Use another client ID, end the session with `rookery client kick --session`, or use `rookery broker access --share-sessions`.";
     EXPIRED "expired" "Give the client a new credential, and check the clock of the node.";
     REVOKED "revoked" "Give the client a new credential, or use `rookery broker unrevoke`.";
     CERTIFICATE "certificate" "Check the client's certificate against the broker's --client-ca and --auth-type.";

@@ -8,6 +8,7 @@ mod cluster;
 mod credentials;
 mod dev;
 mod features;
+mod fleets;
 mod harness;
 mod mqtt;
 mod operations;

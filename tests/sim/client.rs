@@ -232,6 +232,7 @@ impl World {
             is_default: false,
             transport: Transport::Tcp,
             spent: Duration::ZERO,
+            proxy_certified: None,
         });
         Some(own)
     }

@@ -162,7 +162,11 @@ pub const MODULES: &[Module] = &[
     ),
     pure(NET_BOOK, &[], &[CLOCK, IDS]),
     pure(NET_WAYS, &[], &[BACKOFF, CLOCK, IDS]),
-    driver(PKI, &["parking_lot", "rcgen", "ring", "rustls", "x509_parser"], &[CLOCK, IDS, RNG]),
+    driver(
+        PKI,
+        &["base64", "parking_lot", "rand", "rcgen", "ring", "rsa", "rustls", "x509_parser"],
+        &[CLOCK, IDS, RNG],
+    ),
     // cluster: the state machines and tables
     pure(DISTANCE, &[], &[CLOCK, IDS]),
     pure(SMALL_MAP, &[], &[]),
@@ -398,7 +402,7 @@ pub const MODULES: &[Module] = &[
     // other, except that `clients` uses the matches of `tenants`.
     pure(KEYS, &[], &[]),
     pure(STATS, &[], &["broker/src/mqtt/session"]),
-    pure(VIEW, &[], &[CLOCK, IDS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", STATS]),
+    pure(VIEW, &[], &[CLOCK, IDS, RETAINED, TOPICS, CODEC, "broker/src/mqtt/session", STATS, HANDLE]),
     pure(ROUTES, &["slab"], &[CLOCK, HANDLE, IDS, LIMITS, SESSIONS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS]),
     pure(TENANTS, &["slab"], &[HANDLE, CLOCK, IDS, LIMITS, TOPICS, CODEC, "broker/src/mqtt/session", KEYS, STATS]),
     pure(
@@ -473,8 +477,18 @@ pub const MODULES: &[Module] = &[
     driver("src/refusals", &["parking_lot"], &[CLOCK, CODEC, HANDLE, IDS, METADATA, "broker/src/core"]),
     driver(
         "src/auth",
-        &["base64", "ed25519_dalek", "jsonwebtoken", "parking_lot", "ring", "serde_json", "signature", "ulid"],
-        &[MUTANTS, CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units"],
+        &[
+            "base64",
+            "bcrypt",
+            "ed25519_dalek",
+            "jsonwebtoken",
+            "parking_lot",
+            "ring",
+            "serde_json",
+            "signature",
+            "ulid",
+        ],
+        &[MUTANTS, CLOCK, IDS, JWT, LIMITS, METADATA, PKI, RNG, TOPICS, "broker/src/core", "src/units", HANDLE],
     ),
     driver(
         "src/client",
@@ -487,7 +501,7 @@ pub const MODULES: &[Module] = &[
         &[CLOCK, PROTO, RNG, "src/client", CODEC],
     ),
     pure("src/features/hooks/queue", &[], &[CLOCK, IDS]),
-    pure("src/features/hooks/batch", &["base64", "serde_json"], &[CLOCK, "broker/src/core"]),
+    pure("src/features/hooks/batch", &["base64", "serde_json"], &[CLOCK, "broker/src/core", LIMITS]),
     driver(
         "src/features/hooks",
         &["base64", "futures_util", "parking_lot", "tokio"],
@@ -569,7 +583,11 @@ pub const MODULES: &[Module] = &[
         ],
     ),
     pure("src/features/push/backlog", &[], &[BACKOFF, CLOCK, "src/features/hooks/queue"]),
-    pure("src/features/push/encode", &["base64"], &[CLOCK, CODEC, "src/features/hooks/batch"]),
+    pure(
+        "src/features/push/encode",
+        &["base64"],
+        &[CLOCK, CODEC, "src/features/hooks/batch", "broker/src/mqtt/session"],
+    ),
     driver(
         "src/features/push",
         &["futures_util", "parking_lot", "tokio"],
@@ -667,6 +685,11 @@ pub const MODULES: &[Module] = &[
             "src/read_buffer",
         ],
     ),
+    driver(
+        "src/features/access/lists",
+        &[],
+        &[BLOCKING, CONSENSUS, IDS, METADATA, PKI, "src/features/logins", "src/outbound", "src/text"],
+    ),
     driver("src/read_buffer", &["axum", "parking_lot"], &["broker/src"]),
     driver(
         "src/features/logins",
@@ -753,6 +776,7 @@ pub const MODULES: &[Module] = &[
             "src/features/logins",
             "src/client",
             "src/outbound",
+            "src/features/access/lists",
         ],
     ),
     driver(
@@ -778,7 +802,19 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         RESOURCE_CLI,
-        &["clap", "csv", "encoding_rs", "futures_util", "rand", "reqwest", "rustix", "serde_json", "tokio"],
+        &[
+            "base64",
+            "clap",
+            "csv",
+            "encoding_rs",
+            "futures_util",
+            "prost",
+            "rand",
+            "reqwest",
+            "rustix",
+            "serde_json",
+            "tokio",
+        ],
         &[
             ACTIONS,
             BACKUP,
@@ -801,6 +837,9 @@ pub const MODULES: &[Module] = &[
             "src/telemetry",
             "src/text",
             "src/units",
+            LIMITS,
+            METADATA,
+            TOPICS,
         ],
     ),
     driver(
@@ -827,6 +866,11 @@ pub const MODULES: &[Module] = &[
             "src/features/logins",
             "src/outbound",
             "src/refusals",
+            CONSENSUS,
+            HANDLE,
+            QUOTA,
+            THREADS,
+            "src/features/access/lists",
         ],
     ),
     driver(
@@ -1008,7 +1052,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/client_tls",
-        &["tokio"],
+        &["futures_util", "tokio"],
         &[CLOCK, METADATA, PKI, RNG, "src/admission", "src/config", "src/lifecycle", "src/listeners"],
     ),
     driver(
@@ -1136,7 +1180,20 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/cli",
-        &["base64", "clap", "futures_util", "rand", "reqwest", "rustix", "serde_json", "tokio", "toml", "tonic"],
+        &[
+            "base64",
+            "clap",
+            "csv",
+            "encoding_rs",
+            "futures_util",
+            "rand",
+            "reqwest",
+            "rustix",
+            "serde_json",
+            "tokio",
+            "toml",
+            "tonic",
+        ],
         &[
             MUTANTS,
             BACKOFF,

@@ -11,6 +11,7 @@ use super::read::Fault;
 use super::refusals::OTHER_OWNER;
 use super::switch::SWITCHING;
 use super::tenants::{of_session, of_will};
+use super::view::Principal;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
 use crate::mqtt::session::allow;
@@ -97,8 +98,10 @@ impl Core {
         let (broker, client) = (admitted.broker, admitted.client.clone());
         let (clean_start, ownership) = (connect.clean_start, admitted.ownership);
         let session_expiry = connect::session_expiry(connect, &admitted.settings);
-        let has_forbidden_will =
-            connect.will.as_ref().is_some_and(|it| !allow::has_will_right(it, &client, &admitted.acl));
+        let has_forbidden_will = connect.will.as_ref().is_some_and(|will| match admitted.is_anonymous() {
+            true => !admitted.acl.may_publish(&will.topic),
+            false => !allow::has_will_right(will, &client, &admitted.acl),
+        });
         let (is_will_dropped, will) = (has_forbidden_will && will.is_some(), will.filter(|_| !has_forbidden_will));
         let will_bytes = will.as_ref().map_or(0, |(message, _)| message.len());
         let will = will.map(|(message, delay)| ClaimWill { message, delay });
@@ -213,7 +216,8 @@ impl Core {
             return false;
         }
         let Some((connect, mut admitted)) = self.clients.take_claiming(key) else { return false };
-        let session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
+        let mut session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
+        session.gets_stamps = admitted.principal == Principal::Push;
         let expiry = connect::session_expiry(&connect, &admitted.settings);
         let tenant = self.tenants.of(admitted.broker);
         self.tenants[tenant].connection_began();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 use super::clients::Client;
 use super::keys::TenantIndex;
@@ -15,6 +15,7 @@ use super::{ConnKey, Core, DropReason};
 use crate::mqtt::codec::{MessageProperties, QoS};
 use crate::mqtt::session::Message;
 use crate::mqtt::session::allow::is_below;
+use crate::mqtt::session::stamp;
 
 /// Most reports that a worker makes for one broker in [`WINDOW`]. A message that a thousand subscribers drop would
 /// otherwise become a thousand messages, just when there are too many already.
@@ -193,7 +194,7 @@ impl Core {
         if self.tenants[tenant].matches(&topic).is_empty() {
             return;
         }
-        let whole = !matches!(missed, Missed::From(_)) && message.size() + OVERHEAD <= MAX_PACKET_BYTES;
+        let whole = !matches!(missed, Missed::From(_)) && message.size() + OVERHEAD <= USUAL_PACKET_BYTES;
         let bytes = if whole { message.size() } else { topic.len() };
         let fits = topic.len() <= usize::from(u16::MAX) && self.notices.used(self.clock, broker).report(bytes);
         match fits.then(|| notice(broker, topic, missed, message, whole)).flatten() {
@@ -209,7 +210,9 @@ fn notice(broker: BrokerId, topic: String, missed: Missed<'_>, message: &Message
     if whole {
         properties = MessageProperties::from_forwardable(&message.properties.parts().concat()).ok()?;
         // The publisher must not be able to forge them.
-        properties.user_properties.retain(|(name, _)| ![SUBSCRIBER, PUBLISHER, OMITTED].contains(&name.as_str()));
+        properties
+            .user_properties
+            .retain(|(name, _)| ![SUBSCRIBER, PUBLISHER, OMITTED, stamp::NAME].contains(&name.as_str()));
         payload = Bytes::copy_from_slice(message.payload);
     }
     let who = match missed {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
 use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
+use rookery_cluster::limits::FORWARD_BATCH_BYTES;
 use rookery_cluster::sessions::{Delivery, QueuedMessage};
 use rookery_cluster::topics::Partition;
 
@@ -30,11 +31,17 @@ fn reason(fate: Fate) -> Option<DropReason> {
     })
 }
 
+const NO_MEMORY: Ending =
+    Ending::with(ReasonCode::SERVER_BUSY, "the broker has no memory for a large message now; it stays in the queue");
+
 impl Core {
     /// Messages have come for the connection `nonce`.
     pub(super) fn on_fed(&mut self, now: Moment, nonce: Nonce, stretch: &Stretch, out: &mut Vec<Effect>) {
         // The client may be gone by now.
         let Some(key) = self.clients.by_claim(nonce) else { return };
+        if stretch.messages.iter().any(|(_, body)| self.lacks_memory_for(key, body)) {
+            return self.end(key, NO_MEMORY, out);
+        }
         let Some((client, output)) = self.clients.connected(key) else { return };
         let (index, acl) = (client.tenant(), client.admitted().acl.clone());
         let tenant = &mut self.tenants[index];
@@ -70,6 +77,10 @@ impl Core {
         for (Borrower { nonce, number }, loan) in loans {
             // The client may be gone by now.
             let Some(key) = self.clients.by_claim(*nonce) else { continue };
+            if self.lacks_memory_for(key, &loan.body) {
+                self.end(key, NO_MEMORY, out);
+                continue;
+            }
             self.take_loan(now, key, *number, loan);
             keys.insert(key);
         }
@@ -91,6 +102,12 @@ impl Core {
             }
         };
         self.after_feeding(key, pumped, out);
+    }
+
+    /// A shard sends a whole message for any credit, and each client gets a copy. So credit does not bound large ones.
+    fn lacks_memory_for(&self, key: ConnKey, body: &[u8]) -> bool {
+        body.len() > FORWARD_BATCH_BYTES
+            && self.clients.served(key).is_some_and(|it| self.has_memory_limit(it.broker()))
     }
 
     fn after_feeding(&mut self, key: ConnKey, pumped: Result<(), Ending>, out: &mut Vec<Effect>) {

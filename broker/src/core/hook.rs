@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::FiringWill;
 use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;
@@ -89,7 +89,7 @@ fn with_payload(packet: &[u8], payload: &[u8]) -> Option<Bytes> {
     let publish = publish_in(packet)?;
     let mut encoded = BytesMut::new();
     Message::new(publish.topic, &PublishRef { payload, ..publish }).encode_transfer(&mut encoded).ok()?;
-    (encoded.len() <= MAX_PACKET_BYTES).then(|| encoded.freeze())
+    (encoded.len() <= USUAL_PACKET_BYTES.max(packet.len())).then(|| encoded.freeze())
 }
 
 impl Core {

@@ -308,10 +308,7 @@ impl Core {
             Input::Drain { ticket, broker, to } => self.on_drain(ticket, broker, to),
             Input::Hold { ticket } => self.on_hold(ticket, out),
             Input::ShardQueues(sharding) => self.on_shard_queues(sharding, out),
-            Input::Will { token, broker, will } => {
-                let hook = view.settings(broker).and_then(|settings| settings.hook.clone());
-                self.on_will(now, token, broker, will, hook.as_deref(), out);
-            }
+            Input::Will { token, broker, will } => self.on_due_will(now, token, broker, will, view, out),
             Input::Events(batch) => self.on_events(now, batch, view, out),
             Input::Hooked(verdicts) => self.on_hooked(now, verdicts, out),
             Input::Ingested { ingest, token, logged } => self.on_ingested(ingest, token, logged, out),

@@ -22,6 +22,7 @@ use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };
+use crate::mqtt::session::stamp;
 use crate::mqtt::session::{Ending, Incoming, Message, allow};
 
 /// Refuses a repeated QoS 2 publish that may have been delivered before.
@@ -97,7 +98,9 @@ impl Core {
         };
         let topic = aliased.as_deref().unwrap_or(publish.topic);
         if let Err(why) = client.may_publish(topic)
-            && !(why.reason == ReasonCode::NOT_AUTHORIZED && reports_own_state(client, topic, &publish))
+            && !(why.reason == ReasonCode::NOT_AUTHORIZED
+                && reports_own_state(client, topic, &publish)
+                && !client.admitted().is_anonymous())
         {
             return self.refuse_publish(now, key, &publish, topic, why);
         }
@@ -118,6 +121,10 @@ impl Core {
         let mut message = Message::new(topic, &publish);
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);
+        }
+        let stamped = stamp::added(settings, client.id(), topic, message.properties);
+        if let Some(stamped) = &stamped {
+            message.properties = Forwardable::stored(stamped);
         }
         let from = (Source::Client(key), tenant);
         let mut origin = Origin::client(from, client.id(), settings.shared_strategy, &message, self.traces.are_on());
@@ -192,10 +199,10 @@ impl Core {
             return Ok(Taken::Yes);
         }
         if why.reason == ReasonCode::NOT_AUTHORIZED
-            && client.admitted().acl.drops()
+            && (client.admitted().acl.drops() || reports_own_state(client, topic, publish))
             && !(publish.packet_id.is_some() && can_refuse(client, why))
         {
-            // The client cannot be told, and the broker's owner wants it to stay connected.
+            // The client cannot be told, and is to stay connected.
             *self.stats.publishes_refused.entry(why.reason.value()).or_default() += 1;
             if let Some(packet_id) = publish.packet_id {
                 let nowhere = Published { reason: ReasonCode::SUCCESS, waiting: 0, confirmations: None };

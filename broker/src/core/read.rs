@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BytesMut};
 use rookery_cluster::clock::Moment;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split, split_mqtt_31};
@@ -63,6 +64,12 @@ impl Core {
             unread = BytesMut::from(&bytes[used..]);
         } else {
             unread.extend_from_slice(bytes);
+            // A large packet may take longer than the keep-alive, and no ping can pass it.
+            if unread.len() > USUAL_PACKET_BYTES
+                && let Some(client) = self.clients.active(key)
+            {
+                client.session_mut().heard(now);
+            }
             let used = self.parse(now, key, &unread, out);
             unread.advance(used);
             // A few bytes must not keep a large buffer alive: only the capacity behind them is counted.

@@ -190,6 +190,11 @@ impl Admitted {
         }
     }
 
+    /// Whether it has shown no credential. Then it may not even report the state of a bridge without the right.
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self.principal, Principal::Anonymous(_))
+    }
+
     /// The ingest whose log gets the client's messages.
     pub fn ingest(&self) -> Option<IngestId> {
         if let Principal::Ingest(ingest) = self.principal { Some(ingest) } else { None }
@@ -225,9 +230,9 @@ pub enum Principal {
     Ingest(IngestId),
     /// Nothing: the session came from a disk or from another node, and its client has not connected here.
     Absent,
-    /// A user's password. The number is a fingerprint of the user and of the rules for it.
+    /// A user's password. The number is the version of the user and of the rules for it.
     User(u64),
-    /// No credential. The number is a fingerprint of the rules for anonymous clients.
+    /// No credential. The number is the version of the rules for anonymous clients.
     Anonymous(u64),
 }
 
@@ -245,8 +250,8 @@ pub struct Certificate {
     /// For it and each authority above it: what a revocation list has for it, and its ID with the issuer's name. Empty if a
     /// proxy has verified it.
     pub chain: Vec<(u128, Box<str>)>,
-    /// A fingerprint of the broker's rules for it.
-    pub rules: u64,
+    /// The versions of the broker's rules for certificates and, if it stands for a user, of the rules for users and of that user.
+    pub rules: [u64; 3],
 }
 
 /// Why a retained message is not kept.

@@ -13,9 +13,11 @@ use rookery_cluster::ids::BrokerId;
 use self::seen::SeenWills;
 use super::clients::Clients;
 use super::hook::Asked;
+use super::publish::encoded;
 use super::publish::{Origin, Source, publish_in};
 use super::retain::Publisher;
 use super::tenants::Receiver;
+use super::view::View;
 use super::{ConnKey, Core, DropReason, Effect, HookTopics};
 use crate::mqtt::session::{Message, WillKey};
 
@@ -99,6 +101,22 @@ impl Wills {
 }
 
 impl Core {
+    /// A shard wants this will published. It gets its stamp here, before the hook is asked.
+    pub(super) fn on_due_will(
+        &mut self,
+        now: Moment,
+        token: u64,
+        broker: BrokerId,
+        will: &FiringWill,
+        view: &dyn View,
+        out: &mut Vec<Effect>,
+    ) {
+        let settings = view.settings(broker).unwrap_or_default();
+        let stamped = publish_in(&will.message).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), true));
+        let will = FiringWill { message: stamped.unwrap_or_else(|| will.message.clone()), ..will.clone() };
+        self.on_will(now, token, broker, &will, settings.hook.as_deref(), out);
+    }
+
     pub(super) fn on_will(
         &mut self,
         now: Moment,

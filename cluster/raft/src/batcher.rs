@@ -39,6 +39,11 @@ const QUEUED: u8 = 0;
 const SENT: u8 = 1;
 const GIVEN_UP: u8 = 2;
 
+/// How long a proposal of this size may take. On a slow link, a large one would otherwise be sent again for ever.
+fn timeout_for(bytes: usize) -> Duration {
+    PROPOSE_TIMEOUT * (bytes >> 20).max(1) as u32
+}
+
 /// The largest command that `group` takes, bytes.
 pub(crate) fn largest_command(group: GroupId) -> usize {
     if group.keeps_leases() { MAX_COMMAND_BYTES } else { MAX_SHARD_COMMAND_BYTES }
@@ -84,8 +89,9 @@ impl Batcher {
         let (reply, outcome) = oneshot::channel();
         let phase = Arc::new(AtomicU8::new(QUEUED));
         let proposal = Proposal { commands, phase: phase.clone(), reply };
+        let patience = timeout_for(proposal.size());
         self.queue.try_send(proposal).map_err(|_| ProposeError::Unavailable)?;
-        match timeout(PROPOSE_TIMEOUT, outcome).await {
+        match timeout(patience, outcome).await {
             Ok(Ok(outcome)) => outcome,
             // Whoever changes the phase first decides: what was given up is never sent later.
             _ => match phase.compare_exchange(QUEUED, GIVEN_UP, Ordering::AcqRel, Ordering::Acquire) {
@@ -173,7 +179,9 @@ impl Way {
         while !entry.is_empty() {
             let answer = match handed {
                 Handed::Here(written) => written.answer().await,
-                Handed::There(peer, answering) => self.answer_of(peer, answering).await,
+                Handed::There(peer, answering) => {
+                    self.answer_of(peer, answering, entry.iter().map(Proposal::size).sum()).await
+                }
                 Handed::Nowhere => Answer::NotLeader(None),
                 Handed::Stopped(error) => return refuse(entry, &error),
             };
@@ -189,8 +197,8 @@ impl Way {
         }
     }
 
-    async fn answer_of(&self, peer: NodeId, answering: Answering) -> Answer {
-        let answer = match answering.within(PROPOSE_TIMEOUT).await {
+    async fn answer_of(&self, peer: NodeId, answering: Answering, bytes: usize) -> Answer {
+        let answer = match answering.within(timeout_for(bytes)).await {
             Ok(body) => wire::answer_from_bytes(&body).unwrap_or(Answer::Unknown),
             Err(CallError::Lost(_)) => Answer::Unknown,
             Err(CallError::NotSent(_) | CallError::Refused(..)) => Answer::NotLeader(None),

@@ -158,6 +158,8 @@ pub(crate) async fn run(groups: Weak<Inner>, node_heartbeats: Arc<NodeHeartbeats
                 () = node_heartbeats.sooner.notified() => break,
                 Some(answer) = answers.next() => if let Some(Answer { peer, strangers }) = answer {
                     let Some(inner) = groups.upgrade() else { return };
+                    let given_up = node_heartbeats.pulse.lock().note_gap(peer, node_heartbeats.clock.now());
+                    given_up.into_iter().for_each(|group| transfer(&inner, group, peer));
                     let asked = node_heartbeats.pulse.lock().answered(peer, strangers, node_heartbeats.clock.now());
                     asked.into_iter().for_each(|group| heartbeat(&inner, group));
                 },
@@ -193,6 +195,13 @@ fn node_heartbeat(inner: &Inner, peer: NodeId, claims: &[Claim]) -> BoxFuture<'s
 fn heartbeat(inner: &Inner, group: GroupId) {
     if let Some(replica) = inner.replica(group) {
         let _ = replica.raft.trigger().heartbeat().now_or_never();
+    }
+}
+
+fn transfer(inner: &Inner, group: GroupId, to: NodeId) {
+    if let Some(replica) = inner.replica(group) {
+        tracing::info!(%group, "this node keeps losing contact; it gives up the leadership of a shard");
+        inner.peers().threads(group).spawn(async move { replica.raft.trigger().transfer_leader(to.0).await });
     }
 }
 

@@ -6,12 +6,16 @@
 //! after the times of its group. Terms, votes and logs remain with openraft, so what is decided here can cost time and
 //! never correctness.
 
+mod flapping;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
+
+use self::flapping::Gaps;
 
 /// Between two heartbeats of a group whose members all take node heartbeats. The answers tell openraft's leader that it
 /// still leads, and whether a follower's log lacks entries.
@@ -135,6 +139,8 @@ struct Group {
     yielded: bool,
     /// Spreads the elections of several nodes.
     draw: u64,
+    /// When all other voters were silent together.
+    gaps: Gaps,
 }
 
 #[derive(Default)]
@@ -145,6 +151,7 @@ struct Peer {
     asked: Option<Moment>,
     /// Whether it takes node heartbeats. None until it answered one.
     takes_node_heartbeats: Option<bool>,
+    gaps: Gaps,
 }
 
 /// The leaders of all groups that have a replica here.
@@ -189,6 +196,7 @@ impl Pulse {
             stood: false,
             yielded: false,
             draw,
+            gaps: Gaps::default(),
         };
         self.groups.insert(group, known);
     }
@@ -367,6 +375,7 @@ impl Pulse {
     /// Whether `peer` has left no node heartbeat of this node unanswered for long.
     pub(crate) fn answers(&self, peer: NodeId, now: Moment) -> bool {
         self.peers.get(&peer).and_then(|peer| peer.asked).is_none_or(|asked| now.since(asked) < SILENT + self.far)
+            && !self.flaps(peer, now)
     }
 
     /// The leadership goes to another node. If that one does not take it, the followers have to elect somebody.

@@ -24,6 +24,7 @@ use crate::handle::{
     TraceWanted,
 };
 use crate::ids::{BrokerId, GroupId, Incarnation, QueueId};
+use crate::limits::USUAL_PACKET_BYTES;
 use crate::queues::{Amount, Key, Message, MessageStore};
 use crate::sessions::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
 
@@ -261,11 +262,19 @@ impl Serving {
         }
         if !on_disk.is_empty() {
             let store = self.source.store.clone();
-            let read = move || Vec::from_iter(on_disk.into_iter().map(|turn| (turn, store.read(turn.from, turn.most))));
+            let read = move || {
+                let mut room = DISK_TURNS * USUAL_PACKET_BYTES;
+                Vec::from_iter(on_disk.into_iter().map(|turn| {
+                    let result = (room > 0).then(|| store.read(turn.from, turn.most));
+                    room = room.saturating_sub(result.iter().flatten().flatten().map(|it| it.body.len()).sum());
+                    (turn, result)
+                }))
+            };
             for (turn, result) in spawn_blocking(read).await.unwrap_or_default() {
                 match result {
-                    Ok(messages) => _ = self.add(turn, messages, true, &mut found),
-                    Err(_) => self
+                    None => self.source.change(|readers| readers.touch(turn.from.queue)),
+                    Some(Ok(messages)) => _ = self.add(turn, messages, true, &mut found),
+                    Some(Err(_)) => self
                         .unreadable
                         .get_or_insert_with(|| (Vec::new(), Box::pin(sleep(READ_AGAIN))))
                         .0

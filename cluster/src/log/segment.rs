@@ -48,7 +48,7 @@ use crate::ids::{GroupId, LogIndex};
 use crate::rng::{SharedRng, SystemRng};
 
 /// Largest entry, bytes: half of the largest write.
-const MAX_ENTRY_BYTES: usize = 2 << 20;
+const MAX_ENTRY_BYTES: usize = 17 << 20;
 const _: () = assert!(crate::limits::MAX_SHARD_COMMAND_BYTES + 1024 < MAX_ENTRY_BYTES);
 
 /// Settings of the segment log.

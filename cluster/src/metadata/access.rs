@@ -26,10 +26,23 @@ const USERS_IN_PART: usize = 200;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct BrokerAccess {
     rules: Arc<AccessRules>,
-    users: OrdMap<Arc<str>, User>,
+    /// Each with the number of its last change.
+    users: OrdMap<Arc<str>, (User, u64)>,
     /// The sum of [`User::bytes`].
     user_bytes: usize,
     lists: Vec<RevocationList>,
+    /// Counts the changes of users and rules.
+    changes: u64,
+    versions: AccessVersions,
+}
+
+/// For each kind of client, the number of the last change of its rules. A connection ends when that moves on.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "named after the kinds")]
+pub struct AccessVersions {
+    pub users: u64,
+    pub anonymous: u64,
+    pub certificates: u64,
 }
 
 /// A broker's rules for users, anonymous clients and certificates.
@@ -118,6 +131,7 @@ impl AccessPatch {
 impl BrokerAccess {
     /// Returns whether connected clients must be checked again.
     fn apply(&mut self, change: AccessChange) -> Result<bool, Refused> {
+        self.changes = self.changes.saturating_add(1);
         match change {
             AccessChange::SetRules(rules) => self.set_rules(rules),
             AccessChange::PatchRules(patch) => self.set_rules(patch.applied_to(self.rules.as_ref().clone())),
@@ -141,6 +155,20 @@ impl BrokerAccess {
     fn set_rules(&mut self, rules: AccessRules) -> Result<bool, Refused> {
         let anonymous = rules.anonymous.as_ref().map(|it| &it.topics);
         rules.user_topics.iter().chain(&rules.certificate_topics).chain(anonymous).try_for_each(check_topics)?;
+        let (old, versions) = (&self.rules, &mut self.versions);
+        let switches = |it: &AccessRules| (it.certificates_are_users, it.admits_version_1, it.trusts_proxy);
+        for (version, has_changed) in [
+            (&mut versions.users, old.user_topics != rules.user_topics),
+            (&mut versions.anonymous, old.anonymous != rules.anonymous),
+            (
+                &mut versions.certificates,
+                old.certificate_topics != rules.certificate_topics || switches(old) != switches(&rules),
+            ),
+        ] {
+            if has_changed || old.drops_forbidden != rules.drops_forbidden {
+                *version = self.changes;
+            }
+        }
         self.rules = Arc::new(rules);
         Ok(true)
     }
@@ -151,6 +179,11 @@ fn check_topics(topics: &TopicRules) -> Result<(), Refused> {
 }
 
 impl State {
+    /// See [`AccessVersions`].
+    pub fn access_versions(&self, broker: BrokerId) -> AccessVersions {
+        self.access.get(&broker).map(|it| it.versions).unwrap_or_default()
+    }
+
     /// A broker's rules for users, anonymous clients and certificates.
     pub fn access_rules(&self, broker: BrokerId) -> &AccessRules {
         static NONE: LazyLock<AccessRules> = LazyLock::new(AccessRules::default);

@@ -13,6 +13,7 @@ use super::access::{self, AccessChange, AccessCursor};
 use super::accounts::{Account, MAX_ACCOUNTS};
 use super::apply::{Answer, Cx};
 use super::audit::{self, AuditRecord};
+use super::brokers::headers::SecretHeaders;
 use super::brokers::rules::{self, RulesEntry};
 use super::brokers::{Broker, BrokerSettings};
 use super::former_names::{self, FormerNamesOf};
@@ -88,6 +89,16 @@ pub enum Entry {
 }
 
 impl Entry {
+    /// The secret headers in it, and their broker.
+    pub fn headers_mut(&mut self) -> Option<(BrokerId, &mut SecretHeaders)> {
+        match self {
+            Self::Broker(it) => Some((it.id, it.settings.on_publish_headers.as_mut()?)),
+            Self::Rules(RulesEntry::Login(broker, rules)) => Some((*broker, rules.headers.as_mut()?)),
+            Self::Push(it) => Some((it.broker, it.target.headers.as_mut()?)),
+            _ => None,
+        }
+    }
+
     /// The level that a cluster needs to restore it.
     pub(super) fn level(&self) -> Level {
         match self {

@@ -1,6 +1,7 @@
 //! Brokers: tenants with their own hostname, keys, credentials and limits.
 
 pub(super) mod client_auth;
+pub(super) mod headers;
 pub(super) mod hook;
 pub(super) mod login;
 pub(super) mod rules;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::client_auth::ClientAuth;
+use self::headers::SecretHeaders;
 use self::hook::HookRules;
 use self::login::Login;
 use super::apply::{Answer, Cx, time_of_change};
@@ -56,6 +58,8 @@ pub struct BrokerSettings {
     pub login: Option<Arc<Login>>,
     /// Its home region, if it has one.
     pub home: Option<BrokerHome>,
+    /// Further headers in requests to the hook.
+    pub on_publish_headers: Option<SecretHeaders>,
 }
 
 /// Changes of a broker. Fields that are `None` stay as they are.
@@ -77,6 +81,8 @@ pub struct BrokerPatch {
     pub reserved: Option<u32>,
     /// See [`BrokerHome::cut_off_s`].
     pub cut_off_s: Option<u64>,
+    /// See [`BrokerSettings::on_publish_headers`].
+    pub on_publish_headers: Option<Option<SecretHeaders>>,
 }
 
 /// A broker.
@@ -234,8 +240,22 @@ impl BrokerPatch {
 
     /// Whether the patch may forbid what was allowed (P2). It may also set what is set already.
     pub fn may_restrict(&self) -> bool {
-        let Self { name, on_publish, limits, cut_off_s, reserved: _, description: _, expiration: _, preset: _ } = self;
-        name.is_some() || on_publish.is_some() || limits.is_some() || cut_off_s.is_some()
+        let Self {
+            name,
+            on_publish,
+            on_publish_headers,
+            limits,
+            cut_off_s,
+            reserved: _,
+            description: _,
+            expiration: _,
+            preset: _,
+        } = self;
+        name.is_some()
+            || on_publish.is_some()
+            || on_publish_headers.is_some()
+            || limits.is_some()
+            || cut_off_s.is_some()
     }
 
     fn apply_to(self, broker: &mut Broker) -> Result<(), Refused> {
@@ -249,6 +269,7 @@ impl BrokerPatch {
         set(&mut settings.description, self.description);
         set(&mut settings.expiration, self.expiration);
         set(&mut settings.on_publish, self.on_publish);
+        set(&mut settings.on_publish_headers, self.on_publish_headers);
         set(&mut settings.preset, self.preset);
         set(&mut settings.limits, self.limits);
         set(&mut settings.reserved, self.reserved);

@@ -8,6 +8,7 @@ pub use self::by_name::LimitEntry;
 use super::namespaces::{DEFAULT_MAX_BROKERS, DEFAULT_MAX_NAMESPACES};
 use super::outcome::Refused;
 use crate::level::Level;
+use crate::limits::USUAL_PACKET_BYTES;
 use crate::limits::{MAX_PACKET_BYTES, WhenFull};
 use crate::topics::ShareStrategy;
 
@@ -168,12 +169,21 @@ impl BrokerLimits {
     /// The level from which nodes can read these limits.
     pub(super) fn level(&self) -> Level {
         let set = self.entries().into_iter().filter(|limit| limit.value > 0);
-        set.map(|limit| Self::level_of_key(limit.key)).max().unwrap_or_default()
+        set.map(|limit| Self::level_of_value(limit.key, limit.value)).max().unwrap_or_default()
     }
 
     /// The level from which nodes know the limits that `changes` names.
     pub(super) fn level_of(changes: &[(String, u64)]) -> Level {
-        changes.iter().map(|(key, _)| Self::level_of_key(key)).max().unwrap_or_default()
+        changes.iter().map(|(key, value)| Self::level_of_value(key, *value)).max().unwrap_or_default()
+    }
+
+    fn level_of_value(key: &str, value: u64) -> Level {
+        if Self::allows_large_packets(key, value) { Level::LARGE_PACKETS } else { Self::level_of_key(key) }
+    }
+
+    /// Whether this limit with this value allows packets above the usual size.
+    pub fn allows_large_packets(key: &str, value: u64) -> bool {
+        key == "packet_bytes" && value > USUAL_PACKET_BYTES as u64
     }
 
     /// The level from which nodes enforce a limit.
@@ -187,7 +197,7 @@ impl BrokerLimits {
 
     fn standard() -> Self {
         Self {
-            packet_bytes: MAX_PACKET_BYTES as u32,
+            packet_bytes: USUAL_PACKET_BYTES as u32,
             client_id_bytes: MAX_CLIENT_ID_BYTES,
             username_bytes: 1024,
             topic_bytes: u16::MAX,

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx, time_of_change};
+use super::brokers::headers::SecretHeaders;
 use super::brokers::{self, Broker, MAX_URL_BYTES};
+use super::journal::Change;
 use super::limits::BrokerLimits;
 use super::names::Name;
 use super::outcome::{Outcome, Refused};
@@ -62,6 +64,8 @@ pub struct PushTarget {
     pub dead_letter_topic: Option<String>,
     /// How often a request may fail before its messages go to that topic; within [`PUSH_ATTEMPTS`].
     pub attempts: u32,
+    /// Further headers in its requests.
+    pub headers: Option<SecretHeaders>,
 }
 
 /// What changes in a push subscription. `None` leaves a field as it is.
@@ -72,6 +76,7 @@ pub struct PushPatch {
     pub dead_letter_topic: Option<Option<String>>,
     pub attempts: Option<u32>,
     pub paused: Option<bool>,
+    pub headers: Option<Option<SecretHeaders>>,
 }
 
 /// A change of push subscriptions.
@@ -132,6 +137,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
             check_filter("a push subscription", &push.filter, limits)?;
             check_target(state, &push, limits)?;
             store(state, push);
+            state.note(cx.index, Change::Broker { id: broker, restricts: false });
         }
         PushChange::Update { broker, name, patch } => {
             let old = state.find_push(broker, &name)?;
@@ -146,6 +152,7 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
         PushChange::Delete { broker, name } => {
             let id = state.find_push(broker, &name)?.id;
             state.pushes.remove(&(broker, id));
+            state.note(cx.index, Change::Broker { id: broker, restricts: false });
         }
     }
     Ok(Outcome::Done)
@@ -171,11 +178,12 @@ fn store(state: &mut State, push: Push) {
 
 impl PushPatch {
     fn apply_to(self, push: &mut Push) {
-        let PushTarget { url, dead_letter_topic, attempts } = push.target.clone();
+        let PushTarget { url, dead_letter_topic, attempts, headers } = push.target.clone();
         push.target = PushTarget {
             url: self.url.unwrap_or(url),
             dead_letter_topic: self.dead_letter_topic.unwrap_or(dead_letter_topic),
             attempts: self.attempts.unwrap_or(attempts),
+            headers: self.headers.unwrap_or(headers),
         };
         push.paused = self.paused.unwrap_or(push.paused);
     }
@@ -226,7 +234,7 @@ fn check_size(field: &str, topic: &str, limits: &BrokerLimits) -> Result<(), Ref
 }
 
 fn check_target(state: &State, push: &Push, limits: &BrokerLimits) -> Result<(), Refused> {
-    let PushTarget { url, dead_letter_topic, attempts } = &push.target;
+    let PushTarget { url, dead_letter_topic, attempts, .. } = &push.target;
     if url.is_empty() || url.len() > MAX_URL_BYTES {
         return Err(Refused::invalid(format!("url: it must have 1 to {MAX_URL_BYTES} bytes")));
     }

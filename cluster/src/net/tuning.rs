@@ -15,7 +15,7 @@ const ACCEPTED_PING_EVERY: Duration = Duration::from_secs(30);
 /// On a connection that works, something comes more often than this, but for the round trip.
 pub(super) const SILENCE: Duration = PING_EVERY;
 /// HTTP/2 may not hold back one stream below what its application-level credit allows (R10).
-const STREAM_WINDOW: u32 = limits::MAX_GRPC_MESSAGE_BYTES as u32;
+const STREAM_WINDOW: u32 = 2 * limits::FORWARD_WINDOW_BYTES as u32;
 /// Nor one connection below what the streams of many workers may carry together. Permission, not memory:
 /// receivers always drain.
 const CONNECTION_WINDOW: u32 = 64 << 20;

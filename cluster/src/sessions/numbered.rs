@@ -202,7 +202,7 @@ struct ClaimTerms {
     heard: Epoch,
     will: Option<Will>,
     connection: Option<Bytes>,
-    is_shared: bool,
+    ownership: Ownership,
     limits: Option<ShardLimits>,
 }
 
@@ -237,19 +237,19 @@ impl ShardState {
                 self.proposed_claim(
                     &key,
                     claim,
-                    ClaimTerms { heard, will, connection: None, is_shared: false, limits },
+                    ClaimTerms { heard, will, connection: None, ownership: Ownership::default(), limits },
                     out,
                 )
             }
             Proposal::WatchedClaim { key, nonce, clean_start, session_expiry, heard, will, connection } => {
                 let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: None };
-                let terms = ClaimTerms { heard, will, connection: Some(connection), is_shared: false, limits };
+                let terms =
+                    ClaimTerms { heard, will, connection: Some(connection), ownership: Ownership::default(), limits };
                 self.proposed_claim(&key, claim, terms, out)
             }
             Proposal::OwnedClaim { key, nonce, clean_start, session_expiry, heard, will, connection, ownership } => {
-                let Ownership { owner, is_shared } = ownership;
-                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner };
-                self.proposed_claim(&key, claim, ClaimTerms { heard, will, connection, is_shared, limits }, out)
+                let claim = Claim { by: by(nonce), clean_start, session_expiry, owner: ownership.owner };
+                self.proposed_claim(&key, claim, ClaimTerms { heard, will, connection, ownership, limits }, out)
             }
             Proposal::Release { key, nonce, epoch, leave } => {
                 self.release(&key, by(nonce), Some(epoch), Some(leave), out)
@@ -296,9 +296,9 @@ impl ShardState {
     }
 
     fn proposed_claim(&mut self, key: &ClaimKey, claim: Claim, terms: ClaimTerms, out: &mut Vec<Effect>) -> Outcome {
-        let ClaimTerms { heard, will, connection, is_shared, limits } = terms;
-        let claim = match self.check_owner(key, claim) {
-            _ if is_shared => claim,
+        let ClaimTerms { heard, will, connection, ownership, limits } = terms;
+        let claim = match self.check_owner(key, claim, ownership.is_chosen) {
+            _ if ownership.is_shared => claim,
             Ok(claim) => claim,
             Err(why) => return Outcome::Refused(why),
         };

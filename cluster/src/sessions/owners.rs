@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::state::Claim;
 use super::{ClaimKey, Refusal, ShardState};
-use crate::handle::Owner;
+use crate::handle::{ANONYMOUS, Owner};
 
 /// The owners in a snapshot, in the order of its claims and sessions. Released snapshots have no room for them in those
 /// records.
@@ -13,14 +13,16 @@ pub(super) struct Owners(Vec<Option<Owner>>);
 
 impl ShardState {
     /// The claim as it may go ahead. A credential for this very client ID is never locked out, but it does not inherit the
-    /// session of another identity.
-    pub(super) fn check_owner(&self, key: &ClaimKey, claim: Claim) -> Result<Claim, Refusal> {
+    /// session of another identity. Nor do anonymous clients lock anybody out.
+    pub(super) fn check_owner(&self, key: &ClaimKey, claim: Claim, is_chosen: bool) -> Result<Claim, Refusal> {
         let record = self.records.get(key).filter(|it| !self.has_ended(it.held.claim.by.incarnation));
         let claims = record.into_iter().flat_map(|it| [Some(&it.held.claim), it.waiting.as_deref()]).flatten();
-        let mut owners = claims.map(|it| it.owner).chain(self.sessions.get(key).map(|it| it.owner));
-        if owners.all(|owner| owner == claim.owner) || self.standing(key, claim.by).is_some() {
+        let owners = claims.map(|it| it.owner).chain(self.sessions.get(key).map(|it| it.owner));
+        // A device whose name is its client ID keeps its session when it becomes a user.
+        let mut others = owners.filter(|owner| *owner != claim.owner && (owner.is_some() || is_chosen)).peekable();
+        if others.peek().is_none() || self.standing(key, claim.by).is_some() {
             Ok(claim)
-        } else if claim.owner.is_none() {
+        } else if claim.owner.is_none() && !is_chosen || others.all(|owner| owner == Some(ANONYMOUS)) {
             Ok(Claim { clean_start: true, ..claim })
         } else {
             Err(Refusal::OtherOwner)
@@ -54,7 +56,8 @@ mod tests {
         Incarnation { node: NodeId(number), number: IncarnationNumber(1) }
     }
 
-    /// The first claim of a node, after the shard has gone through a snapshot. Owner 0 is none.
+    /// The first claim of a node, after the shard has gone through a snapshot. Owners 0 and 100 are none. Owners 0
+    /// and 1 have a credential that names the client ID.
     fn claim(state: &mut ShardState, from: u64, owner: u64, is_shared: bool) -> Outcome {
         *state = ShardState::restore(&state.snapshot()).unwrap();
         let what = Proposal::OwnedClaim {
@@ -65,7 +68,7 @@ mod tests {
             heard: Epoch(100),
             will: None,
             connection: None,
-            ownership: Ownership { owner: Owner::new(owner), is_shared },
+            ownership: Ownership { owner: Owner::new(owner % 100), is_chosen: owner > 1, is_shared },
         };
         state.apply(Command::Numbered(Numbered { incarnation: node(from), number: Sequence(1), what }), &mut Vec::new())
     }
@@ -94,6 +97,9 @@ mod tests {
         };
         assert_eq!([resumes(7, 7, false), resumes(7, 0, false)], [Ok(true), Ok(false)]);
         assert_eq!([resumes(7, 8, false), resumes(0, 8, false)], [Err(REFUSED), Err(REFUSED)]);
+        assert_eq!([resumes(0, 1, false), resumes(0, 100, false)], [Ok(true), Ok(true)]);
+        assert_eq!([resumes(7, 1, false), resumes(7, 100, false)], [Err(REFUSED), Err(REFUSED)]);
+        assert_eq!([resumes(ANONYMOUS.get(), 7, false), resumes(7, ANONYMOUS.get(), false)], [Ok(false), Err(REFUSED)]);
         assert_eq!([resumes(7, 8, true), resumes(7, 0, true)], [Ok(true), Ok(true)]);
     }
 

@@ -90,7 +90,7 @@ fn issuer() -> (State, Vec<String>) {
         let outcome = apply(&mut state, LogIndex(index), &command);
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
-    let order = Order { clients: Clients::Generate(3), acl: TopicAcl::all(), lifetime: None };
+    let order = Order { clients: Clients::Generate(3), acl: TopicAcl::all(), lifetime: None, client_prefix: None };
     let issued = issue(&state, &sealer, BROKER, order, NOW, &rng).expect("the broker has a key");
     (state, issued.into_iter().map(|credential| credential.token).collect())
 }

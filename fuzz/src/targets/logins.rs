@@ -172,7 +172,16 @@ fn check(keys: Vec<LoginKey>, token: &str) -> Result<Verified, Denied> {
 }
 
 fn login(from: LoginFrom) -> Login {
-    Login { rules: LoginRules { from, publish: vec!["up/#".to_owned()], subscribe: Vec::new() }, since: LogIndex(1) }
+    Login {
+        rules: LoginRules {
+            from,
+            publish: vec!["up/#".to_owned()],
+            subscribe: Vec::new(),
+            any_client_id: false,
+            headers: None,
+        },
+        since: LogIndex(1),
+    }
 }
 
 fn request<'a>(login: &'a Login, password: &'a str) -> LoginRequest<'a> {

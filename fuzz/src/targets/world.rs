@@ -348,5 +348,6 @@ fn admitted(client: &str) -> Admitted {
         // A limit above the number of connections, so that subscribers are counted but none is refused.
         settings: Arc::new(Settings { subscribers_per_filter: 1000, ..Settings::default() }),
         certificate: None,
+        ownership: Default::default(),
     }
 }

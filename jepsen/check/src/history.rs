@@ -208,6 +208,12 @@ pub enum Event {
     HarnessFailed {
         error: String,
     },
+    /// An identity has tried the client ID of a session that belongs to another.
+    Intrusion {
+        client: String,
+        node: Node,
+        is_admitted: bool,
+    },
 }
 
 /// What a run was asked to do.

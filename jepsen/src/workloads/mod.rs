@@ -6,6 +6,7 @@ mod clients;
 mod connections;
 mod messages;
 mod newcomers;
+mod owners;
 mod probes;
 mod retained;
 mod servers;
@@ -29,6 +30,8 @@ pub enum Workload {
     Revoke,
     /// P3: clients compete for client IDs
     Takeover,
+    /// P3: one identity has sessions, and another tries their client IDs
+    Owners,
     /// P4: subscribers without a session
     Live,
     /// P5: a fleet with sessions, whose clients come and go
@@ -82,7 +85,7 @@ impl Workload {
         Some(match self {
             Self::Metadata => Promise::P1,
             Self::Revoke => Promise::P2,
-            Self::Takeover => Promise::P3,
+            Self::Takeover | Self::Owners => Promise::P3,
             Self::Live | Self::Flood => Promise::P4,
             Self::Queue => Promise::P5,
             Self::Qos2 | Self::Link => Promise::P6,
@@ -110,6 +113,7 @@ impl Workload {
         match self {
             Self::Metadata => admin::metadata(stage).await,
             Self::Revoke => admin::revoke(stage).await,
+            Self::Owners => owners::owners(stage).await,
             Self::Takeover => connections::takeover(stage).await,
             Self::Live => messages::live(stage).await,
             Self::Queue => messages::queue(stage).await,

@@ -248,6 +248,9 @@ pub struct Broker {
     /// With a home: which losses it outlives, in words.
     #[prost(string, tag = "45")]
     pub bears: ::prost::alloc::string::String,
+    /// The names of the hook's own headers.
+    #[prost(string, repeated, tag = "46")]
+    pub on_publish_headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FreeBrokerNameRequest {
@@ -319,6 +322,10 @@ pub struct CreateBrokerRequest {
     /// With `serve`: for how many seconds, from 10 to 30 days; default: one day. Revocations may take as long.
     #[prost(int64, optional, tag = "43")]
     pub cut_off_limit: ::core::option::Option<i64>,
+    /// Further headers in requests to the hook, each as `Name: value`. They are stored encrypted, and replace
+    /// the earlier ones; `none` removes those.
+    #[prost(string, repeated, tag = "44")]
+    pub on_publish_headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UpdateBrokerRequest {
@@ -378,6 +385,10 @@ pub struct UpdateBrokerRequest {
     /// With `serve`: for how many seconds, from 10 to 30 days; default: one day. Revocations may take as long.
     #[prost(int64, optional, tag = "43")]
     pub cut_off_limit: ::core::option::Option<i64>,
+    /// Further headers in requests to the hook, each as `Name: value`. They are stored encrypted, and replace
+    /// the earlier ones; `none` removes those.
+    #[prost(string, repeated, tag = "44")]
+    pub on_publish_headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListBrokersRequest {
@@ -1491,6 +1502,9 @@ pub struct Login {
     /// The login proves a name, and the client chooses its ID.
     #[prost(bool, tag = "11")]
     pub any_client_id: bool,
+    /// The names of its own headers.
+    #[prost(string, repeated, tag = "12")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLoginRequest {
@@ -1535,6 +1549,10 @@ pub struct SetLoginRequest {
     /// The login proves a name, and the client chooses its ID.
     #[prost(bool, tag = "17")]
     pub any_client_id: bool,
+    /// Further headers in requests to `url`, each as `Name: value`. They are stored encrypted, and replace
+    /// the earlier ones; `none` removes those.
+    #[prost(string, repeated, tag = "18")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeLoginRequest {
@@ -1599,6 +1617,9 @@ pub struct PushSubscription {
     pub created_on: ::prost::alloc::string::String,
     #[prost(string, tag = "16")]
     pub modified_on: ::prost::alloc::string::String,
+    /// The names of its own headers.
+    #[prost(string, repeated, tag = "17")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreatePushSubscriptionRequest {
@@ -1623,6 +1644,10 @@ pub struct CreatePushSubscriptionRequest {
     pub attempts: ::core::option::Option<u32>,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+    /// Further headers in requests to `url`, each as `Name: value`. They are stored encrypted, and replace
+    /// the earlier ones; `none` removes those.
+    #[prost(string, repeated, tag = "16")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListPushSubscriptionsRequest {
@@ -1681,6 +1706,10 @@ pub struct UpdatePushSubscriptionRequest {
     pub attempts: ::core::option::Option<u32>,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
+    /// Further headers in requests to `url`, each as `Name: value`. They are stored encrypted, and replace
+    /// the earlier ones; `none` removes those.
+    #[prost(string, repeated, tag = "16")]
+    pub headers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeletePushSubscriptionResponse {}

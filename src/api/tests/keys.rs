@@ -130,3 +130,16 @@ async fn access_keys_of_hubs_are_encrypted_with_the_newest_key_and_stay_the_same
     world.with_sealer(Sealer::new([8; 32], &[[7; 32]])).run(change_sealing_key, <_>::default()).await.unwrap();
     assert_eq!(world.with_sealer(Sealer::new([8; 32], &[])).run(hubs::keys, hub_named("chat")).await, Ok(created));
 }
+
+#[tokio::test]
+async fn headers_are_encrypted_with_the_newest_key() {
+    let (world, url) = (World::at_latest_level().await, "https://example.com".to_owned());
+    let (namespace, broker, headers) = ("demo".to_owned(), "hello".to_owned(), vec!["A: b".to_owned()]);
+    let login = admin::SetLoginRequest { namespace, broker, url, headers, ..<_>::default() };
+    world.call(&world.token).run(features::logins::actions::set, login).await.unwrap();
+    world.with_sealer(Sealer::new([8; 32], &[[7; 32]])).run(change_sealing_key, <_>::default()).await.unwrap();
+    let state = world.metadata.view();
+    let (broker, stored) = state.secret_headers().next().unwrap();
+    let read = crate::auth::unseal_headers(broker, Some(stored), &Sealer::new([8; 32], &[]));
+    assert_eq!(read, Ok(vec![("a".into(), "b".into())]));
+}

@@ -10,7 +10,7 @@ const U32: u64 = u32::MAX as u64;
 
 /// Each limit that is a number, whether it can be 0, and its maximum.
 const LIMITS: [(&str, bool, u64); 27] = [
-    ("packet_bytes", false, 1 << 20),
+    ("packet_bytes", false, 16 << 20),
     ("client_id_bytes", false, 1024),
     ("username_bytes", true, U16),
     ("topic_bytes", false, U16),

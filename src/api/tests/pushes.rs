@@ -83,7 +83,7 @@ async fn from_creation_to_deletion_with_the_audit_log() {
     assert_eq!(world.pushes().pause(world.ask(which("orders"))).await.unwrap().into_inner().state, "paused");
     assert_eq!(world.pushes().resume(world.ask(which("orders"))).await.unwrap().into_inner().state, "running");
     world.pushes().delete(world.ask(which("orders"))).await.unwrap();
-    assert_eq!(world.others.waited.load(Ordering::Relaxed), 4, "every node respects each change (P2)");
+    assert_eq!(world.others.waited.load(Ordering::Relaxed), 6, "every node respects each change (P2)");
     assert_eq!(world.pushes().describe(world.ask(which("orders"))).await.unwrap_err().code(), Code::NotFound);
 
     let records = world.audit(&world.token, 0, 0).await.unwrap().records;

@@ -197,9 +197,10 @@ async fn each_role_may_do_what_the_manual_says() {
 /// These names are also part of request IDs, which nodes of different releases must agree on.
 #[tokio::test]
 async fn each_action_has_its_name_in_the_audit_log() {
-    let world = World::at_latest_level().await;
-    let viewer = world.with_role(Viewer, Scope::All, None).await;
     for case in one_of_each() {
+        // One node records only a limited number of refusals a minute.
+        let world = World::at_latest_level().await;
+        let viewer = world.with_role(Viewer, Scope::All, None).await;
         let before = world.metadata.view().newest_audit();
         let _ = (case.run)(world.call(&viewer)).await;
         let records = world.audit(&world.token, before, 0).await.unwrap().records;

@@ -46,7 +46,8 @@ pub fn read_answer(asked: &LoginRequest<'_>, body: &[u8]) -> Result<ServerAnswer
         let topics = answer.get("topicAcl").or_else(|| answer.get("acl"));
         let name = answer.get("username").and_then(Value::as_str).or(asked.user_name).filter(|name| !name.is_empty());
         let ids = match name {
-            _ if !asked.login.rules.any_client_id => ClientIds::One,
+            _ if !asked.login.rules.any_client_id && answer["clientid"].is_string() => ClientIds::One,
+            _ if !asked.login.rules.any_client_id => ClientIds::Unproven,
             Some(name) => ClientIds::ChosenBy(client_id(name)?.into()),
             None => return Err(Denied::User("the client sent no user name, and the login server has named none")),
         };

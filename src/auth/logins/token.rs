@@ -61,7 +61,7 @@ pub fn check_token(rules: &TokenRules, asked: &LoginRequest<'_>, now: UnixMillis
             (client_id(asked.client_id)?, ClientIds::ChosenBy(name.into()))
         }
         Some(name) => (name, ClientIds::One),
-        None => (client_id(asked.client_id)?, ClientIds::One),
+        None => (client_id(asked.client_id)?, ClientIds::Unproven),
     };
     let claim = |name: &str| claim_text(&claims, name);
     let values = Variables { client, name, certificate: None, claims: Some(&claim) };

@@ -78,7 +78,7 @@ impl World {
     fn set_login(&mut self, from: LoginFrom) {
         self.apply(CommandBody::RaiseLevel { to: Level::HOOKS_AND_LOGINS });
         let (publish, subscribe) = (vec!["up/${clientid}".to_owned()], vec!["down/#".to_owned()]);
-        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false });
+        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false, headers: None });
         self.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules }));
     }
 
@@ -389,4 +389,19 @@ fn an_rsa_key_verifies_ps256_unless_it_is_for_something_else() {
     let with_old_nodes = |more| keys_for_level(login_keys(&set(more)).unwrap(), Level::INGESTS_AND_HUBS);
     assert_eq!(with_old_nodes(""), login_keys(&set(r#", "alg": "RS256""#)).unwrap());
     assert_eq!(with_old_nodes(r#", "alg": "PS256""#), []);
+}
+
+#[test]
+fn claims_fill_in_topics_and_never_widen_them() {
+    let (mut world, issuer) = (World::new(), Issuer::new());
+    world.set_login(LoginFrom::Tokens(rules(&issuer.set())));
+    let publish = vec!["${claim.org.id}/${sub}/${clientid}".to_owned()];
+    let rules = Some(LoginRules { publish, any_client_id: true, ..world.state.login(A).unwrap().rules.clone() });
+    world.apply(CommandBody::Rules(RulesChange::SetLogin { broker: A, rules }));
+    let check = |id| world.check_token("tab-2", &issuer.sign(json!({"alg": "EdDSA"}), &with("org", json!({"id": id}))));
+    let known = check(json!(42)).unwrap();
+    assert!(known.acl.may_publish("42/dev-7/tab-2") && &**known.name() == "dev-7");
+    for id in [json!("+"), json!("a/b"), json!(""), json!(null), json!(["a"])] {
+        assert!(matches!(check(id), Err(Denied::BadClaims(_))));
+    }
 }

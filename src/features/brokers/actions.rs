@@ -12,11 +12,12 @@ use rookery_proto::admin;
 use self::home::CutOff;
 use self::limits::{Limits, texts};
 use crate::api::audit::About;
+use crate::api::headers::header_names;
 use crate::api::parse::{self, BrokerRef, name_of};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, broker_by_id, broker_gone, rfc3339};
 use crate::auth::{Lifetime, generate_key};
 use crate::features::credentials::actions::auth_type::{AUTH_TYPES, AuthChange, CLIENT_ID_FROM};
-use crate::features::hooks::actions::{HookChange, ON_FAILURE, checked_url};
+use crate::features::hooks::actions::{HookChange, ON_FAILURE, checked_headers, checked_url};
 use crate::features::keys::actions::keys_of;
 
 pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admin::Broker> {
@@ -35,7 +36,8 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     let caller = call.change(Access::USER, "create broker", &r.request_id, about).await?;
     auth.check(&caller.state)?;
     hook.check(&caller.state)?;
-    let settings = BrokerSettings {
+    limits::check_packet_bytes(&caller, &limits)?;
+    let mut settings = BrokerSettings {
         description: r.description,
         expiration: expiration.and_then(seconds),
         limits: BrokerLimits::of(preset).with(&limits)?,
@@ -45,6 +47,8 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
         ..BrokerSettings::default()
     };
     let (id, sealer) = (BrokerId(caller.rng.u128()), caller.sealer_for(&caller.state));
+    settings.on_publish_headers =
+        checked_headers(&caller, id, settings.on_publish.as_deref(), &r.on_publish_headers)?.flatten();
     let keys = vec![generate_key(&sealer, caller.rng.as_ref()), generate_key(&sealer, caller.rng.as_ref())];
     let command =
         || Ok(CommandBody::CreateBroker { id, namespace: caller.namespace(&namespace)?.id, name, settings, keys });
@@ -77,22 +81,30 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
     let cut_off = CutOff::parse(&r.cut_off, r.cut_off_limit)?;
     let about = |it: &Caller| {
         let about = cut_off.audit(auth.audit(it.about_broker(&target).setting("name", name.as_ref())));
+        let about = about.secret("on_publish_headers", !r.on_publish_headers.is_empty());
         let about = about.secret("description", r.description.is_some()).lifetime("expiration", expiration);
         hook.audit(with_limits(about.secret("on_publish", r.on_publish_url.is_some()), preset, &limits))
     };
     let caller = call.change(Access::USER, "update broker", &r.request_id, about).await?;
     auth.check(&caller.state)?;
     hook.check(&caller.state)?;
+    limits::check_packet_bytes(&caller, &limits)?;
     let on_publish = r.on_publish_url.map(|url| checked_url(&caller, &url)).transpose()?;
     let (description, expiration) = (r.description, expiration.map(seconds));
     let mut patch = BrokerPatch { description, expiration, on_publish, preset, ..<_>::default() };
     let changes_limits = preset.is_some() || !limits.is_empty();
-    let restricts = patch.may_restrict() || changes_limits || name.is_some() || cut_off.is_set();
+    let restricts = patch.may_restrict()
+        || changes_limits
+        || name.is_some()
+        || cut_off.is_set()
+        || !r.on_publish_headers.is_empty();
     let mut updated = None;
     let command = || {
         let broker = caller.broker(&target)?;
         let id = *updated.insert(broker.id);
         patch.name = name.filter(|name| broker.name != *name);
+        let url = patch.on_publish.as_ref().unwrap_or(&broker.settings.on_publish);
+        patch.on_publish_headers = checked_headers(&caller, id, url.as_deref(), &r.on_publish_headers)?;
         let seconds = || cut_off.seconds(caller.state.cut_off_limit(id).as_secs());
         patch.cut_off_s = cut_off.is_set().then(seconds).transpose()?;
         // An earlier release does not know that the old name goes on working.
@@ -180,6 +192,7 @@ fn message(caller: &Caller, id: BrokerId) -> ApiResult<admin::Broker> {
         former_names: state.former_names_of_broker(broker).map(ToString::to_string).collect(),
         endpoint: format!("mqtts://{}.{}.{}:{}", broker.name, namespace.name, endpoint.domain, endpoint.mqtts_port),
         on_publish_url: caller.shown_url(settings.on_publish.as_deref().unwrap_or_default()),
+        on_publish_headers: header_names(settings.on_publish_headers.as_ref()),
         on_publish_topics: hook.topics,
         on_publish_failure: name_of(hook.deliver_on_failure, ON_FAILURE).to_owned(),
         ..home::message(state, broker)

@@ -53,6 +53,8 @@ view!(admin::Broker as "Broker", |it| {
     on_publish_topics,
     /// What happens to messages when the hook fails: `drop` or `deliver`.
     on_publish_failure,
+    /// The names of the hook's own headers.
+    on_publish_headers,
     /// Its signing keys, the oldest first.
     keys,
     /// Its home region.
@@ -85,7 +87,7 @@ const LIMITS: Field = body("limits", Kind::Limits, "Limits that differ from the 
 const AUTH_TYPE: Field = body(
     "auth_type",
     Kind::Word(&["TOKEN", "MTLS", "MTLS_AND_TOKEN", "MTLS_OR_TOKEN"]),
-    "What clients must show: a token, a certificate, or both for the same client ID.",
+    "What clients must show: a token, a certificate, both for the same client ID, or either.",
 );
 const CLIENT_ID_FROM: Field = body(
     "client_id_from",
@@ -133,7 +135,7 @@ pub fn register(catalog: &mut Catalog) {
             description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
             auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA,
             home: HOME, survive: SURVIVE, cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
-            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE,
+            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE, on_publish_headers: hooks::HEADERS,
         });
         /// Describes a broker.
         GET BROKER_PATH, describeBroker [etag]: describe(DescribeBrokerRequest { namespace: NAMESPACE, broker: BROKER });
@@ -143,7 +145,7 @@ pub fn register(catalog: &mut Catalog) {
             description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
             auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA, name: NEW_NAME,
             cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
-            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE,
+            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE, on_publish_headers: hooks::HEADERS,
         });
         /// Deletes a broker. Its clients are disconnected on every node before the answer.
         DELETE BROKER_PATH, deleteBroker [if_match]: delete(DeleteBrokerRequest { namespace: NAMESPACE, broker: BROKER });

@@ -1,10 +1,12 @@
 //! The settings of an on-publish hook. They are changed together with its broker.
 
 use rookery_cluster::ids::{BrokerId, LogIndex};
+use rookery_cluster::metadata::SecretHeaders;
 use rookery_cluster::metadata::{CommandBody, HookRules, Level, RulesChange, State};
 
 use crate::api::audit::About;
 use crate::api::filters::check_hooked;
+use crate::api::headers::{headers_after_move, headers_change};
 use crate::api::parse::{name_of, non_empty, word};
 use crate::api::{ApiError, ApiResult, Caller, Writer};
 
@@ -19,6 +21,25 @@ pub fn checked_url(caller: &Caller, text: &str) -> ApiResult<Option<String>> {
     let url = non_empty(text.trim().to_owned());
     url.iter().try_for_each(|url| caller.check_url("on_publish", url))?;
     Ok(url)
+}
+
+/// The change of a hook's headers. `url` is the one that the broker has afterwards.
+pub fn checked_headers(
+    caller: &Caller,
+    broker: BrokerId,
+    url: Option<&str>,
+    lines: &[String],
+) -> ApiResult<Option<Option<SecretHeaders>>> {
+    let old = caller.state.broker(broker).map(|it| &it.settings);
+    let kept = old.and_then(|it| it.on_publish_headers.as_ref());
+    match (headers_change(caller, broker, lines)?, url) {
+        (Some(Some(_)), None) => Err(ApiError::invalid("headers are for the on-publish hook, and the broker has none")),
+        (None, None) => Ok(kept.map(|_| None)),
+        (None, Some(url)) => {
+            headers_after_move(caller, kept, old.and_then(|it| it.on_publish.as_deref()).unwrap_or_default(), url)
+        }
+        (change, _) => Ok(change),
+    }
 }
 
 /// Changes of the rules.

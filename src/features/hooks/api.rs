@@ -1,5 +1,6 @@
 //! The settings of an on-publish hook in the requests and answers about its broker.
 
+use crate::api::headers::HEADERS_DOC;
 use crate::api::rest::fields::{Field, Kind, body};
 use crate::api::view::view;
 
@@ -21,3 +22,4 @@ pub const FAILURE: Field = body(
     Kind::Word(&["drop", "deliver"]),
     "What happens to messages when the hook gives no valid answer: `drop`, or `deliver` as they are.",
 );
+pub const HEADERS: Field = body("on_publish_headers", Kind::Texts, HEADERS_DOC);

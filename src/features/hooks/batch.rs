@@ -11,6 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use rookery_broker::core::HookMessage;
 use rookery_cluster::clock::UnixMillis;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 use serde::de::{Deserializer as _, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -54,6 +55,11 @@ pub enum Decision {
 }
 
 impl<'a> Entry<'a> {
+    /// Names the publisher.
+    pub fn by(self, client_id: Option<&'a str>) -> Self {
+        Self { client_id, ..self }
+    }
+
     /// The message at the place `mid` of a request of the broker `host`, without its publisher.
     pub fn new(
         mid: usize,
@@ -63,7 +69,10 @@ impl<'a> Entry<'a> {
         content_type: Option<&'a str>,
         received: UnixMillis,
     ) -> Self {
-        let text = std::str::from_utf8(payload).ok();
+        // JSON takes six bytes for a control character, which is too much for a large message.
+        let swells = payload.len() > USUAL_PACKET_BYTES
+            && payload.iter().any(|it| it.is_ascii_control() && !it.is_ascii_whitespace());
+        let text = std::str::from_utf8(payload).ok().filter(|_| !swells);
         Self {
             mid,
             broker: host,

@@ -2,6 +2,8 @@
 
 use clap::Args;
 
+use crate::cli::args::HeaderFlags;
+
 /// Which messages go to the hook, and what happens when it fails.
 #[derive(Clone, Debug, Default, Args)]
 pub struct HookFlags {
@@ -11,4 +13,6 @@ pub struct HookFlags {
     /// What happens to messages when the hook gives no valid answer: `drop`, as for a new broker, or `deliver` as they are.
     #[arg(long, value_name = "WHAT", value_parser = ["drop", "deliver"], ignore_case = true)]
     pub on_publish_failure: Option<String>,
+    #[command(flatten)]
+    pub headers: HeaderFlags,
 }

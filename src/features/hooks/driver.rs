@@ -16,6 +16,7 @@ use super::hook::{Asked, End, Hook, REQUESTS, tell, url_of};
 use super::queue::{Batch, Health, Next, Queue};
 use super::stats::Outcome;
 use super::{Arrived, Inbox, Parts, batch, signed};
+use crate::auth::unseal_headers;
 use crate::auth::{SigningKey, signing_key};
 
 /// A broker with messages that wait for its hook, or with a hook that fails.
@@ -182,6 +183,7 @@ impl Active {
             url: url.to_owned(),
             host: signed::host_name(broker, namespace, &parts.domain),
             key: self.key.clone(),
+            headers: unseal_headers(id, broker.settings.on_publish_headers.as_ref(), &parts.sealer).ok(),
             deliver_on_failure: state.hook_rules(id).deliver_on_failure,
             repeats: self.queue.is_reachable(),
         })

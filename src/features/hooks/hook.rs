@@ -14,6 +14,7 @@ use super::batch::{self, Decision};
 use super::queue::{BATCH_BYTES, Batch};
 use super::signed::{self, DEADLINE, NO_KEY};
 use super::stats::{Fate, HookStats, Outcome};
+use crate::auth::Headers;
 use crate::auth::SigningKey;
 use crate::outbound::{OutboundError, Request};
 
@@ -39,6 +40,8 @@ pub struct Hook {
     pub deliver_on_failure: bool,
     /// Whether the request is sent again if its connection breaks.
     pub repeats: bool,
+    /// The tenant's own headers; `None` if this node cannot decrypt them.
+    pub headers: Option<Headers>,
 }
 
 /// How a request ended.
@@ -116,17 +119,19 @@ impl Hook {
         messages: &[&HookMessage],
     ) -> Result<Vec<Decision>, (Outcome, String)> {
         let no_key = || (Outcome::NoKey, NO_KEY.to_owned());
-        let key = self.key.as_ref().ok_or_else(no_key)?;
+        let (key, headers) = self.key.as_ref().zip(self.headers.clone()).ok_or_else(no_key)?;
         let began = parts.clock.now();
         let rest = || DEADLINE.saturating_sub(parts.clock.now().since(began));
         let busy = |_| (Outcome::Timeout, "too many other requests to hooks take too long".to_owned());
         let holder = parts.state.borrow().holder(self.broker);
         let _permit = tokio::time::timeout(DEADLINE, requests.take(holder, 1)).await.map_err(busy)?;
         let body = batch::body(&self.host, messages);
+        // The hook returns the messages, and one of them may be larger than a usual batch.
+        let most = (2 * body.len()).clamp(ANSWER_MOST, 2 * ANSWER_MOST);
         let request = Request {
             timeout: rest(),
             holder: Some(holder),
-            ..signed::request(key, parts.clock.wall(), &self.url, body, ANSWER_MOST)
+            ..signed::request(key, parts.clock.wall(), &self.url, headers, body, most)
         };
         let mut answer = parts.web.send(request.clone()).await;
         if self.repeats && matches!(answer, Err(OutboundError::Failed { .. })) {

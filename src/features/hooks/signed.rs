@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::{Broker, Namespace};
 
+use crate::auth::Headers;
 use crate::auth::SigningKey;
 use crate::outbound::{CONNECT_TIMEOUT, Method, Request};
 
@@ -23,7 +24,7 @@ pub fn host_name(broker: &Broker, namespace: &Namespace, domain: &str) -> String
 }
 
 /// A POST of the JSON `body`, signed with `key`. Its answer may have `most` bytes.
-pub fn request(key: &SigningKey, now: UnixMillis, url: &str, body: Vec<u8>, most: usize) -> Request {
+pub fn request(key: &SigningKey, now: UnixMillis, url: &str, own: Headers, body: Vec<u8>, most: usize) -> Request {
     let time = now.seconds().to_string();
     let signature = STANDARD.encode(key.sign(&[time.as_bytes(), &body].concat()));
     let headers = [
@@ -32,7 +33,7 @@ pub fn request(key: &SigningKey, now: UnixMillis, url: &str, body: Vec<u8>, most
         ("x-signature-timestamp", time),
         ("x-signature-key-id", key.kid.to_string()),
     ];
-    let headers = headers.map(|(name, value)| (name.to_owned(), value)).into();
+    let headers = headers.map(|(name, value)| (name.to_owned(), value)).into_iter().chain(own).collect();
     Request {
         url: url.to_owned(),
         method: Method::POST,

@@ -15,7 +15,7 @@ use rookery_broker::mqtt::codec::{
 };
 use rookery_broker::{ClientsAnswer, Mail};
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::limits::{CONNECT_DEADLINE, MAX_PACKET_BYTES};
+use rookery_cluster::limits::{CONNECT_DEADLINE, USUAL_PACKET_BYTES};
 use rookery_webpubsub::events::{MqttConnect, Source};
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
@@ -96,7 +96,7 @@ async fn read_connect(
     input: &mut BytesMut,
 ) -> Result<Connect, (Option<(Version, ReasonCode)>, &'static str)> {
     let frame = loop {
-        if let Some(frame) = split(input, MAX_PACKET_BYTES).map_err(|error| (None, error.what))? {
+        if let Some(frame) = split(input, USUAL_PACKET_BYTES).map_err(|error| (None, error.what))? {
             break frame;
         }
         match poll_fn(|cx| socket.poll_frame(cx)).await {

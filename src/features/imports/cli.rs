@@ -9,7 +9,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 use rookery_proto::admin::access_client::AccessClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::links_client::LinksClient;
@@ -35,25 +35,35 @@ pub enum ImportCommand {
         file: PathBuf,
         #[command(flatten)]
         of: Of,
-        /// Take the settings of the listener with this port, if the listeners differ.
-        #[arg(long, value_name = "PORT")]
-        listener: Option<u16>,
-        /// Make no links for its bridges. While the mosquitto runs, both would use the same client IDs.
-        #[arg(long)]
-        no_bridges: bool,
+        #[command(flatten)]
+        choices: Choices,
         /// Only show what would be made. This needs no cluster.
         #[arg(long)]
         dry_run: bool,
     },
 }
 
+/// What to take from a configuration.
+#[derive(Debug, Default, Args)]
+pub struct Choices {
+    /// Take the settings of the listener with this port, if the listeners differ.
+    #[arg(long, value_name = "PORT")]
+    listener: Option<u16>,
+    /// Make no links for its bridges. While the mosquitto runs, both would use the same client IDs.
+    #[arg(long)]
+    no_bridges: bool,
+    /// Carry `allow_anonymous true` over even if mosquitto listens only on its own machine.
+    #[arg(long)]
+    anonymous: bool,
+}
+
 pub fn run(
     options: &ApiOptions,
-    ImportCommand::Mosquitto { file, of, listener, no_bridges, dry_run }: ImportCommand,
+    ImportCommand::Mosquitto { file, of, choices, dry_run }: ImportCommand,
 ) -> Result<(), Failure> {
     let (disk, name) = (Beside(file.parent().unwrap_or(&file)), file.file_name().unwrap_or_default().to_string_lossy());
-    let plan = Plan::read(&disk, &name, listener, !no_bridges)
-        .map_err(|why| Failure::usage(format!("{why}; nothing was imported")))?;
+    let plan =
+        Plan::read(&disk, &name, &choices).map_err(|why| Failure::usage(format!("{why}; nothing was imported")))?;
     let hint = format!(
         "clients that do not use the broker's host name need listeners.default_broker = \"{}.{}\"",
         of.broker, of.namespace
@@ -87,9 +97,10 @@ fn carry_out(api: &Api, of: &Of, plan: &Plan) -> Result<(), Failure> {
         call!(api, BrokersClient.update(message))?;
     }
     import(api, of, &plan.users, false)?;
-    if anonymous.0.is_some() {
-        ((access.anonymous_topics, access.anonymous_any_name), access.request_id) = (anonymous, request_id());
-        call!(api, AccessClient.update(access))?;
+    ((access.anonymous_topics, access.anonymous_any_name), access.request_id) = (anonymous, request_id());
+    let others = call!(api, AccessClient.update(access))?.users.saturating_sub(plan.users.len() as u64);
+    if others > 0 {
+        tell(&format!("{others} users of the broker are not in these files, and stay as they are"));
     }
     make_links(api, of, &plan.links)
 }

@@ -3,6 +3,8 @@
 use std::future::poll_fn;
 use std::task::{Context, Poll};
 
+use rookery_cluster::limits::MAX_PACKET_BYTES;
+
 use super::dial::{Opened, text};
 use super::splice::{History, Splice};
 use super::topics::{Side, Topics};
@@ -10,8 +12,8 @@ use crate::client::Duplex;
 
 /// A broker is not read while so many bytes wait for the other one. That is more than the PUBRELs of all identifiers.
 const FULL_BYTES: usize = 320 << 10;
-/// Nor is it read while so many wait for itself, because some packets are answered at once.
-const OVERFULL_BYTES: usize = 3 << 20;
+/// Nor is it read while the largest packet and so many more bytes wait for itself, because some packets are answered at once.
+const OVERFULL_BYTES: usize = 1 << 20;
 /// Packets of one broker that are handled before anything else gets a turn.
 const TURN_PACKETS: usize = 1024;
 
@@ -70,6 +72,7 @@ fn read(
 }
 
 fn has_room(side: Side, connections: &mut [Duplex; 2]) -> bool {
+    let largest = connections.iter().map(Duplex::max_packet).fold(MAX_PACKET_BYTES, usize::min);
     connections[side.other() as usize].output().len() < FULL_BYTES
-        && connections[side as usize].output().len() < OVERFULL_BYTES
+        && connections[side as usize].output().len() < largest + OVERFULL_BYTES
 }

@@ -8,7 +8,7 @@ use rookery_broker::mqtt::codec::{Connect, Disconnect, MAX_PACKET, Packet, QoS, 
 use rookery_broker::mqtt::session::LINK;
 use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::MAX_PACKET_BYTES;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 use rookery_cluster::metadata::{Link, Remote, RemoteServer};
 use rookery_cluster::net::BoxStream;
 use rookery_cluster::topics::{Acl, name_hash};
@@ -29,8 +29,6 @@ const WINDOW: u16 = 16_384;
 const WINDOW_311: u16 = 20;
 /// Seconds. A server may count only whole packets, and a large one takes minutes on a slow line. The link pings more often.
 const KEEP_ALIVE: u16 = 300;
-/// The largest packet that is read. One that is too large for its destination is dropped, and does not stop the link.
-const READ_BYTES: usize = 2 * MAX_PACKET_BYTES;
 
 /// Connects links.
 pub struct Dialer {
@@ -113,7 +111,9 @@ impl Dialer {
                 Some(server) => self.dial(link, server, &mut connect).await?,
                 None => Box::pin(self.local.stream(self.admitted(link, side).ok_or("it was deleted")?).map_err(text)?),
             };
-            Connection::open(stream, Connect { version, ..connect }, READ_BYTES).await.map_err(text)
+            // A broker of this cluster may get a higher limit while the link is connected.
+            let most = if server.is_some() { self.read_bytes(link) } else { MAX_PACKET };
+            Connection::open(stream, Connect { version, ..connect }, most).await.map_err(text)
         };
         let late = |_| format!("it did not admit the link within {} s", CONNECT_TIMEOUT.as_secs());
         let (connection, connack) = timeout(CONNECT_TIMEOUT, opened).await.map_err(late)??;
@@ -138,12 +138,18 @@ impl Dialer {
         Ok(Opened { connection, terms, window, had_session: connack.session_present })
     }
 
+    /// The largest packet that is read. One that is too large for its destination is dropped, and does not stop the link.
+    fn read_bytes(&self, link: &Link) -> usize {
+        let limits = Side::BOTH.into_iter().filter_map(|side| Some(self.settings(link, side)?.max_packet));
+        2 * limits.fold(USUAL_PACKET_BYTES, usize::max)
+    }
+
     /// Opens a stream to a server, and adds the credentials to `connect`.
     async fn dial(&self, link: &Link, server: &RemoteServer, connect: &mut Connect) -> Result<BoxStream, String> {
         let Context { sealer, outbound, config, .. } = &*self.context;
         let LinkSecrets { password, key } = LinkSecrets::unseal(link.id, &server.secrets, sealer).map_err(text)?;
         (connect.client_id, connect.keep_alive) = (server.client_id.clone(), KEEP_ALIVE);
-        connect.properties.maximum_packet_size = NonZeroU32::new(READ_BYTES as u32);
+        connect.properties.maximum_packet_size = NonZeroU32::new(self.read_bytes(link) as u32);
         connect.user_name = Some(server.user_name.clone()).filter(|it| !it.is_empty());
         connect.password = (!password.is_empty()).then(|| password.into());
         let url: ServerUrl = server.url.parse().map_err(text)?;
@@ -156,7 +162,7 @@ impl Dialer {
         let read = move || tls_config(&trust, (!key.is_empty()).then_some((&certificate, &key)));
         let tls =
             if url.scheme.is_tls() { Some(spawn_blocking(read).await.map_err(text)?.map_err(text)?) } else { None };
-        upgrade(tcp, &url, tls, Some(READ_BYTES)).await.map_err(text)
+        upgrade(tcp, &url, tls, Some(self.read_bytes(link))).await.map_err(text)
     }
 }
 

@@ -5,6 +5,7 @@ use rookery_proto::admin;
 
 use super::fetch::fetch_keys;
 use crate::api::filters::{check_rights, check_upgraded, check_variables};
+use crate::api::headers::{header_names, headers_change};
 use crate::api::parse::BrokerRef;
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, broker_gone};
 use crate::auth::{algorithm_name, keys_for_level, login_keys};
@@ -24,15 +25,25 @@ pub async fn describe(call: Call, r: admin::DescribeLoginRequest) -> ApiResult<a
 
 pub async fn set(call: Call, r: admin::SetLoginRequest) -> ApiResult<admin::Login> {
     let (target, request_id) = (BrokerRef::parse(&r.namespace, &r.broker)?, r.request_id.clone());
-    replace(call, &target, Some(login_rules(r)?), &request_id).await
+    let headers = r.headers.clone();
+    if !headers.is_empty() && r.url.trim().is_empty() {
+        return Err(ApiError::invalid("headers are for a login server, so they need url"));
+    }
+    replace(call, &target, Some(login_rules(r)?), &headers, &request_id).await
 }
 
 pub async fn remove(call: Call, r: admin::RemoveLoginRequest) -> ApiResult<admin::Login> {
-    replace(call, &BrokerRef::parse(&r.namespace, &r.broker)?, None, &r.request_id).await
+    replace(call, &BrokerRef::parse(&r.namespace, &r.broker)?, None, &[], &r.request_id).await
 }
 
 /// Returns when every node respects the new rules (P2).
-async fn replace(call: Call, target: &BrokerRef, mut rules: Option<LoginRules>, id: &str) -> ApiResult<admin::Login> {
+async fn replace(
+    call: Call,
+    target: &BrokerRef,
+    mut rules: Option<LoginRules>,
+    headers: &[String],
+    id: &str,
+) -> ApiResult<admin::Login> {
     let details = match rules.as_ref().map(|rules| &rules.from) {
         None => "off",
         Some(LoginFrom::Url(_)) => "login server",
@@ -45,6 +56,7 @@ async fn replace(call: Call, target: &BrokerRef, mut rules: Option<LoginRules>, 
         if rules.any_client_id {
             check_upgraded(&caller.state, "any_client_id")?;
         }
+        rules.headers = headers_change(&caller, broker, headers)?.flatten();
         complete(&caller, rules).await?;
     }
     let now = caller.apply(|| Ok(CommandBody::Rules(RulesChange::SetLogin { broker, rules }))).await?;
@@ -121,17 +133,19 @@ fn login_rules(r: admin::SetLoginRequest) -> ApiResult<LoginRules> {
     let all = || vec!["#".to_owned()];
     let (publish, subscribe) =
         if publish.is_empty() && subscribe.is_empty() { (all(), all()) } else { (publish, subscribe) };
-    Ok(LoginRules { from, publish, subscribe, any_client_id })
+    Ok(LoginRules { from, publish, subscribe, any_client_id, headers: None })
 }
 
 /// All is empty if the broker's clients can log in nowhere else.
 fn message(caller: &Caller, target: &BrokerRef) -> ApiResult<admin::Login> {
     let Some(login) = caller.state.login(caller.broker(target)?.id) else { return Ok(admin::Login::default()) };
-    let LoginRules { from, publish, subscribe, any_client_id } = login.rules.clone();
+    let LoginRules { from, publish, subscribe, any_client_id, headers } = login.rules.clone();
     let topics = admin::Login { publish, subscribe, any_client_id, ..<_>::default() };
     let name = |text: String| if text.contains("://") { caller.shown_url(&text) } else { text };
     Ok(match from {
-        LoginFrom::Url(url) => admin::Login { url: caller.shown_url(&url), ..topics },
+        LoginFrom::Url(url) => {
+            admin::Login { url: caller.shown_url(&url), headers: header_names(headers.as_ref()), ..topics }
+        }
         LoginFrom::Tokens(TokenRules { url, keys, issuer, audience, client_claim, topics_claim, other_issuers }) => {
             admin::Login {
                 keys_url: caller.shown_url(&url.unwrap_or_default()),

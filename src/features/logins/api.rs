@@ -5,6 +5,7 @@ use rookery_proto::admin;
 use super::actions::{describe, remove, set};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
+use crate::api::headers::HEADERS_DOC;
 use crate::api::rest::fields::{BROKER, Kind, NAMESPACE, body};
 use crate::api::rest::{BROKER_PATH, routes};
 use crate::api::view::view;
@@ -12,6 +13,8 @@ use crate::api::view::view;
 view!(admin::Login as "Login", |it| {
     /// The login server; empty: none.
     url,
+    /// The names of its own headers.
+    headers,
     /// Where the keys for tokens come from; empty: they were uploaded, or there are none.
     keys_url,
     /// The algorithm and the ID of each key.
@@ -33,6 +36,7 @@ pub fn register(catalog: &mut Catalog) {
         PUT BROKER_PATH "/login", setLogin: set(SetLoginRequest {
             namespace: NAMESPACE, broker: BROKER,
             url: body("url", Kind::Text, "The login server to ask at each CONNECT. Give this, `keys_url` or `keys`."),
+            headers: body("headers", Kind::Texts, HEADERS_DOC),
             keys_url: body("keys_url", Kind::Text, "Where the JSON Web Key Set is that verifies clients' tokens."),
             keys: body("keys", Kind::Text, "Such a key set itself, as a text."),
             issuer: body("issuer", Kind::Text, "The `iss` that tokens must have. With `keys_url`, this or `audience` is needed."),

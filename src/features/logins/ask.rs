@@ -7,6 +7,7 @@ use rookery_cluster::metadata::LoginFrom;
 
 use super::quotas::TURN;
 use crate::auth::{Denied, LoginRequest, ServerAnswer, question, read_answer};
+use crate::auth::{Sealer, unseal_headers};
 use crate::outbound::{Method, Outbound, OutboundError, Request, Response};
 
 /// Time limit for the answer. It does not include [`TURN`]: otherwise, when many clients reconnect at once, those that
@@ -27,15 +28,18 @@ const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// Why there is no answer, for the log.
 pub async fn ask(
     outbound: &Outbound,
+    sealer: &Sealer,
     asked: &LoginRequest<'_>,
     broker: &str,
 ) -> Result<(ServerAnswer, Duration), String> {
     let LoginFrom::Url(url) = &asked.login.rules.from else { return Err("the broker has no login server".to_owned()) };
-    let json = "application/json".to_owned();
+    let mut headers =
+        unseal_headers(asked.broker, asked.login.rules.headers.as_ref(), sealer).map_err(|why| why.to_string())?;
+    headers.extend(["content-type", "accept"].map(|name| (name.to_owned(), "application/json".to_owned())));
     let request = Request {
         url: url.clone(),
         method: Method::POST,
-        headers: vec![("content-type".to_owned(), json.clone()), ("accept".to_owned(), json)],
+        headers,
         body: Bytes::from(question(asked, broker).to_string()),
         timeout: ANSWER,
         most: MOST,

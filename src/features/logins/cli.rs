@@ -7,7 +7,7 @@ use rookery_proto::admin::logins_client::LoginsClient;
 use rookery_proto::admin::{DescribeLoginRequest, Login, RemoveLoginRequest, SetLoginRequest};
 
 use crate::cli::Failure;
-use crate::cli::args::WhichBroker;
+use crate::cli::args::{HeaderFlags, WhichBroker};
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::output;
 
@@ -17,6 +17,8 @@ pub struct LoginRules {
     /// Ask your login server at this URL whenever a client connects.
     #[arg(long, value_name = "URL", conflicts_with_all = ["keys", "issuer", "audience", "client_id_claim", "topics_claim"])]
     ask: Option<String>,
+    #[command(flatten)]
+    headers: HeaderFlags,
     /// Accept tokens that these keys verify: the URL or the file of a JSON Web Key Set.
     #[arg(long, value_name = "URL|FILE")]
     keys: Option<String>,
@@ -51,6 +53,7 @@ pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failu
     let WhichBroker { name: broker, namespace } = which;
     let LoginRules {
         ask,
+        headers,
         keys,
         issuer,
         audience,
@@ -61,6 +64,10 @@ pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failu
         any_client_id,
         off,
     } = rules;
+    let headers = headers.lines()?;
+    if !headers.is_empty() && ask.is_none() {
+        return Err(Failure::usage("--header needs --ask"));
+    }
     let found = if off {
         let message = RemoveLoginRequest { namespace, broker, request_id: request_id() };
         call!(api, LoginsClient.remove(message))?
@@ -81,6 +88,7 @@ pub fn run(api: &Api, which: WhichBroker, rules: LoginRules) -> Result<(), Failu
             namespace,
             broker,
             url: ask.unwrap_or_default(),
+            headers,
             keys_url,
             keys,
             issuer: issuer.first().cloned().unwrap_or_default(),

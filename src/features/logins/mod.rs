@@ -15,5 +15,5 @@ mod tests;
 
 pub use ask::{LONGEST_ASK, ask};
 pub use fetch::{KeySets, fetch_keys};
-pub use quotas::{LoginQuotas, Waiting};
+pub use quotas::{LoginQuotas, TURN, Waiting};
 pub use refresh::refresh_regularly;

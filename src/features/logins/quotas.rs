@@ -6,7 +6,7 @@ use std::time::Duration;
 use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
 
 /// How long a client may wait until the server is asked.
-pub(super) const TURN: Duration = Duration::from_secs(30);
+pub const TURN: Duration = Duration::from_secs(30);
 /// KiB of the credentials that wait. A usual client counts as one.
 const WAITING: Limits = Limits { node: 65_536, account: 32_768, broker: 4096, ..Limits::NONE };
 /// Clients for which a server is asked at a time.

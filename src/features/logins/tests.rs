@@ -31,7 +31,8 @@ async fn login_server(answer: String) -> (SocketAddr, JoinSet<()>) {
 async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
     let (at, _server) = login_server(answer).await;
     let from = LoginFrom::Url(format!("http://{at}/?key=hidden"));
-    let rules = LoginRules { from, publish: vec!["#".into()], subscribe: Vec::new(), any_client_id: false };
+    let rules =
+        LoginRules { from, publish: vec!["#".into()], subscribe: Vec::new(), any_client_id: false, headers: None };
     let asked = LoginRequest {
         broker: BrokerId(1),
         login: &Login { rules, since: LogIndex(1) },
@@ -41,7 +42,7 @@ async fn answer_to(answer: String) -> Result<(ServerAnswer, Duration), String> {
         certificate: None,
         address: IpAddr::V4(Ipv4Addr::LOCALHOST),
     };
-    ask(&to_loopback(), &asked, "hello.demo").await
+    ask(&to_loopback(), &crate::auth::Sealer::new([7; 32], &[]), &asked, "hello.demo").await
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use rookery_cluster::metadata::{CommandBody, Name, Push, PushChange, PushPatch, 
 use rookery_proto::admin::{self, PushSubscription, PushSubscriptionRequest};
 
 use crate::api::filters::check_selection;
+use crate::api::headers::{header_names, headers_after_move, headers_change};
 use crate::api::parse::{BrokerRef, name_in, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, Listed, rfc3339};
 
@@ -32,9 +33,12 @@ pub async fn create(call: Call, r: admin::CreatePushSubscriptionRequest) -> ApiR
     let broker = caller.broker(&of)?.id;
     caller.check_url("url", &url)?;
     check_selection(&filter)?;
-    let (id, target) = (PushId(caller.rng.u128()), PushTarget { url, dead_letter_topic, attempts });
+    let headers = headers_change(&caller, broker, &r.headers)?.flatten();
+    let (id, target) = (PushId(caller.rng.u128()), PushTarget { url, dead_letter_topic, attempts, headers });
     let change = PushChange::Create { id, broker, name: name.clone(), filter, target };
     let (index, _) = caller.write(|| Ok(CommandBody::Push(change))).await?;
+    // From then on, every node names the publishers of its messages.
+    caller.in_cluster(index).await?;
     started(&caller.after(index).await?, broker, &name).await
 }
 
@@ -55,18 +59,19 @@ pub async fn describe(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushS
 
 pub async fn update(call: Call, r: admin::UpdatePushSubscriptionRequest) -> ApiResult<PushSubscription> {
     let (url, dead_letter_topic) = (r.url.map(|url| url.trim().to_owned()), r.dead_letter_topic.map(non_empty));
-    let patch = PushPatch { url, dead_letter_topic, attempts: r.attempts, paused: None };
+    let (patch, headers) =
+        (PushPatch { url, dead_letter_topic, attempts: r.attempts, ..PushPatch::default() }, r.headers);
     let r =
         PushSubscriptionRequest { namespace: r.namespace, broker: r.broker, name: r.name, request_id: r.request_id };
-    change(call, "update push subscription", r, patch).await
+    change(call, "update push subscription", r, patch, &headers).await
 }
 
 pub async fn pause(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushSubscription> {
-    change(call, "pause push subscription", r, PushPatch { paused: Some(true), ..PushPatch::default() }).await
+    change(call, "pause push subscription", r, PushPatch { paused: Some(true), ..PushPatch::default() }, &[]).await
 }
 
 pub async fn resume(call: Call, r: PushSubscriptionRequest) -> ApiResult<PushSubscription> {
-    change(call, "resume push subscription", r, PushPatch { paused: Some(false), ..PushPatch::default() }).await
+    change(call, "resume push subscription", r, PushPatch { paused: Some(false), ..PushPatch::default() }, &[]).await
 }
 
 pub async fn delete(call: Call, r: PushSubscriptionRequest) -> ApiResult<()> {
@@ -81,17 +86,25 @@ async fn change(
     call: Call,
     action: &'static str,
     r: PushSubscriptionRequest,
-    patch: PushPatch,
+    mut patch: PushPatch,
+    headers: &[String],
 ) -> ApiResult<PushSubscription> {
     let (of, name) = (BrokerRef::parse(&r.namespace, &r.broker)?, name_in("name", &r.name)?);
     let about = |it: &Caller| {
         let about = it.about_broker(&of).setting("name", Some(&name)).secret("url", patch.url.is_some());
         let dead_letter_topic = patch.dead_letter_topic.clone().map(Option::unwrap_or_default);
-        about.setting("dead_letter_topic", dead_letter_topic).setting("attempts", patch.attempts)
+        about
+            .setting("dead_letter_topic", dead_letter_topic)
+            .setting("attempts", patch.attempts)
+            .secret("headers", !headers.is_empty())
     };
     let caller = call.change(Access::USER, action, &r.request_id, about).await?;
     let broker = caller.broker(&of)?.id;
     patch.url.iter().try_for_each(|url| caller.check_url("url", url))?;
+    patch.headers = headers_change(&caller, broker, headers)?;
+    if let (Some(url), None, Ok(old)) = (&patch.url, &patch.headers, caller.state.find_push(broker, &name)) {
+        patch.headers = headers_after_move(&caller, old.target.headers.as_ref(), &old.target.url, url)?;
+    }
     let change = PushChange::Update { broker, name: name.clone(), patch };
     shown(&caller.apply(|| Ok(CommandBody::Push(change))).await?, broker, &name).await
 }
@@ -163,6 +176,7 @@ fn message(caller: &Caller, push: &Push, Seen { node, progress, all_answered }: 
         url: caller.shown_url(&push.target.url),
         dead_letter_topic: push.target.dead_letter_topic.clone().unwrap_or_default(),
         attempts: push.target.attempts,
+        headers: header_names(push.target.headers.as_ref()),
         state: state.to_owned(),
         node,
         backlog: progress.backlog,

@@ -6,6 +6,7 @@ use rookery_proto::admin;
 use super::actions::{create, delete, describe, list, pause, resume, update};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
+use crate::api::headers::HEADERS_DOC;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
 use crate::api::rest::{BROKER_PATH, routes};
 use crate::api::view::{OrNull, Time, view};
@@ -18,6 +19,8 @@ view!(admin::PushSubscription as "PushSubscription", |it| {
     dead_letter_topic: OrNull,
     /// How often a request may fail before its messages are dead letters.
     attempts,
+    /// The names of its own headers.
+    headers,
     /// `running`, `retrying`, `paused`, `starting` or `unknown`.
     state,
     /// The name of the node that runs it; empty: none.
@@ -46,6 +49,7 @@ const DEAD_LETTER_TOPIC: Field = body(
     Kind::Text,
     "Where messages go that the URL does not take. Empty or null: they are sent until it does.",
 );
+const HEADERS: Field = body("headers", Kind::Texts, HEADERS_DOC);
 const ATTEMPTS: Field = body(
     "attempts",
     Kind::Number { min: *PUSH_ATTEMPTS.start() as u64, max: *PUSH_ATTEMPTS.end() as u64 },
@@ -72,6 +76,7 @@ pub fn register(catalog: &mut Catalog) {
             name: required(body("name", Kind::Name, "Unique in its broker.")),
             filter: required(body("filter", Kind::Filter, "The topic filter of its messages.")),
             url: required(URL), dead_letter_topic: DEAD_LETTER_TOPIC, attempts: ATTEMPTS,
+            headers: HEADERS,
         });
         /// Describes a push subscription, with its state and its last error.
         GET BROKER_PATH "/push/{subscription}", describePushSubscription:
@@ -79,6 +84,7 @@ pub fn register(catalog: &mut Catalog) {
         /// Changes where the messages of a push subscription go. What is not given stays as it is.
         PATCH BROKER_PATH "/push/{subscription}", updatePushSubscription: update(UpdatePushSubscriptionRequest {
             namespace: NAMESPACE, broker: BROKER, name: NAME, url: URL, dead_letter_topic: DEAD_LETTER_TOPIC, attempts: ATTEMPTS,
+            headers: HEADERS,
         });
         /// After the answer, no request begins. Messages wait, within the broker's limits for a queue.
         POST BROKER_PATH "/push/{subscription}/pause", pausePushSubscription:

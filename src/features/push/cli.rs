@@ -7,7 +7,7 @@ use rookery_proto::admin::{
 };
 
 use crate::cli::Failure;
-use crate::cli::args::Of;
+use crate::cli::args::{HeaderFlags, Of};
 use crate::cli::connect::{Api, call, request_id};
 use crate::cli::output;
 use crate::cli::pages::{Paging, read_pages};
@@ -50,6 +50,8 @@ pub enum PushCommand {
         url: String,
         #[command(flatten)]
         dead: DeadLetters,
+        #[command(flatten)]
+        headers: HeaderFlags,
     },
     /// List the push subscriptions of a broker.
     List {
@@ -65,10 +67,12 @@ pub enum PushCommand {
         #[command(flatten)]
         which: Which,
         /// Where the messages are sent.
-        #[arg(long, required_unless_present_any = ["dead_letter_topic", "attempts"])]
+        #[arg(long, required_unless_present_any = ["dead_letter_topic", "attempts", "header"])]
         url: Option<String>,
         #[command(flatten)]
         dead: DeadLetters,
+        #[command(flatten)]
+        headers: HeaderFlags,
     },
     /// Send nothing for now. Messages wait, within the broker's limits for a queue.
     Pause(Which),
@@ -87,7 +91,7 @@ pub fn run(api: &Api, command: PushCommand) -> Result<(), Failure> {
         request_id: request_id.clone(),
     };
     let shown = match command {
-        PushCommand::Create { which, filter, url, dead: DeadLetters { dead_letter_topic, attempts } } => {
+        PushCommand::Create { which, filter, url, dead: DeadLetters { dead_letter_topic, attempts }, headers } => {
             let PushSubscriptionRequest { namespace, broker, name, request_id } = named(which);
             let dead_letter_topic = dead_letter_topic.unwrap_or_default();
             let message = CreatePushSubscriptionRequest {
@@ -98,14 +102,23 @@ pub fn run(api: &Api, command: PushCommand) -> Result<(), Failure> {
                 url,
                 dead_letter_topic,
                 attempts,
+                headers: headers.lines()?,
                 request_id,
             };
             call!(api, Pushes.create(message))?
         }
-        PushCommand::Update { which, url, dead: DeadLetters { dead_letter_topic, attempts } } => {
+        PushCommand::Update { which, url, dead: DeadLetters { dead_letter_topic, attempts }, headers } => {
             let PushSubscriptionRequest { namespace, broker, name, request_id } = named(which);
-            let message =
-                UpdatePushSubscriptionRequest { namespace, broker, name, url, dead_letter_topic, attempts, request_id };
+            let message = UpdatePushSubscriptionRequest {
+                namespace,
+                broker,
+                name,
+                url,
+                dead_letter_topic,
+                attempts,
+                headers: headers.lines()?,
+                request_id,
+            };
             call!(api, Pushes.update(message))?
         }
         PushCommand::Describe(which) => call!(api, Pushes.describe(named(which)))?,

@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{MessageProperties, Packet, PacketId, Publish, QoS, Version, encode};
+use rookery_broker::mqtt::session::stamp;
 use rookery_cluster::clock::{Moment, UnixMillis};
 use serde::Serialize;
 
@@ -64,12 +65,17 @@ pub fn most_body_bytes(host: &str, subscription: &str, messages: &[Taken]) -> us
 pub fn body(host: &str, subscription: &str, messages: &[Taken]) -> Vec<u8> {
     array(messages.iter().enumerate().map(|(mid, Taken { message, on, .. })| {
         let properties = &message.properties;
+        let (publisher, user_properties) = match &properties.user_properties[..] {
+            [(name, client), own @ ..] if name == stamp::NAME => (Some(client.as_str()), own),
+            all => (None, all),
+        };
         Pushed {
-            entry: Entry::new(mid, host, &message.topic, &message.payload, properties.content_type.as_deref(), *on),
+            entry: Entry::new(mid, host, &message.topic, &message.payload, properties.content_type.as_deref(), *on)
+                .by(publisher),
             subscription,
             response_topic: properties.response_topic.as_deref(),
             correlation_data: properties.correlation_data.as_ref().map(|data| STANDARD.encode(data)),
-            user_properties: &properties.user_properties,
+            user_properties,
         }
     }))
 }
@@ -92,7 +98,9 @@ impl Envelope<'_> {
         let (omitted, values) = (payload.len(), [topic, self.subscription.to_owned(), self.error.to_owned()]);
         let mut added: Vec<_> = ADDED.into_iter().map(str::to_owned).zip(values).collect();
         // The message may be a dead letter of another subscription, and a publisher must not forge these.
-        properties.user_properties.retain(|(name, _)| !ADDED.contains(&name.as_str()) && name != OMITTED);
+        properties
+            .user_properties
+            .retain(|(name, _)| !ADDED.contains(&name.as_str()) && name != OMITTED && name != stamp::NAME);
         properties.user_properties.extend(added.iter().cloned());
         properties.message_expiry = None;
         let packet_id = (self.qos != QoS::AtMostOnce).then_some(PacketId::MIN);

@@ -11,6 +11,7 @@ use super::encode::{self, Envelope, Taken};
 use super::stats::Fate;
 use super::subscription::admitted;
 use crate::auth::signing_key;
+use crate::auth::unseal_headers;
 use crate::features::hooks::{Outcome, signed};
 use crate::local::Published;
 
@@ -102,7 +103,8 @@ async fn request(
     let mut body = encode::body(host, push.name.as_str(), messages);
     body.shrink_to_fit();
     memory.set(counted(body.len()));
-    let request = signed::request(&key, parts.clock.wall(), &push.target.url, body, ANSWER_BYTES);
+    let headers = unseal_headers(broker.id, push.target.headers.as_ref(), &parts.sealer).map_err(|_| no_key())?;
+    let request = signed::request(&key, parts.clock.wall(), &push.target.url, headers, body, ANSWER_BYTES);
     parts.notifier.notify(request).await.map_err(|error| (Outcome::of(&error), error.to_string()))
 }
 

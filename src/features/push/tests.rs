@@ -67,7 +67,7 @@ impl World {
     fn new(url: &str) -> Self {
         let (views, sealer, id) = (watch::Sender::default(), Sealer::new([7; 32], &[]), NamespaceId(1));
         let keys = vec![generate_key(&sealer, &SystemRng), generate_key(&sealer, &SystemRng)];
-        let target = PushTarget { url: url.into(), dead_letter_topic: Some("dead".into()), attempts: 2 };
+        let target = PushTarget { url: url.into(), dead_letter_topic: Some("dead".into()), attempts: 2, headers: None };
         let (filter, settings) = ("a/b/c/#".into(), BrokerSettings::default());
         for body in [
             CommandBody::RaiseLevel { to: Level::PUSH_SUBSCRIPTIONS },

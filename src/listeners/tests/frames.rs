@@ -67,7 +67,7 @@ async fn an_offence_is_answered_with_its_close_code_and_counted() {
     let mut unmasked = frame(BINARY, b"\xc0\0");
     unmasked[1] &= 0x7f;
     unmasked.drain(2..6);
-    let endless = [frame(0x02, b"\xc0\0"), long(0x00, 2 << 20)].concat();
+    let endless = [frame(0x02, b"\xc0\0"), long(0x00, 17 << 20)].concat();
     let mut counted = std::collections::BTreeMap::new();
     for (bytes, code, offence) in [
         (frame(TEXT, b"text"), 1003, Offence::Text),
@@ -78,7 +78,7 @@ async fn an_offence_is_answered_with_its_close_code_and_counted() {
         (frame(0x80, b"continues nothing"), 1002, Offence::Protocol),
         (frame(0x09, b"a ping in parts"), 1002, Offence::Protocol),
         ([frame(0x02, b"\xc0"), frame(BINARY, b"\0")].concat(), 1002, Offence::Protocol),
-        (long(BINARY, 2 << 20), 1009, Offence::TooLarge),
+        (long(BINARY, 17 << 20), 1009, Offence::TooLarge),
         (long(BINARY, u64::MAX >> 1), 1009, Offence::TooLarge),
         (endless, 1009, Offence::TooLarge),
     ] {

@@ -6,7 +6,10 @@ use super::*;
 fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
     scene(|s| {
         let subscriber = s.up("ann", A);
-        for _ in 0..5 {
+        let leads_a_shard = || (1..=16).any(|shard| s.leader(GroupId(shard)) == Some(C));
+        assert!(leads_a_shard());
+        for gaps in 0..5 {
+            assert!(gaps < 2 || !leads_a_shard(), "C leads a shard after {gaps} gaps");
             s.isolate(C);
             s.run(2000);
             s.heal_network();

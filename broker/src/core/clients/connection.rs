@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Home;
 use rookery_cluster::ids::{BrokerId, ClientId, Nonce};
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, RouteIndex};
@@ -236,7 +237,12 @@ impl Conn {
     /// Whether too many answers wait because the client reads too slowly. Then nothing is read from the client.
     pub fn is_behind_with_answers(&self) -> bool {
         match &self.phase {
-            Phase::Active(client) => self.out.len() >= client.settings().outbound_bytes + REPLY_BYTES,
+            Phase::Active(client) => {
+                self.out.len()
+                    >= client.settings().outbound_bytes
+                        + REPLY_BYTES
+                        + client.settings().max_packet.saturating_sub(USUAL_PACKET_BYTES)
+            }
             _ => false,
         }
     }
@@ -244,6 +250,9 @@ impl Conn {
     /// The largest packet that the client may send.
     pub fn max_packet(&self) -> usize {
         match &self.phase {
+            Phase::Active(client) if client.admitted().ingest().is_some() => {
+                client.settings().max_packet.min(USUAL_PACKET_BYTES)
+            }
             Phase::Active(client) => client.settings().max_packet,
             _ => MAX_CONNECT,
         }

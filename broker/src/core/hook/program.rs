@@ -50,7 +50,8 @@ impl Core {
         }
         allow::publish(&message, &settings)?;
         allow::topic_of_broker(message.topic, &settings)?;
-        let packet = encoded(&message, message.topic, settings.forward_user_properties).ok_or(INVALID)?;
+        let packet = encoded(&message, message.topic, (&settings, &publish.client), settings.forward_user_properties)
+            .ok_or(INVALID)?;
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);
         }

@@ -11,13 +11,23 @@ use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
 use crate::mqtt::session::Message;
+use crate::mqtt::session::{Settings, stamp};
 
 /// The message as an MQTT 5 PUBLISH with its full topic, without what the broker does not pass on.
-pub(in crate::core) fn encoded(publish: &PublishRef<'_>, topic: &str, with_user_properties: bool) -> Option<Bytes> {
+pub(in crate::core) fn encoded(
+    publish: &PublishRef<'_>,
+    topic: &str,
+    (settings, client): (&Settings, &str),
+    with_user_properties: bool,
+) -> Option<Bytes> {
     let stripped = (!with_user_properties).then(|| publish.properties.without_user_properties()).flatten();
     let mut message = Message::new(topic, publish);
     if let Some(stripped) = &stripped {
         message.properties = Forwardable::stored(stripped);
+    }
+    let stamped = stamp::added(settings, client, topic, message.properties);
+    if let Some(stamped) = &stamped {
+        message.properties = Forwardable::stored(stamped);
     }
     let mut packet = BytesMut::new();
     message.encode_transfer(&mut packet).ok().map(|_| packet.freeze())
@@ -42,7 +52,7 @@ impl Core {
         {
             return self.refuse_publish(now, key, publish, topic, why);
         }
-        let Some(packet) = encoded(publish, topic, super::keeps_user_properties(client)) else {
+        let Some(packet) = encoded(publish, topic, (&settings, &id), super::keeps_user_properties(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
         };

@@ -97,7 +97,7 @@ impl<'a> Directions<'a> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_cluster::limits::{FORWARD_BATCH_BYTES, MAX_PACKET_BYTES};
+    use rookery_cluster::limits::{FORWARD_BATCH_BYTES, USUAL_PACKET_BYTES};
 
     use super::*;
 
@@ -127,7 +127,7 @@ mod tests {
         filters.push("$share/g/b");
         let mut bytes = BytesMut::new();
         assert_eq!(Directions::encode(&mut bytes, true, 0, CHOICE, &filters), 11);
-        assert!(bytes.len() < FORWARD_BATCH_BYTES - MAX_PACKET_BYTES);
+        assert!(bytes.len() < FORWARD_BATCH_BYTES - USUAL_PACKET_BYTES);
         bytes.clear();
         assert_eq!(Directions::encode(&mut bytes, true, 0, CHOICE, &filters[10..]), 1);
     }

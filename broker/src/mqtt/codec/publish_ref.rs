@@ -139,6 +139,17 @@ impl<'a> Forwardable<'a> {
         &self.parts
     }
 
+    /// Without the first `bytes`, which are whole properties.
+    #[must_use]
+    pub fn after(self, mut bytes: usize) -> Self {
+        let parts = self.parts.map(|part| {
+            let skipped = bytes.min(part.len());
+            bytes -= skipped;
+            &part[skipped..]
+        });
+        Self { parts }
+    }
+
     /// Bytes of all parts.
     pub const fn len(&self) -> usize {
         self.parts[0].len() + self.parts[1].len() + self.parts[2].len()

@@ -130,12 +130,16 @@ impl Session {
         tight: bool,
     ) -> Delivery {
         let head = if tight { head } else { self.aliases_out.shorten(head) };
-        if message.write(out, self.version, &head) { Delivery::Written } else { Delivery::Dropped(Dropped::TooLarge) }
+        if message.write(out, self.version, &head, self.gets_stamps) {
+            Delivery::Written
+        } else {
+            Delivery::Dropped(Dropped::TooLarge)
+        }
     }
 
     /// Whether the packet exceeds the client's Maximum Packet Size.
     fn too_large(&self, message: &Message<'_>, head: &PublishHead<'_>) -> bool {
-        let size = publish_len(self.version, head, message.properties, message.payload.len());
+        let size = publish_len(self.version, head, message.properties_for(self.gets_stamps), message.payload.len());
         size.is_ok_and(|size| size > self.window.max_packet)
     }
 

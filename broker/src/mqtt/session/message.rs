@@ -8,6 +8,7 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::WillName;
 pub use rookery_cluster::sessions::Handshake;
 
+use super::stamp;
 use super::{OutBuffer, SHARE_FROM};
 use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
@@ -274,21 +275,29 @@ impl<'a> Message<'a> {
 
     /// Writes the packet; `false` if it cannot be encoded. Only a field that is too long causes that, and the decoder
     /// refuses such fields.
-    pub(super) fn write(&mut self, out: &mut OutBuffer, version: Version, head: &PublishHead<'_>) -> bool {
+    pub(super) fn write(
+        &mut self,
+        out: &mut OutBuffer,
+        version: Version,
+        head: &PublishHead<'_>,
+        with_stamp: bool,
+    ) -> bool {
+        let properties = self.properties_for(with_stamp);
         if self.payload.len() >= SHARE_FROM {
             let payload_len = self.payload.len();
-            let header = out.write(|to| encode_publish_header(to, version, head, self.properties, payload_len));
+            let header = out.write(|to| encode_publish_header(to, version, head, properties, payload_len));
             if header.is_ok() {
                 out.share(self.shared_payload());
             }
             return header.is_ok();
         }
         let common = head.qos == QoS::AtMostOnce
+            && !with_stamp
             && !head.retain
             && head.subscription_ids.is_empty()
             && head.topic_alias.is_none();
         if !common {
-            return out.write(|to| encode_publish(to, version, head, self.properties, self.payload)).is_ok();
+            return out.write(|to| encode_publish(to, version, head, properties, self.payload)).is_ok();
         }
         let slot = usize::from(version == Version::V5);
         match &self.encoded[slot] {
@@ -298,15 +307,21 @@ impl<'a> Message<'a> {
             }
             Encoded::Never => {
                 self.encoded[slot] = Encoded::Once;
-                out.write(|to| encode_publish(to, version, head, self.properties, self.payload)).is_ok()
+                out.write(|to| encode_publish(to, version, head, properties, self.payload)).is_ok()
             }
             Encoded::Once => {
                 let mut packet = BytesMut::new();
-                let done = encode_publish(&mut packet, version, head, self.properties, self.payload).is_ok();
+                let done = encode_publish(&mut packet, version, head, properties, self.payload).is_ok();
                 out.copy(&packet);
                 self.encoded[slot] = Encoded::Kept(packet);
                 done
             }
         }
+    }
+
+    /// The properties that a subscriber gets.
+    #[inline]
+    pub(super) fn properties_for(&self, with_stamp: bool) -> Forwardable<'a> {
+        if with_stamp || self.properties.is_empty() { self.properties } else { stamp::removed(self.properties) }
     }
 }

@@ -29,6 +29,7 @@ mod reason;
 mod receipt;
 mod settings;
 mod share;
+pub mod stamp;
 mod unsent;
 mod window;
 
@@ -95,6 +96,8 @@ pub struct Session {
     forgot: bool,
     /// When the client last finished a delivery of QoS 1 or 2.
     finished: Option<Moment>,
+    /// Whether it belongs to a push subscription: see [`stamp`].
+    pub gets_stamps: bool,
 }
 
 impl Session {
@@ -103,6 +106,7 @@ impl Session {
         let mut window = SendWindow::new(connect, settings);
         window.keeps = connect::session_expiry(connect, settings) > 0;
         Self {
+            gets_stamps: false,
             client,
             version: connect.version,
             dialect: connect.dialect,

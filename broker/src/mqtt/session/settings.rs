@@ -78,6 +78,8 @@ pub struct Settings {
     pub queues: Option<Arc<Vec<NamedQueue>>>,
     /// Whether these settings were made by [`Settings::with_exemptions`]. The exemptions outlast changes of the broker.
     pub exempt: bool,
+    /// The filters of the broker's push subscriptions.
+    pub pushed: Vec<String>,
 }
 
 impl Settings {
@@ -94,7 +96,7 @@ impl Settings {
         Self {
             exempt: true,
             max_client_id: own.max_client_id,
-            max_packet: own.max_packet,
+            max_packet: own.max_packet.max(self.max_packet),
             max_session_expiry: own.max_session_expiry,
             receive_maximum: own.receive_maximum,
             send_maximum: own.send_maximum,
@@ -149,7 +151,7 @@ pub struct UserNameRule {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            max_packet: rookery_cluster::limits::MAX_PACKET_BYTES,
+            max_packet: rookery_cluster::limits::USUAL_PACKET_BYTES,
             receive_maximum: 1024,
             send_maximum: 1024,
             topic_alias_maximum: 64,
@@ -182,6 +184,7 @@ impl Default for Settings {
             hook: None,
             queues: None,
             exempt: false,
+            pushed: Vec::new(),
         }
     }
 }

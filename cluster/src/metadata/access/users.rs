@@ -53,19 +53,25 @@ impl User {
 
 impl BrokerAccess {
     pub(super) fn existing_user(&self, name: &str) -> Result<&User, Refused> {
-        self.users.get(name).ok_or_else(|| Refused::not_found(format!("the broker has no user {name:?}")))
+        self.users
+            .get(name)
+            .map(|(user, _)| user)
+            .ok_or_else(|| Refused::not_found(format!("the broker has no user {name:?}")))
     }
 
     /// Returns whether a connected client may have lost a right.
     pub(super) fn put_user(&mut self, name: Arc<str>, user: User) -> Result<bool, Refused> {
         user.check(&name)?;
-        let old = self.users.insert(name.clone(), user.clone());
+        if self.users.get(&name).is_some_and(|(old, _)| *old == user) {
+            return Ok(false);
+        }
+        let old = self.users.insert(name.clone(), (user.clone(), self.changes));
         if self.users.len() > MAX_USERS {
             return Err(Refused::limit(format!("a broker has at most {MAX_USERS} users: delete some first")));
         }
-        let freed = old.as_ref().map_or(0, |old| old.bytes(&name));
+        let freed = old.as_ref().map_or(0, |(old, _)| old.bytes(&name));
         self.user_bytes = self.user_bytes.saturating_add(user.bytes(&name)).saturating_sub(freed);
-        Ok(old.map_or(self.rules.certificates_are_users, |old| old != user))
+        Ok(old.is_some() || self.rules.certificates_are_users)
     }
 
     pub(super) fn delete_user(&mut self, name: &str) -> Result<(), Refused> {
@@ -78,7 +84,13 @@ impl BrokerAccess {
 impl State {
     /// The user with this name.
     pub fn user(&self, broker: BrokerId, name: &str) -> Option<&User> {
-        self.access.get(&broker)?.users.get(name)
+        self.access.get(&broker)?.users.get(name).map(|(user, _)| user)
+    }
+
+    /// The number of the last change of this user, or of the rules for all users.
+    pub fn user_version(&self, broker: BrokerId, name: &str) -> Option<u64> {
+        let access = self.access.get(&broker)?;
+        Some(access.users.get(name)?.1.max(access.versions.users))
     }
 
     /// How many users a broker has.
@@ -93,6 +105,10 @@ impl State {
         name: &'a str,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a User)> {
         let following = (Bound::Excluded(name), Bound::Unbounded);
-        self.access.get(&broker).into_iter().flat_map(move |it| it.users.range::<_, str>(following))
+        self.access
+            .get(&broker)
+            .into_iter()
+            .flat_map(move |it| it.users.range::<_, str>(following))
+            .map(|(name, (user, _))| (name, user))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::headers::SecretHeaders;
 use crate::ids::{BrokerId, LogIndex};
 use crate::limits::MAX_COMMAND_BYTES;
 use crate::metadata::apply::{Answer, Cx};
@@ -103,6 +104,8 @@ pub struct LoginRules {
     pub subscribe: Vec<String>,
     /// The login proves a name, and the client chooses its ID.
     pub any_client_id: bool,
+    /// Further headers in requests to the login server.
+    pub headers: Option<SecretHeaders>,
 }
 
 /// The rules of a broker.
@@ -187,7 +190,13 @@ pub(super) fn set(state: &mut State, cx: Cx, id: BrokerId, rules: Option<&LoginR
         return Ok(Outcome::Done);
     }
     rules.map_or(Ok(()), LoginRules::check)?;
-    broker.settings.login = rules.map(|rules| Arc::new(Login { rules: rules.clone(), since: cx.index }));
+    // New headers alone disconnect nobody.
+    let old = state
+        .login(id)
+        .zip(rules)
+        .filter(|(old, new)| LoginRules { headers: new.headers.clone(), ..old.rules.clone() } == **new);
+    let since = old.map_or(cx.index, |(old, _)| old.since);
+    broker.settings.login = rules.map(|rules| Arc::new(Login { rules: rules.clone(), since }));
     brokers::store(state, cx, broker, true);
     Ok(Outcome::Done)
 }

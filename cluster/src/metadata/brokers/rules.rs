@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::hook::{self, HookRules};
@@ -9,11 +10,13 @@ use super::login::{self, Login, LoginKey, LoginRules};
 use super::{Broker, in_place};
 use crate::ids::BrokerId;
 use crate::metadata::apply::{Answer, Cx};
+use crate::metadata::outcome::Outcome;
 use crate::metadata::state::State;
 
 /// A change of the rules of a broker's hook or logins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
+#[expect(clippy::large_enum_variant, reason = "it exists only for a moment")]
 pub enum RulesChange {
     /// Sets for which messages a broker's hook is asked, and what happens when it fails.
     SetHookRules { broker: BrokerId, rules: HookRules },
@@ -21,11 +24,14 @@ pub enum RulesChange {
     SetLogin { broker: BrokerId, rules: Option<LoginRules> },
     /// Replaces the keys of the [`login::TokenRules`] that came from `url`, if the rules still have this URL.
     SetLoginKeys { broker: BrokerId, url: String, keys: Vec<LoginKey> },
+    /// Encrypts secret headers with another key.
+    ResealHeaders { broker: BrokerId, old: Bytes, new: Bytes },
 }
 
 /// Rules of one broker in a backup. They come after the broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "named after what they hold")]
+#[expect(clippy::large_enum_variant, reason = "it exists only for a moment")]
 pub enum RulesEntry {
     Hook(BrokerId, HookRules),
     Login(BrokerId, LoginRules),
@@ -36,6 +42,10 @@ pub(in crate::metadata) fn run(state: &mut State, cx: Cx, change: &RulesChange) 
         RulesChange::SetHookRules { broker, rules } => hook::set(state, cx, *broker, rules),
         RulesChange::SetLogin { broker, rules } => login::set(state, cx, *broker, rules.as_ref()),
         RulesChange::SetLoginKeys { broker, url, keys } => login::set_keys(state, cx, *broker, url, keys),
+        RulesChange::ResealHeaders { broker, old, new } => {
+            super::headers::reseal(state, *broker, old, new);
+            Ok(Outcome::Done)
+        }
     }
 }
 

@@ -63,6 +63,7 @@ fn tenants() -> Vec<Body> {
         limits: Some(limits),
         reserved: Some(1),
         cut_off_s: None,
+        on_publish_headers: None,
     };
     let token = |id, scope| Body::CreateToken {
         id: TokenId(id),
@@ -185,8 +186,9 @@ fn rules() -> Vec<Body> {
         topics_claim,
         other_issuers: Vec::new(),
     };
-    let login =
-        |from| Some(LoginRules { from, publish: texts(&["p"]), subscribe: texts(&["s"]), any_client_id: false });
+    let login = |from| {
+        Some(LoginRules { from, publish: texts(&["p"]), subscribe: texts(&["s"]), any_client_id: false, headers: None })
+    };
     let commands = [
         RulesChange::SetHookRules {
             broker: BROKER,
@@ -200,7 +202,7 @@ fn rules() -> Vec<Body> {
 }
 
 fn pushes() -> Vec<Body> {
-    let target = PushTarget { url: "u".into(), dead_letter_topic: Some("dead".into()), attempts: 3 };
+    let target = PushTarget { url: "u".into(), dead_letter_topic: Some("dead".into()), attempts: 3, headers: None };
     let create = |id, text| PushChange::Create {
         id: PushId(id),
         broker: BROKER,
@@ -209,7 +211,7 @@ fn pushes() -> Vec<Body> {
         target: target.clone(),
     };
     let (url, dead_letter_topic) = (Some("v".into()), Some(Some("d".into())));
-    let patch = PushPatch { url, dead_letter_topic, attempts: Some(4), paused: Some(true) };
+    let patch = PushPatch { url, dead_letter_topic, attempts: Some(4), paused: Some(true), headers: None };
     let commands = [
         create(1, "p"),
         create(2, "q"),

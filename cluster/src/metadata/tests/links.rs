@@ -4,7 +4,7 @@ use super::pushes::backup;
 use super::*;
 use crate::ids::{LinkId, is_link_client_id};
 
-fn upgraded(mut log: Log) -> Log {
+pub(super) fn upgraded(mut log: Log) -> Log {
     log.done(CommandBody::RaiseLevel { to: Level::LINKS });
     log
 }

@@ -17,6 +17,7 @@ mod shares;
 mod stored;
 mod tenants;
 mod trust;
+mod users;
 mod wire;
 
 use super::*;

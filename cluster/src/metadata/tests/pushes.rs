@@ -10,7 +10,7 @@ fn upgraded() -> Log {
 }
 
 fn target(dead: Option<&str>) -> PushTarget {
-    PushTarget { url: "u".into(), dead_letter_topic: dead.map(str::to_owned), attempts: 2 }
+    PushTarget { url: "u".into(), dead_letter_topic: dead.map(str::to_owned), attempts: 2, headers: None }
 }
 
 /// The subscription `p{id}`.
@@ -62,7 +62,8 @@ fn their_bytes_never_change() {
     let variant = bytes(delete())[0];
     assert_eq!(variant, 37);
     assert_eq!(bytes(create(1, "a", Some("d")))[1..], [0, 1, 1, 2, b'p', b'1', 1, b'a', 1, b'u', 1, 1, b'd', 2]);
-    let patch = PushPatch { url: None, dead_letter_topic: Some(None), attempts: Some(3), paused: Some(true) };
+    let patch =
+        PushPatch { url: None, dead_letter_topic: Some(None), attempts: Some(3), paused: Some(true), headers: None };
     assert_eq!(bytes(update(patch))[1..], [1, 1, 2, b'p', b'1', 0, 1, 0, 1, 3, 1, 1]);
     assert_eq!(bytes(delete())[1..], [2, 1, 2, b'p', b'1']);
     let (id, name, filter, at) = (PushId(7), name("p"), "a".to_owned(), UnixMillis(9));

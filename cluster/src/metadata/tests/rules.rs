@@ -41,7 +41,13 @@ fn token_rules(url: Option<&str>, ids: &[&str]) -> TokenRules {
 }
 
 fn set_login(from: LoginFrom) -> CommandBody {
-    let rules = Some(LoginRules { from, publish: vec!["a".into()], subscribe: Vec::new(), any_client_id: false });
+    let rules = Some(LoginRules {
+        from,
+        publish: vec!["a".into()],
+        subscribe: Vec::new(),
+        any_client_id: false,
+        headers: None,
+    });
     CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
 }
 
@@ -127,7 +133,7 @@ fn the_largest_rules_of_a_login_fit_into_a_command() {
             other_issuers: Vec::new(),
         });
         let (publish, subscribe) = (vec!["p".repeat(filter_bytes)], vec!["s".repeat(2048)]);
-        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false });
+        let rules = Some(LoginRules { from, publish, subscribe, any_client_id: false, headers: None });
         CommandBody::Rules(RulesChange::SetLogin { broker: BROKER, rules })
     };
     let mut log = upgraded();
@@ -166,7 +172,7 @@ fn the_rules_of_a_new_broker_are_checked_and_kept() {
     };
     let from = LoginFrom::Url(String::new());
     let login = Login {
-        rules: LoginRules { from, publish: vec![], subscribe: vec![], any_client_id: false },
+        rules: LoginRules { from, publish: vec![], subscribe: vec![], any_client_id: false, headers: None },
         since: LogIndex(0),
     };
     let auth = ClientAuth { auth_type: AuthType::Certificate, ..ClientAuth::default() };

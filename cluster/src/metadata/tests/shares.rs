@@ -68,7 +68,8 @@ fn a_namespace_cannot_use_up_the_api_tokens() {
 #[test]
 fn a_namespace_cannot_use_up_the_push_subscriptions() {
     let push = |broker, n| {
-        let target = PushTarget { url: "https://example.com".into(), dead_letter_topic: None, attempts: 2 };
+        let target =
+            PushTarget { url: "https://example.com".into(), dead_letter_topic: None, attempts: 2, headers: None };
         let (id, broker, name, filter) = (PushId(n), BrokerId(broker), name(&format!("p{n}")), "a".into());
         CommandBody::Push(PushChange::Create { id, broker, name, filter, target })
     };

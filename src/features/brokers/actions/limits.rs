@@ -4,8 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
 use rookery_cluster::limits::{MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, SESSION_FILTER_BYTES, SESSIONS};
+use rookery_cluster::metadata::Scope;
 use rookery_cluster::metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
 
+use crate::api::Caller;
+use crate::api::filters::check_upgraded;
 use crate::api::{ApiError, ApiResult};
 
 /// Limits by name, in the order in which they are set.
@@ -86,6 +89,17 @@ pub fn texts(limits: &BrokerLimits) -> BTreeMap<&'static str, String> {
         word.map_or_else(|| limit.value.min(*range(limit.key).end()).to_string(), |word| (*word).to_owned())
     };
     limits.entries().into_iter().map(|limit| (limit.key, text(limit))).collect()
+}
+
+/// Only the operator allows large packets, because each delays the messages of other tenants between two nodes.
+pub fn check_packet_bytes(caller: &Caller, limits: &Limits) -> ApiResult<()> {
+    if !limits.iter().any(|(key, value)| BrokerLimits::allows_large_packets(key, *value)) {
+        return Ok(());
+    }
+    if caller.own_scope != Scope::All || caller.grant.namespace.is_some() {
+        return Err(ApiError::forbidden("packet_bytes above 1 MiB needs an API token that covers the whole cluster"));
+    }
+    check_upgraded(&caller.state, "packet_bytes above 1 MiB")
 }
 
 #[cfg(test)]

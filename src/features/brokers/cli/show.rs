@@ -25,6 +25,7 @@ const FIELDS: &[&str] = &[
     "on_publish_url",
     "on_publish_topics",
     "on_publish_failure",
+    "on_publish_headers",
     "keys",
     "created_on",
     "modified_on",

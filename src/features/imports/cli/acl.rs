@@ -24,7 +24,7 @@ impl Rights {
     }
 
     /// A right that Rookery cannot give is added to `left_out`. A denial that it cannot make is an error.
-    pub fn read(lines: &[Line], left_out: &mut Vec<String>) -> Result<Self, String> {
+    pub fn read(lines: &[Line], is_id_the_name: bool, left_out: &mut Vec<String>) -> Result<Self, String> {
         let (mut rights, mut user) = (Self::default(), None);
         for line in lines {
             match (line.key(), user) {
@@ -33,7 +33,9 @@ impl Rights {
                 ("topic", None) => add(&mut rights.anonymous, rule(line, left_out)?),
                 ("topic", Some(user)) => add(rights.users.entry(user.to_owned()).or_default(), rule(line, left_out)?),
                 ("pattern", _) => {
-                    let rule = rule(line, left_out)?;
+                    // Rookery does not replace the client ID, so that would be the client's choice.
+                    let pinned = Line { text: line.text.replace("%c", "%u"), ..line.clone() };
+                    let rule = rule(if is_id_the_name { &pinned } else { line }, left_out)?;
                     if !line.value().contains("%u") {
                         add(&mut rights.anonymous, rule.clone());
                     }

@@ -10,6 +10,10 @@ const OF_LISTENER: &[&str] = &[
     "use_subject_as_username",
     "mount_point",
     "max_qos",
+    "use_username_as_clientid",
+    "psk_hint",
+    "bind_interface",
+    "listener",
 ];
 /// Options that do so only with `per_listener_settings`.
 pub const SECURITY: [&str; 5] = ["password_file", "acl_file", "allow_anonymous", "plugin", "auth_plugin"];
@@ -155,7 +159,8 @@ fn listeners(all: &Section) -> Result<Vec<(String, Section)>, String> {
     for line in &all.0 {
         if line.key() == "listener" {
             found.push((first_word(line.value()).0.to_owned(), common.clone()));
-        } else if let Some((_, section)) = found.last_mut().filter(|_| is_own(&line)) {
+        }
+        if let Some((_, section)) = found.last_mut().filter(|_| is_own(&line)) {
             section.0.push(line.clone());
         }
     }

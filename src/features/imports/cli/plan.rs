@@ -1,11 +1,13 @@
 //! What a broker needs to serve the clients of a mosquitto. Where something cannot be carried over, clients get fewer rights.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use rookery_cluster::limits::MAX_PACKET_BYTES;
 use rookery_cluster::metadata::MIN_PACKET_BYTES;
 use rookery_proto::admin::{CreateLinkRequest, ImportedUser, Topics, UpdateAccessRequest, UpdateBrokerRequest};
 
+use super::Choices;
 use super::acl::Rights;
 use super::conf::{Conf, Files, Line, SECURITY, Section, first_word, lines};
 use crate::api::filters::topic_rules;
@@ -28,6 +30,9 @@ const KNOWN: &str = "password_file acl_file allow_anonymous per_listener_setting
     use_identity_as_username retain_available pid_file user persistence persistence_file persistence_location \
     autosave_interval autosave_on_changes connection_messages";
 
+const GUARDED: &str = "anonymous clients, because mosquitto admitted them only from its machine, with a pre-shared key or \
+    with certain client IDs; --anonymous admits everybody who reaches a node";
+
 /// The requests lack their broker.
 #[derive(Debug, Default)]
 pub struct Plan {
@@ -46,14 +51,14 @@ impl Plan {
     ///
     /// # Errors
     /// What is wrong, and where.
-    pub fn read(files: &dyn Files, name: &str, port: Option<u16>, with_bridges: bool) -> Result<Self, String> {
+    pub fn read(files: &dyn Files, name: &str, choices: &Choices) -> Result<Self, String> {
         let (conf, mut plan) = (Conf::read(files, name)?, Self::default());
-        let listeners = chosen(&conf, port)?;
+        let listeners = chosen(&conf, choices.listener)?;
         plan.add_certificates(files, &listeners)?;
-        plan.add_clients(files, listeners[0])?;
+        plan.add_clients(files, listeners[0], choices.anonymous || listeners.iter().any(|it| is_open(it)))?;
         plan.add_limits(listeners[0])?;
         for bridge in &conf.bridges {
-            match with_bridges {
+            match !choices.no_bridges {
                 true => plan.add_bridge(files, bridge)?,
                 false => plan.left_out.push(bridge.0[0].says(format!("bridge {}", bridge.0[0].value()))),
             }
@@ -62,6 +67,7 @@ impl Plan {
             && plan.access.anonymous_topics.is_none()
             && plan.broker.auth_type.is_empty()
             && plan.links.is_empty()
+            && plan.left_out.is_empty()
         {
             return Err(format!(
                 "{name} has no users in a password_file, no `allow_anonymous true`, no client certificates and no bridge"
@@ -75,6 +81,11 @@ impl Plan {
     fn add_certificates(&mut self, files: &dyn Files, listeners: &[&Section]) -> Result<(), String> {
         let mut asking = Vec::new();
         for listener in listeners {
+            if listener.flag("use_subject_as_username")? && !listener.flag("use_identity_as_username")? {
+                return Err(
+                    "use_subject_as_username cannot be carried over: a user name is the common name alone".to_owned()
+                );
+            }
             if listener.flag("require_certificate")? {
                 asking.push((
                     listener.flag("use_identity_as_username")?,
@@ -106,17 +117,20 @@ impl Plan {
         Ok(())
     }
 
-    fn add_clients(&mut self, files: &dyn Files, options: &Section) -> Result<(), String> {
+    fn add_clients(&mut self, files: &dyn Files, options: &Section, is_open: bool) -> Result<(), String> {
+        let is_id_the_name = options.flag("use_username_as_clientid")?;
         let has_plugin = options.line(&["plugin", "auth_plugin", "global_plugin"]).is_some();
         let Rights { anonymous, patterns, users } = match options.value("acl_file") {
-            Some(name) => Rights::read(&lines(files, name)?, &mut self.left_out)?,
+            Some(name) => Rights::read(&lines(files, name)?, is_id_the_name, &mut self.left_out)?,
             None if has_plugin => Rights::default(),
             None => Rights::all(),
         };
         let passwords = options.value("password_file").map(|name| lines(files, name)).transpose()?;
         self.add_users(passwords.as_deref().unwrap_or_default(), users)?;
         self.makes.push(format!("topics of every user: {}", described(&patterns)?));
-        if options.flag("allow_anonymous")? && self.broker.auth_type != "MTLS" {
+        let has_anonymous = options.flag("allow_anonymous")? && self.broker.auth_type != "MTLS" && !is_id_the_name;
+        self.left_out.extend((has_anonymous && !is_open).then(|| GUARDED.to_owned()));
+        if has_anonymous && is_open {
             let any_name = passwords.is_none() && !has_plugin;
             let names = if any_name { ", with any user name" } else { "" };
             self.makes.push(format!("anonymous clients{names}: {}", described(&anonymous)?));
@@ -190,10 +204,29 @@ fn chosen(conf: &Conf, port: Option<u16>) -> Result<Vec<&Section>, String> {
     let all = Vec::from_iter(conf.listeners.iter().filter(|(port, _)| is_wanted(port)).map(|(_, it)| it));
     let ports = Vec::from_iter(conf.listeners.iter().map(|(port, _)| port.as_str())).join(", ");
     let first = all.first().ok_or(format!("no listener has this port; there are {ports}"))?;
-    match SECURITY.iter().chain(&["mount_point"]).find(|key| all.iter().any(|it| it.value(key) != first.value(key))) {
+    match SECURITY
+        .iter()
+        .chain(&["mount_point", "use_username_as_clientid"])
+        .find(|key| all.iter().any(|it| it.value(key) != first.value(key)))
+    {
         Some(key) => Err(format!("the listeners {ports} differ in {key}: choose one with --listener PORT")),
         None => Ok(all),
     }
+}
+
+/// Whether anybody can reach a listener from another machine.
+fn is_open(listener: &Section) -> bool {
+    let Some(line) = listener.line(&["listener", "port", "bind_address"]) else { return false };
+    let address = if line.key() == "listener" {
+        first_word(line.value()).1
+    } else {
+        listener.value("bind_address").unwrap_or_default()
+    };
+    let is_local =
+        address.contains('/') || address == "localhost" || address.parse::<IpAddr>().is_ok_and(|it| it.is_loopback());
+    !is_local
+        && listener.value("bind_interface") != Some("lo")
+        && listener.line(&["psk_hint", "clientid_prefixes"]).is_none()
 }
 
 fn described(topics: &Topics) -> Result<String, String> {

@@ -24,15 +24,14 @@ fn plan(conf: &str, acl: &str) -> Result<Plan, String> {
     Plan::read(
         &Given(&[[("conf", conf), ("acl", acl), ("pw", ANN)].as_slice(), &included].concat()),
         "conf",
-        None,
-        true,
+        &<_>::default(),
     )
 }
 
 #[test]
 fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
     let conf = "include_dir d\nallow_anonymous true\nmax_qos 1\nconnection To_HQ\naddress hq\nremote_clientid site\n\
-                topic # both 2 a/ \"\"\ntopic b\ntopic \"\" in 0 x y\npsk_hint secret";
+                topic # both 2 a/ \"\"\ntopic b\ntopic \"\" in 0 x y\nlistener 1";
     let acl = "topic read news\nuser ann\ntopic $SYS/#\ntopic deny my topic\npattern write %u/%c\npattern read %c\nuser bob\ntopic b";
     let plan = plan(conf, acl).unwrap();
     assert_eq!(
@@ -52,7 +51,7 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
         [
             "the topics of user \"bob\", who has no password",
             "conf, line 9: a link needs a pattern, and prefixes that end with a slash",
-            "conf, line 10: psk_hint",
+            "conf, line 10: listener: the broker is served on all listeners of the nodes",
         ]
     );
     let own = plan.users[0].topics.clone().unwrap();
@@ -74,6 +73,11 @@ fn what_would_give_clients_more_rights_is_refused() {
         let said = plan(conf, acl).unwrap_err();
         assert!(said.starts_with(why), "{said}");
     }
+    for guard in ["", "listener 1 ::1", "listener 0 /run/mqtt", "listener 1\npsk_hint x"] {
+        assert!(plan(&format!("allow_anonymous true\n{guard}"), "").unwrap().access.no_anonymous_topics, "{guard}");
+    }
+    let pinned = plan("include_dir d\nuse_username_as_clientid true", "pattern write %c").unwrap();
+    assert_eq!(pinned.access.user_topics.unwrap().publish, ["${username}"]);
     assert_eq!(plan("password_file pw\nplugin rights.so", "").unwrap().access.user_topics, Some(<_>::default()));
 }
 

@@ -1,5 +1,6 @@
 //! Changes the key that encrypts the stored secrets.
 
+use rookery_cluster::metadata::RulesChange;
 use rookery_cluster::metadata::{
     CommandBody, HubChange, IngestChange, Level, LinkChange, MAX_KEYS_AT_ONCE, SealingKeyId, State,
     TrustCommand as Trust,
@@ -11,6 +12,7 @@ use crate::api::{Access, ApiError, ApiResult, Call, Caller};
 use crate::auth::{
     LinkSecrets, Sealer, key_of, outdated, outdated_access_keys, outdated_authorities, reseal_authority, reseal_bucket,
 };
+use crate::auth::{seal_headers, unseal_headers};
 
 /// Encrypts all stored secrets with the newest key of this node. The authority's key comes first: from then on, all
 /// nodes encrypt new secrets with the same key. Repeating it changes nothing.
@@ -55,6 +57,12 @@ pub async fn change_sealing_key(
         let new = LinkSecrets::unseal(link.id, &old, sealer).map_err(|_| unreadable())?.seal(link.id, sealer, rng);
         let change = LinkChange::Reseal { broker: link.broker, id: link.id, old, new };
         caller.write_more(None, CommandBody::Link(change.into())).await?;
+        changed += 1;
+    }
+    for (broker, old) in Vec::from_iter(state.secret_headers().filter(|(_, it)| key_of(&it.sealed) != Some(to))) {
+        let headers = unseal_headers(broker, Some(old), sealer).map_err(|_| unreadable())?;
+        let (old, new) = (old.sealed.clone(), seal_headers(broker, headers, sealer, rng).sealed);
+        caller.write_more(None, CommandBody::Rules(RulesChange::ResealHeaders { broker, old, new })).await?;
         changed += 1;
     }
     caller.note(String::new()).await?;
