@@ -172,10 +172,6 @@ impl<S> Measured<S> {
     }
 
     fn settle(&mut self) -> Result<(), NoMemory> {
-        // One such frame could fill the budget of all connections that have shown no credential yet.
-        if self.frames.held() > 3 * USUAL_PACKET_BYTES && !self.hold.charge().is_authenticated() {
-            return Err(NoMemory);
-        }
         self.hold.resize(self.frames.held() + self.waiting + self.beside)
     }
 }
@@ -223,7 +219,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Measured<S> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         self.frames.feed(&buf.filled()[before..]);
-        let settled = self.settle();
+        // One of the largest messages could fill the budget of all connections that have shown no credential yet.
+        let is_early = self.frames.held() > 3 * USUAL_PACKET_BYTES && !self.hold.charge().is_authenticated();
+        let settled = if is_early { Err(NoMemory) } else { self.settle() };
         if settled.is_err() {
             buf.set_filled(before);
         }

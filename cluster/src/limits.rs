@@ -74,6 +74,8 @@ const _: () = assert!(USUAL_PACKET_BYTES < FORWARD_BATCH_BYTES);
 const _: () = assert!(FORWARD_BATCH_BYTES < FORWARD_WINDOW_BYTES);
 // So a chunk that one broker closes at a quantum fits into a batch, unless its last packet is larger than usual.
 const _: () = assert!(FORWARD_QUANTUM_BYTES + USUAL_PACKET_BYTES < FORWARD_BATCH_BYTES);
+// A retained message is in its batch twice: as a publish, and as a record.
+const _: () = assert!(FORWARD_BATCH_BYTES + 2 * MAX_PACKET_BYTES < MAX_GRPC_MESSAGE_BYTES);
 const _: () = assert!(FORWARD_WINDOW_BYTES + MAX_SHARD_COMMAND_BYTES < MAX_GRPC_MESSAGE_BYTES);
 const _: () = assert!(PROPOSE_TOGETHER_BYTES + MAX_COMMAND_BYTES < MAX_ENTRY_BYTES);
 // A claim's other fields: a client ID of at most 1,024 bytes, and numbers.

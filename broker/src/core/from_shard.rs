@@ -107,7 +107,7 @@ impl Core {
     /// A shard sends a whole message for any credit, and each client gets a copy. So credit does not bound large ones.
     fn lacks_memory_for(&self, key: ConnKey, body: &[u8]) -> bool {
         body.len() > FORWARD_BATCH_BYTES
-            && self.clients.served(key).is_some_and(|it| self.has_memory_limit(it.broker()))
+            && self.clients.served(key).is_some_and(|it| self.tenants[it.tenant()].memory_limit().is_some())
     }
 
     fn after_feeding(&mut self, key: ConnKey, pumped: Result<(), Ending>, out: &mut Vec<Effect>) {

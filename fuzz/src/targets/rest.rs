@@ -89,11 +89,15 @@ fn kind(schema: &Value) -> &str {
 fn example(schema: &Value) -> Value {
     match kind(schema) {
         "string" => schema["enum"].get(0).cloned().unwrap_or(json!("shop")),
+        "array" if kind(&schema["items"]) == "object" => json!([example(&schema["items"])]),
         "array" => json!(["up/+", "down"]),
         "integer" => schema["maximum"].clone(),
         "number" => json!(90.5),
         "boolean" => json!(true),
-        _ if schema.get("properties").is_some() => json!({"url": "https://hook.example"}),
+        _ if schema["properties"].get("url").is_some() => json!({"url": "https://hook.example"}),
+        _ if schema["properties"].is_object() => {
+            schema["properties"].as_object().into_iter().flatten().map(|(name, it)| (name, example(it))).collect()
+        }
         _ => json!({"max_qos": 1, "retain": false}),
     }
 }

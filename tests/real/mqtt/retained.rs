@@ -73,7 +73,10 @@ async fn a_retained_message_is_at_every_node_and_outlives_kills() {
 #[tokio::test]
 async fn a_subscriber_gets_what_was_acknowledged_or_newer_and_never_older_after_newer() {
     let cluster = three().await;
-    let [subscriber, publisher] = credentials(&cluster).try_into().expect("dev issues two credentials");
+    // One client ID would reach the limit of takeovers.
+    let issued = crate::harness::json_of(&cluster, "broker issue hello --ns demo --client-id s --any-client-id").await;
+    let subscriber = (String::new(), issued["s"].as_str().expect("a token").to_owned());
+    let [_, publisher] = credentials(&cluster).try_into().expect("dev issues two credentials");
     let acknowledged = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
     let mut from = connect(&cluster, 1, &publisher).await;
     let counted = acknowledged.clone();

@@ -11,7 +11,10 @@ use crate::mqtt::bad_packets::connect;
 
 #[tokio::test]
 async fn refusals_at_another_node_are_listed_with_their_true_reasons() {
-    let cluster = start(2).await;
+    let mut cluster = start(2).await;
+    // The harness starts a node without the default broker that `dev` gives it.
+    cluster.terminate(2).await.expect("stops");
+    cluster.restart(2).await.expect("comes up again");
     let node = cluster.info().node(2);
     json_of(&cluster, "broker update hello --namespace demo --set subscriptions_per_client=1").await;
     let issued = json_of(&cluster, "broker issue hello --namespace demo --client-id c --publish a --subscribe +").await;

@@ -112,11 +112,11 @@ impl Queues {
     }
 
     /// Appends the stored form of a retained message. If its publish was appended just before, both are in the same
-    /// chunk.
+    /// chunk, however large they are: the publisher waits only for that chunk.
     pub fn retain(&mut self, broker: BrokerId, message: Arc<Retained>) -> Appended {
         let at = self.queue(broker);
         let queue = &mut self.queues[at];
-        if queue.chunks.back().is_none_or(|chunk| chunk.size() >= 2 * FORWARD_QUANTUM_BYTES) {
+        if queue.chunks.back().is_none_or(|chunk| chunk.retained_bytes >= 2 * FORWARD_QUANTUM_BYTES) {
             queue.chunks.push_back(Chunk::new(broker, 0));
         }
         if let Some(chunk) = queue.chunks.back_mut() {
@@ -273,6 +273,16 @@ mod tests {
         }
         assert_eq!(by_broker.values().sum::<usize>(), bytes);
         by_broker
+    }
+
+    #[test]
+    fn a_large_publish_and_its_retained_record_are_in_one_batch() {
+        let (mut queues, message) = (Queues::default(), Some(vec![0; 1 << 20].into()));
+        put(&mut queues, FLOOD, 1 << 20);
+        let record =
+            Retained { time: Default::default(), by: None, topic: "t".into(), expires: None, message, durable: true };
+        queues.retain(FLOOD, Arc::new(record));
+        assert_eq!(queues.take(1 << 20).0[0].retained.len(), 1);
     }
 
     #[test]

@@ -57,6 +57,8 @@ fn an_older_connection_is_not_served() {
     let late = Event::Puback { conn: old, message, code: 0 };
     assert_eq!(after!(s, P3, s.add(late), s.publish(new, "t", 1, false)), NOTHING, "its answer was on its way");
     assert_eq!(after!(s, P3, s.publish(old, "t", 1, false)), ["two-connections"]);
+    let tried = |is_admitted| Event::Intrusion { client: "a".into(), node: 3, is_admitted };
+    assert_eq!(after!(s, P3, s.add(tried(false)), s.add(tried(true))), ["other-owner"]);
 }
 
 #[test]
