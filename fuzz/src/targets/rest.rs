@@ -106,14 +106,17 @@ fn example(schema: &Value) -> Value {
 fn is_allowed(value: &Value, schema: &Value) -> bool {
     match kind(schema) {
         "string" => value.is_string() && schema["enum"].as_array().is_none_or(|words| words.contains(value)),
-        "array" => value.as_array().is_some_and(|list| list.iter().all(Value::is_string)),
+        "array" => value.as_array().is_some_and(|list| list.iter().all(|item| is_allowed(item, &schema["items"]))),
         "integer" => (schema["minimum"].as_u64()..=schema["maximum"].as_u64()).contains(&value.as_u64()),
         "number" => *value == -1 || (Some(1)..=schema["anyOf"][0]["maximum"].as_u64()).contains(&value.as_u64()),
         "boolean" => value.is_boolean(),
         // A hook becomes its URL.
-        _ if schema.get("properties").is_some() => {
+        _ if schema["properties"].get("url").is_some() => {
             value.as_str().is_some_and(|url| url.is_empty() || url.starts_with("http"))
         }
+        _ if schema["properties"].is_object() => value.as_object().is_some_and(|members| {
+            members.iter().all(|(name, it)| schema["properties"].get(name).is_some_and(|of| is_allowed(it, of)))
+        }),
         _ => value.as_object().is_some_and(|limits| limits.values().all(Value::is_string)),
     }
 }
