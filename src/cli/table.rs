@@ -9,7 +9,7 @@ const DELIMITERS: [char; 3] = ['\t', ';', ','];
 
 /// The content of a file.
 pub struct Table {
-    /// The letters and digits of each column's name, in lower case. Empty if there is no header.
+    /// The names of the columns. Empty if there is no header.
     pub header: Vec<String>,
     /// The rows below the header, each with its line. Empty ones are left out.
     pub rows: Vec<(usize, StringRecord)>,
@@ -35,13 +35,15 @@ impl Table {
             }
         }
         let at = rows.iter().take(TITLE_LINES + 1).position(|(_, row)| row.iter().any(is_name));
-        let header = at.and_then(|at| rows.drain(..=at).next_back()).map(|(_, row)| row.iter().map(letters).collect());
+        let header = at
+            .and_then(|at| rows.drain(..=at).next_back())
+            .map(|(_, row)| row.iter().map(|name| name.trim().to_owned()).collect());
         Ok(Self { header: header.unwrap_or_default(), rows })
     }
 
-    /// The column with the first of these `names` that the header has.
+    /// The column with the first of these `names` that the header has. Only letters and digits count, in lower case.
     pub fn column(&self, names: &[&str]) -> Option<usize> {
-        names.iter().find_map(|name| self.header.iter().position(|it| it == name))
+        names.iter().find_map(|name| self.header.iter().position(|it| letters(it) == *name))
     }
 }
 

@@ -31,14 +31,14 @@ kinds! {
     PROTOCOL "protocol" "Check the client's port. If that is right, the client breaks a rule of MQTT and needs an update.";
     NO_BROKER "no_broker" "Use the broker's host name or a credential from `rookery broker issue`, or set listeners.default_broker.";
     CREDENTIAL "credential" "Check the client's password, or give it a new one with `rookery broker issue`.";
-    USER "user" "Check the name with `rookery user list`, or set the password with `rookery user update`.";
+    USER "user" "Check the name with `rookery user list`, or set the password with `rookery user update`. For clients without a name, see `rookery broker anonymous`.";
     OTHER_OWNER "other_owner" "Use another client ID, end the session with `rookery client kick --session`, or use `rookery broker access --share-sessions`.";
     EXPIRED "expired" "Give the client a new credential, and check the clock of the node.";
-    REVOKED "revoked" "Give the client a new credential, or use `rookery broker unrevoke`.";
+    REVOKED "revoked" "Give the client a new credential, or use `rookery broker unrevoke`. A certificate may be in a list of `rookery broker crl`.";
     CERTIFICATE "certificate" "Check the client's certificate against the broker's --client-ca and --auth-type.";
     CLIENT_ID "client_id" "Use the client ID of the credential, or an empty one. Users and `rookery broker issue --any-client-id` allow any.";
     LOGIN "login" "Check the login server or the issuer that `rookery broker login` shows.";
-    RIGHTS "rights" "Give the client a valid credential that allows the topic: `rookery broker issue --publish FILTER --subscribe FILTER`, or `rookery user update`.";
+    RIGHTS "rights" "Give the client a valid credential that allows the topic: `rookery broker issue --publish FILTER --subscribe FILTER`. Or see `user update`, and `broker access`, `anonymous` or `certificates`.";
     TOPIC "topic" "Correct the topic, or change the broker's limit with `rookery broker update --set`.";
     TOO_LARGE "too_large" "Send less, or use `rookery broker update --set packet_bytes=BYTES`. The limits for a CONNECT and a will are fixed.";
     LIMIT "limit" "Change the broker's limit with `rookery broker update --set`. For memory, raise the node's limits.client_mib.";

@@ -40,6 +40,7 @@ impl Core {
         // The client may be gone by now.
         let Some(key) = self.clients.by_claim(nonce) else { return };
         if stretch.messages.iter().any(|(_, body)| self.lacks_memory_for(key, body)) {
+            self.note_last_refusal(key, NO_MEMORY);
             return self.end(key, NO_MEMORY, out);
         }
         let Some((client, output)) = self.clients.connected(key) else { return };
@@ -78,6 +79,7 @@ impl Core {
             // The client may be gone by now.
             let Some(key) = self.clients.by_claim(*nonce) else { continue };
             if self.lacks_memory_for(key, &loan.body) {
+                self.note_last_refusal(key, NO_MEMORY);
                 self.end(key, NO_MEMORY, out);
                 continue;
             }

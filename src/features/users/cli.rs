@@ -147,8 +147,8 @@ pub fn run(api: &Api, command: UserCommand) -> Result<(), Failure> {
             }
             match api.output {
                 Output::Json => output::json(&json!({"users": users.len(), "imported": !dry_run})),
-                Output::Table if dry_run => output::print(&format!("{} users can be imported", users.len())),
-                Output::Table => output::print(&format!("imported {} users", users.len())),
+                Output::Table if dry_run => output::print(&format!("users that can be imported: {}", users.len())),
+                Output::Table => output::print(&format!("users imported: {}", users.len())),
             }
         }
         UserCommand::List { of: Of { broker, namespace }, paging } => {

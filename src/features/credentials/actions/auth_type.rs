@@ -108,7 +108,12 @@ impl AuthChange {
         let authority = match self.authority {
             None => None,
             Some(NewAuthority::Own) => Some(own_authority(&now, broker)?),
-            Some(NewAuthority::Uploaded(certificates, lists)) => {
+            Some(NewAuthority::Uploaded(certificates, mut lists)) => {
+                // The file of an authority may have a list that was replaced since.
+                let stored = now.state.revocation_lists(broker);
+                lists.retain(|it| {
+                    !stored.iter().any(|old| old.head.is_same_list(&it.head) && old.head.issued > it.head.issued)
+                });
                 // First, so that no revoked certificate is admitted meanwhile.
                 for command in changes(&now.state, broker, &lists, false).map_err(ApiError::precondition)? {
                     caller.write_more(None, command).await?;

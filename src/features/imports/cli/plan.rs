@@ -113,6 +113,7 @@ impl Plan {
         AuthChange::parse("", "", &self.broker.client_ca).map_err(|why| format!("{authority}: {why}"))?;
         (self.access.certificates_as_users, self.access.certificates_version_1) = (Some(are_users), Some(true));
         self.makes.push(format!("auth type {auth_type}, for certificates of {authority}, also of X.509 version 1"));
+        self.makes.extend(are_users.then(|| "the common name in a certificate is its user name".to_owned()));
         self.makes.extend(names[1].map(|name| format!("the revocation lists of {name}")));
         Ok(())
     }
@@ -173,7 +174,7 @@ impl Plan {
             }
         }
         let with_topics = self.users.iter().filter(|it| it.topics.is_some()).count();
-        self.makes.push(format!("{} users, {with_topics} of them with topics of their own", self.users.len()));
+        self.makes.push(format!("users: {}; with topics of their own: {with_topics}", self.users.len()));
         self.users.iter().try_for_each(|user| checked(user).map(drop).map_err(|why| why.to_string()))
     }
 

@@ -37,7 +37,7 @@ fn a_plan_says_what_it_makes_and_what_it_leaves_out() {
     assert_eq!(
         plan.makes,
         [
-            "1 users, 1 of them with topics of their own",
+            "users: 1; with topics of their own: 1",
             "topics of every user: publish ${username}/${clientid}; subscribe ${clientid}",
             "anonymous clients: subscribe news, ${clientid}",
             "forbidden messages are dropped, and their clients stay connected",

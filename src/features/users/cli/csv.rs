@@ -18,7 +18,7 @@ const NAME: &[&str] = &["username", "userid", "user", "login", "clientid", "name
 #[derive(Clone, Debug, Default, Args)]
 pub struct Hashing {
     /// The algorithm of the column `password_hash`. bcrypt and the hashes of mosquitto need none.
-    #[arg(long, value_parser = ["plain", "md5", "sha1", "sha256", "sha512", "pbkdf2-sha1", "pbkdf2-sha256", "pbkdf2-sha512"])]
+    #[arg(long, value_parser = ["plain", "bcrypt", "md5", "sha1", "sha256", "sha512", "pbkdf2-sha1", "pbkdf2-sha256", "pbkdf2-sha512"])]
     hash: Option<String>,
     /// For MD5 and SHA: whether the salt stands before or behind the password.
     #[arg(long, value_parser = ["prefix", "suffix", "disable"], requires = "hash")]
@@ -31,7 +31,7 @@ pub struct Hashing {
 impl Hashing {
     /// The stored form of a hash.
     fn convert(&self, hash: &str, salt: &str) -> Result<String, String> {
-        if hash.starts_with('$') {
+        if hash.starts_with('$') || self.hash.as_deref() == Some("bcrypt") {
             return Ok(hash.to_owned());
         }
         let name = self.hash.as_deref().ok_or("say with --hash how the hashes were made, such as --hash sha256")?;
