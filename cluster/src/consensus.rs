@@ -12,10 +12,20 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::Moment;
 use crate::ids::{GroupId, LogIndex, NodeId};
 
 /// A boxed future, for traits that are used as objects.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// A recent time in which a node answered heartbeats late again and again.
+#[derive(Clone, Copy, Debug)]
+pub struct Flapped {
+    /// The first late answer.
+    pub from: Moment,
+    /// The last one.
+    pub until: Moment,
+}
 
 /// A deterministic state machine that a Raft group replicates. The same log gives the same bytes on every replica.
 pub trait Replicated: Send + 'static {
@@ -158,6 +168,11 @@ pub trait Consensus: Send + Sync + 'static {
     /// term from [`Consensus::follows`], then no later leader had been elected when it asked for the term (R2).
     fn leads_with(&self, _group: GroupId, _follower: NodeId, _term: u64) -> BoxFuture<'_, bool> {
         Box::pin(async { false })
+    }
+
+    /// On the leader only: whether `member` has flapped while most members of `group` answered steadily.
+    fn flapped(&self, _group: GroupId, _member: NodeId) -> Option<Flapped> {
+        None
     }
 
     /// The current status of `group`.

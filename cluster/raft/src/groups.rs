@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, GroupStatus, LogEnd, ProposeError};
+use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, Flapped, GroupStatus, LogEnd, ProposeError};
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TIMEOUT, PROPOSE_TOGETHER_BYTES};
@@ -345,6 +345,10 @@ impl Consensus for Groups {
             let Some(replica) = self.0.replica(group) else { return false };
             timeout(CORE_ANSWER, replica.leads_with(follower, term)).await.unwrap_or(false)
         })
+    }
+
+    fn flapped(&self, group: GroupId, member: NodeId) -> Option<Flapped> {
+        self.0.node_heartbeats.flapped(group, member)
     }
 
     fn status(&self, group: GroupId) -> GroupStatus {

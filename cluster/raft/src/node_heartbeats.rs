@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
+use rookery_cluster::consensus::Flapped;
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::net::Purpose;
 use rookery_cluster::rng::SharedRng;
@@ -110,6 +111,10 @@ impl NodeHeartbeats {
         self.pulse.lock().answers(peer, self.clock.now())
     }
 
+    pub(crate) fn flapped(&self, group: GroupId, peer: NodeId) -> Option<Flapped> {
+        self.pulse.lock().flapped(group, peer, self.clock.now())
+    }
+
     pub(crate) fn hand_over(&self, group: GroupId, term: u64) {
         self.pulse.lock().hand_over(group, term);
     }
@@ -200,7 +205,7 @@ fn heartbeat(inner: &Inner, group: GroupId) {
 
 fn transfer(inner: &Inner, group: GroupId, to: NodeId) {
     if let Some(replica) = inner.replica(group) {
-        tracing::info!(%group, "this node keeps losing contact; it gives up the leadership of a shard");
+        tracing::info!(%group, "this node keeps losing contact; it gives up the leadership of a group");
         inner.peers().threads(group).spawn(async move { replica.raft.trigger().transfer_leader(to.0).await });
     }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::clock::Moment;
+use crate::consensus::Flapped;
 use crate::ids::{Incarnation, NodeId};
 use crate::limits::LEASE_RENEW_EVERY;
 
@@ -37,6 +38,8 @@ struct Contact {
     gaps: Duration,
     /// The end of the last such gap.
     blamed: Moment,
+    /// The first request after its last restart.
+    restarted: Moment,
 }
 
 impl Quarantine {
@@ -55,7 +58,14 @@ impl Quarantine {
 
     /// Notes a request that arrived at `now`. `nodes` is the number of all nodes, live or not.
     pub(super) fn heard(&mut self, now: Moment, incarnation: Incarnation, nodes: usize) {
-        let fresh = Contact { incarnation, heard: now, steady_since: now, gaps: Duration::ZERO, blamed: now };
+        let fresh = Contact {
+            incarnation,
+            heard: now,
+            steady_since: now,
+            gaps: Duration::ZERO,
+            blamed: now,
+            restarted: Moment::default(),
+        };
         let mut contact = self.contacts.get(&incarnation.node).copied().unwrap_or(fresh);
         if let Some((_, replaced)) = self.predecessor.take_if(|(node, _)| *node == incarnation.node) {
             contact = Contact { gaps: GAP, blamed: replaced, ..contact };
@@ -63,7 +73,7 @@ impl Quarantine {
         let (last, gap) = (contact.heard, now.since(contact.heard));
         if incarnation > contact.incarnation {
             // The time of a restart is no gap.
-            contact = Contact { gaps: contact.gaps, blamed: contact.blamed, ..fresh };
+            contact = Contact { gaps: contact.gaps, blamed: contact.blamed, restarted: now, ..fresh };
         } else if gap >= GAP {
             contact.steady_since = now;
             // Otherwise the cause may be the leader's own links.
@@ -78,6 +88,13 @@ impl Quarantine {
             contact.gaps = Duration::ZERO;
         }
         self.contacts.insert(incarnation.node, Contact { heard: now.max(last), ..contact });
+    }
+
+    /// Heartbeats, which are more frequent than requests, had many short gaps in the time `during`.
+    pub(super) fn note_flapping(&mut self, node: NodeId, during: Flapped) {
+        if let Some(contact) = self.contacts.get_mut(&node).filter(|it| it.restarted <= during.from) {
+            (contact.gaps, contact.blamed) = (GAPS_TOLERATED, contact.blamed.max(during.until));
+        }
     }
 
     /// Whether `node` is in a gap, or had one lately.
@@ -160,6 +177,19 @@ mod tests {
     fn restarts_are_no_gaps() {
         let asks = |node, second| if node == 3 { (second % 5 < 2).then_some(second / 5) } else { Some(1) };
         assert!(quarantined(&[1, 2, 3], asks).is_empty());
+    }
+
+    #[test]
+    fn gaps_in_heartbeats_count_unless_the_node_has_restarted_meanwhile() {
+        let at = |second| Moment(Duration::from_secs(second));
+        let mut quarantine = Quarantine::default();
+        for (second, number) in [(1, 1), (5, 2)] {
+            quarantine.heard(at(second), Incarnation { node: NodeId(3), number: IncarnationNumber(number) }, 3);
+        }
+        for (from, holds) in [(4, false), (6, true)] {
+            quarantine.note_flapping(NodeId(3), Flapped { from: at(from), until: at(9) });
+            assert_eq!(quarantine.holds(NodeId(3), (1..=3).map(NodeId), 3), holds);
+        }
     }
 
     #[test]

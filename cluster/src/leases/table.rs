@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::quarantine::Quarantine;
 use crate::clock::Moment;
+use crate::consensus::Flapped;
 use crate::ids::{Incarnation, NodeId};
 use crate::limits::{LEASE, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
 
@@ -66,6 +67,8 @@ pub struct Request {
     pub has_left: bool,
     /// The number of all nodes, live or not. `None` while some may not understand [`Verdict::Quarantined`].
     pub nodes: Option<usize>,
+    /// See `Consensus::flapped`.
+    pub flapped: Option<Flapped>,
 }
 
 /// What a node must do about the leases of all nodes.
@@ -157,7 +160,7 @@ impl LeaseTable {
     /// Answers a request. After it was sent, a quorum must have confirmed that this node leads group 0 (R2). `leads`
     /// is the term in which it does.
     pub fn answer(&mut self, now: Moment, leads: Option<u64>, request: Request) -> Verdict {
-        let Request { incarnation, disk_hangs, live, ended, has_left, asked, round, nodes } = request;
+        let Request { incarnation, disk_hangs, live, ended, has_left, asked, round, nodes, flapped } = request;
         let keeps_leases = leads.is_some() && self.leading.as_ref().map(|leading| leading.term) == leads;
         // An incarnation that is neither live nor ended was registered, but is not applied here yet. It asks again.
         if !keeps_leases || !(live || ended) {
@@ -177,6 +180,9 @@ impl LeaseTable {
             if let Some(nodes) = nodes {
                 l.quarantine.note_stall(now, l.checked);
                 l.quarantine.heard(asked, incarnation, nodes);
+                if let Some(during) = flapped {
+                    l.quarantine.note_flapping(incarnation.node, during);
+                }
                 if l.quarantine.holds(incarnation.node, l.renewed.keys().map(|it| it.node), nodes) {
                     return Verdict::Quarantined;
                 }

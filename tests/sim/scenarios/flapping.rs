@@ -31,3 +31,21 @@ fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
         s.end();
     });
 }
+
+#[test]
+fn cuts_of_less_than_a_second_quarantine_the_metadata_leader_and_no_other_node() {
+    scene(|s| {
+        let bystanders = [s.up("ann", A), s.up("bob", B)];
+        assert_eq!(s.leader(GroupId(0)), Some(C));
+        for _ in 0..10 {
+            s.isolate(C);
+            s.run(800);
+            s.heal_network();
+            s.run(800);
+        }
+        assert!(s.readiness(C).is_err_and(|why| why.contains("keeps losing contact")), "{:?}", s.readiness(C));
+        s.must("it serves again", 12_000, || s.is_ready(C));
+        assert!(bystanders.iter().all(|client| s.is_up(*client)));
+        s.end();
+    });
+}

@@ -1,65 +1,76 @@
-//! Moves the leadership of shards away from a node whose links go off and on. Its followers do not elect another leader,
-//! because each gap is shorter than their timeout.
+//! Finds nodes whose links go off and on, by the gaps in the answers to node heartbeats. Such a node would otherwise
+//! keep its groups and its lease, because each gap is shorter than the timeouts.
 
 use std::time::Duration;
 
 use rookery_cluster::clock::Moment;
+use rookery_cluster::consensus::Flapped;
 use rookery_cluster::ids::{GroupId, NodeId};
 
 use super::{PROMPT, Pulse, SILENT};
 
-/// A gap is forgotten after this time.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+/// About what one lost packet adds to the round trip. A *gap* is the time that an answer takes beyond both.
+const RETRANSMISSION: Duration = Duration::from_millis(250);
+/// A longer gap counts as this long, so that a single cut has no consequence.
+const FULL_GAP: Duration = Duration::from_millis(600);
+/// Gaps are added up over this time.
+const WINDOW: Duration = Duration::from_secs(10);
+/// The sums at which a node loses its leaderships, and its lease.
+const LOSES_LEAD: Duration = FULL_GAP.saturating_mul(2);
+const LOSES_LEASE: Duration = FULL_GAP.saturating_mul(3);
 
-/// The recent gaps in the answers to node heartbeats.
+/// The end and the length of each recent gap, the oldest first.
 #[derive(Default)]
-pub(super) struct Gaps {
-    last_end: Option<Moment>,
-    /// Whether the last one followed another.
-    is_repeated: bool,
-}
+pub(super) struct Gaps(Vec<(Moment, Duration)>);
 
 impl Gaps {
-    fn add(&mut self, now: Moment) {
-        self.is_repeated = self.last_end.replace(now).is_some_and(|end| now.since(end) < FORGOTTEN_AFTER);
+    fn add(&mut self, now: Moment, length: Duration) {
+        self.0.retain(|(end, _)| now.since(*end) < WINDOW);
+        self.0.push((now, length.min(FULL_GAP)));
     }
 
-    pub(super) fn are_frequent(&self, now: Moment) -> bool {
-        self.is_repeated && self.last_end.is_some_and(|end| now.since(end) < FORGOTTEN_AFTER)
+    fn sum(&self, now: Moment) -> Duration {
+        self.0.iter().filter(|(end, _)| now.since(*end) < WINDOW).map(|(_, length)| *length).sum()
     }
 }
 
 impl Pulse {
-    /// To be called before [`Pulse::answered`]. Returns the shards that `peer` is to lead, while the link to it works: all
-    /// their other voters have been silent together for the second time, so the fault is this node's.
+    /// To be called before [`Pulse::answered`]. Returns the groups that `peer` is to lead, while the link to it works: all
+    /// their other voters have been silent together again and again, so the fault is this node's.
     pub(crate) fn note_gap(&mut self, peer: NodeId, now: Moment) -> Vec<GroupId> {
-        let silence =
-            |id: &NodeId| self.peers.get(id).and_then(|it| it.asked).map_or(Duration::ZERO, |at| now.since(at));
-        // A voter that fell silent at another time is down, which says nothing about this node.
-        let is_silent =
-            |id: &NodeId| silence(id) >= SILENT + self.far && silence(id).abs_diff(silence(&peer)) <= SILENT;
+        let gap_of = |id: &NodeId| now.since(self.peers.get(id)?.asked?).checked_sub(self.far + RETRANSMISSION);
         let (mut given_up, has_stalled) = (Vec::new(), now.since(self.next) > PROMPT);
-        if has_stalled || !is_silent(&peer) {
-            return given_up;
-        }
-        for (id, group) in self.groups.iter_mut().filter(|(id, it)| it.standing.leads && !id.keeps_leases()) {
+        let Some(gap) = gap_of(&peer).filter(|_| !has_stalled) else { return given_up };
+        // A voter that fell silent at another time is down, which says nothing about this node.
+        let is_silent = |id: &NodeId| gap_of(id).is_some_and(|its| its.abs_diff(gap) <= SILENT);
+        for (id, group) in self.groups.iter_mut().filter(|(_, it)| it.standing.leads) {
             let [voters] = &group.standing.voters[..] else { continue };
             if voters.len() >= 3 && voters.contains(&peer) && voters.iter().all(|it| *it == self.me || is_silent(it)) {
-                group.gaps.add(now);
-                if group.gaps.are_frequent(now) {
+                group.gaps.add(now, gap);
+                if group.gaps.sum(now) >= LOSES_LEAD {
                     group.handed_over = Some(group.standing.term);
                     given_up.push(*id);
                 }
             }
         }
-        self.peers.entry(peer).or_default().gaps.add(now);
+        self.peers.entry(peer).or_default().gaps.add(now, gap);
         given_up
     }
 
     /// Whether `peer` has frequent gaps that are not this node's fault. Then it is handed no leadership.
     pub(super) fn flaps(&self, peer: NodeId, now: Moment) -> bool {
-        let is_own_fault = self.groups.values().any(|it| it.gaps.are_frequent(now));
-        !is_own_fault && self.peers.get(&peer).is_some_and(|it| it.gaps.are_frequent(now))
+        let is_own_fault = self.groups.values().any(|it| it.gaps.sum(now) >= LOSES_LEAD);
+        !is_own_fault && self.peers.get(&peer).is_some_and(|it| it.gaps.sum(now) >= LOSES_LEAD)
+    }
+
+    /// See `Consensus::flapped`.
+    pub(crate) fn flapped(&self, group: GroupId, peer: NodeId, now: Moment) -> Option<Flapped> {
+        let Gaps(gaps) = self.peers.get(&peer).map(|it| &it.gaps).filter(|it| it.sum(now) >= LOSES_LEASE)?;
+        let members = &self.groups.get(&group)?.standing.members;
+        let is_steady =
+            |id: &&NodeId| self.answers(**id, now) && self.peers.get(id).is_none_or(|it| it.gaps.sum(now) < FULL_GAP);
+        (2 * members.iter().filter(is_steady).count() > members.len())
+            .then_some(Flapped { from: gaps.first()?.0, until: gaps.last()?.0 })
     }
 }
 
@@ -70,37 +81,55 @@ mod tests {
     use super::super::{Standing, Times};
     use super::*;
 
-    /// Node 1 leads a shard for 20 seconds. Returns the second in which it first gives that up, and whether node 2 could
-    /// be handed a leadership in the end.
-    fn lead(is_silent: impl Fn(u64, u64) -> bool) -> (Option<u64>, bool) {
-        let (mut pulse, second) = (Pulse::new(NodeId(1)), Duration::from_secs(1));
-        let (members, mut given_up, mut now) = (BTreeSet::from([1, 2, 3].map(NodeId)), None, Moment::default());
-        pulse.add(GroupId(1), Times { heartbeat: second, election_min: second, election_max: 2 * second }, now, 0);
+    /// The second in which each first happened.
+    #[derive(Debug, Default, PartialEq)]
+    struct Outcome {
+        gave_up: Option<u64>,
+        shunned_node_2: Option<u64>,
+        reported_node_2: Option<u64>,
+    }
+
+    /// Node 1 leads nodes 2 and 3 for 20 seconds. `is_silent` gets a node, and the time in tenths of a second.
+    fn lead(is_silent: impl Fn(u64, u64) -> bool) -> Outcome {
+        let (mut pulse, second, group) = (Pulse::new(NodeId(1)), Duration::from_secs(1), GroupId(1));
+        let (members, mut outcome, start) =
+            (BTreeSet::from([1, 2, 3].map(NodeId)), Outcome::default(), Moment::default());
+        pulse.add(group, Times { heartbeat: second, election_min: second, election_max: second }, start, 0);
         pulse.see(
-            GroupId(1),
+            group,
             Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered: None },
-            now,
+            start,
         );
         for tenth in 0..200 {
-            now = Moment(Duration::from_millis(100 * tenth));
+            let now = Moment(Duration::from_millis(100 * tenth));
+            let note = |first: &mut Option<u64>, happens: bool| *first = first.or(happens.then_some(tenth / 10));
             pulse.turn(now, 0);
-            for peer in [2, 3].into_iter().filter(|peer| !is_silent(*peer, tenth / 10)).map(NodeId) {
-                given_up = given_up.or(pulse.note_gap(peer, now).first().map(|_| tenth / 10));
+            for peer in [2, 3].into_iter().filter(|peer| !is_silent(*peer, tenth)).map(NodeId) {
+                note(&mut outcome.gave_up, !pulse.note_gap(peer, now).is_empty());
                 pulse.answered(peer, Some(Vec::new()), now);
             }
+            note(&mut outcome.shunned_node_2, pulse.flaps(NodeId(2), now));
+            note(&mut outcome.reported_node_2, pulse.flapped(group, NodeId(2), now).is_some());
         }
-        (given_up, pulse.answers(NodeId(2), now))
+        outcome
     }
 
     #[test]
-    fn a_leader_gives_up_after_its_second_gap() {
-        assert_eq!(lead(|_, second| second % 4 < 2), (Some(6), true));
-        assert_eq!(lead(|_, second| second % 15 < 2), (None, true));
+    fn a_leader_gives_up_after_two_long_gaps_or_some_short_ones_and_blames_nobody() {
+        assert_eq!(lead(|_, tenth| tenth % 40 < 20), Outcome { gave_up: Some(6), ..Outcome::default() });
+        assert_eq!(lead(|_, tenth| tenth % 16 < 8), Outcome { gave_up: Some(4), ..Outcome::default() });
     }
 
     #[test]
-    fn a_flapping_follower_is_handed_nothing() {
-        assert_eq!(lead(|peer, second| peer == 2 && second % 4 < 2), (None, false));
-        assert_eq!(lead(|peer, second| peer == 3 || second % 4 >= 2), (None, false));
+    fn rare_cuts_and_lost_packets_have_no_consequence() {
+        assert_eq!(lead(|_, tenth| tenth % 150 < 20), Outcome::default());
+        assert_eq!(lead(|peer, tenth| peer == 2 && tenth % 10 < 3), Outcome::default());
+    }
+
+    #[test]
+    fn a_flapping_follower_is_handed_nothing_and_reported_if_most_members_are_steady() {
+        let shunned = Outcome { shunned_node_2: Some(4), ..Outcome::default() };
+        assert_eq!(lead(|peer, tenth| peer == 2 && tenth % 30 < 15), Outcome { reported_node_2: Some(7), ..shunned });
+        assert_eq!(lead(|peer, tenth| peer == 3 || tenth % 30 < 15), shunned);
     }
 }

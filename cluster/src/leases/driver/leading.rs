@@ -43,7 +43,8 @@ impl Lease {
             it.meta.has_left_groups(incarnation.node),
         );
         let nodes = (it.meta.level() >= Level::QUARANTINE).then_some(status.voters.len() + status.learners.len());
-        let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left, nodes };
+        let flapped = it.consensus.flapped(it.group, incarnation.node);
+        let request = Request { incarnation, asked, round, disk_hangs, live, ended, has_left, nodes, flapped };
         let verdict = it.table.lock().answer(it.clock.now(), status.leads.then_some(status.term), request);
         if verdict == Verdict::Quarantined {
             warn!(%incarnation, "node {} keeps losing contact; it gets no lease until its links are steady", named(incarnation.node));

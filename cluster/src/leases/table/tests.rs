@@ -13,7 +13,17 @@ fn incarnation(node: u64) -> Incarnation {
 
 fn request(incarnation: Incarnation, asked: Moment) -> Request {
     let round = Some(Duration::from_millis(1));
-    Request { incarnation, asked, round, disk_hangs: false, live: true, ended: false, has_left: false, nodes: None }
+    Request {
+        incarnation,
+        asked,
+        round,
+        disk_hangs: false,
+        live: true,
+        ended: false,
+        has_left: false,
+        nodes: None,
+        flapped: None,
+    }
 }
 
 /// Checks every 250 ms, and returns the result of the last check.
