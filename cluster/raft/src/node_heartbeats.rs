@@ -163,9 +163,10 @@ pub(crate) async fn run(groups: Weak<Inner>, node_heartbeats: Arc<NodeHeartbeats
                 () = node_heartbeats.sooner.notified() => break,
                 Some(answer) = answers.next() => if let Some(Answer { peer, strangers }) = answer {
                     let Some(inner) = groups.upgrade() else { return };
-                    let given_up = node_heartbeats.pulse.lock().note_gap(peer, node_heartbeats.clock.now());
+                    let now = node_heartbeats.clock.now();
+                    let given_up = node_heartbeats.pulse.lock().note_gap(peer, now, |it| round_trip(&inner, it));
                     given_up.into_iter().for_each(|group| transfer(&inner, group, peer));
-                    let asked = node_heartbeats.pulse.lock().answered(peer, strangers, node_heartbeats.clock.now());
+                    let asked = node_heartbeats.pulse.lock().answered(peer, strangers, now);
                     asked.into_iter().for_each(|group| heartbeat(&inner, group));
                 },
             }
@@ -177,8 +178,11 @@ pub(crate) async fn run(groups: Weak<Inner>, node_heartbeats: Arc<NodeHeartbeats
 fn farthest(inner: &Inner, standings: &[(GroupId, Standing)]) -> Duration {
     let others: BTreeSet<NodeId> =
         standings.iter().flat_map(|(_, standing)| standing.members.iter().copied()).collect();
-    let distances = others.into_iter().filter_map(|peer| inner.peers().channels().distance(peer));
-    distances.map(|distance| distance.at_most()).max().unwrap_or_default()
+    others.into_iter().map(|peer| round_trip(inner, peer)).max().unwrap_or_default()
+}
+
+fn round_trip(inner: &Inner, peer: NodeId) -> Duration {
+    inner.peers().channels().distance(peer).unwrap_or_default().at_most()
 }
 
 fn node_heartbeat(inner: &Inner, peer: NodeId, claims: &[Claim]) -> BoxFuture<'static, Option<Answer>> {

@@ -7,6 +7,7 @@
 //! never correctness.
 
 mod flapping;
+mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,6 +17,7 @@ use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
 
 use self::flapping::Gaps;
+pub(crate) use self::times::Times;
 
 /// Between two heartbeats of a group whose members all take node heartbeats. The answers tell openraft's leader that it
 /// still leads, and whether a follower's log lacks entries.
@@ -38,30 +40,6 @@ const _: () = assert!(3 * HEARTBEAT.as_millis() < HANGS.as_millis());
 const _: () = assert!(
     META_NODE_HEARTBEAT.as_millis() * CALM_FACTOR as u128 + 2 * PROMPT.as_millis() < META_ELECTION_MAX.as_millis()
 );
-
-/// The times of a group.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
-    /// Between two heartbeats, if a member takes no node heartbeats.
-    pub(crate) heartbeat: Duration,
-    /// A follower that trusts no leader stands for election after this and a random time, at most the difference to
-    /// `election_max`.
-    pub(crate) election_min: Duration,
-    /// How long a follower trusts a leader that it does not hear.
-    pub(crate) election_max: Duration,
-}
-
-impl Times {
-    /// A leader that no majority has answered for this long gives up.
-    fn alone(&self) -> Duration {
-        self.election_min + self.election_max
-    }
-
-    /// Between two node heartbeats of the leader. Followers trust it for longer than three of them take.
-    fn node_heartbeat(&self) -> Duration {
-        if 3 * SHARD_NODE_HEARTBEAT < self.election_max { SHARD_NODE_HEARTBEAT } else { META_NODE_HEARTBEAT }
-    }
-}
 
 /// Who leads, and since which term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,13 +149,27 @@ pub(crate) struct Pulse {
     calm_from: Moment,
     /// The longest round trip to another member.
     far: Duration,
+    /// The end of this node's last stall.
+    stalled: Moment,
 }
 
 impl Pulse {
     pub(crate) fn new(me: NodeId) -> Self {
         let (groups, peers, node_heartbeat, node_heartbeat_all, heartbeat, heartbeat_all, next, calm_from, far) =
             Default::default();
-        Self { me, groups, peers, node_heartbeat, node_heartbeat_all, heartbeat, heartbeat_all, next, calm_from, far }
+        Self {
+            me,
+            groups,
+            peers,
+            node_heartbeat,
+            node_heartbeat_all,
+            heartbeat,
+            heartbeat_all,
+            next,
+            calm_from,
+            far,
+            stalled: next,
+        }
     }
 
     pub(crate) fn add(&mut self, group: GroupId, times: Times, now: Moment, draw: u64) {
@@ -237,6 +229,7 @@ impl Pulse {
 
     /// What is due. `draw` is a random number.
     pub(crate) fn turn(&mut self, now: Moment, draw: u64) -> Due {
+        self.note_stall(now);
         let calm = self.is_calm(now);
         let factor = if calm { CALM_FACTOR } else { 1 };
         let node_heartbeats = has_come(&mut self.node_heartbeat, META_NODE_HEARTBEAT * factor, now);

@@ -38,8 +38,10 @@ struct Contact {
     gaps: Duration,
     /// The end of the last such gap.
     blamed: Moment,
-    /// The first request after its last restart.
+    /// The first request after the last restart of its process.
     restarted: Moment,
+    /// Whether it has asked after the end of `incarnation`. Then its next incarnation is no restart.
+    has_outlived: bool,
 }
 
 impl Quarantine {
@@ -65,6 +67,7 @@ impl Quarantine {
             gaps: Duration::ZERO,
             blamed: now,
             restarted: Moment::default(),
+            has_outlived: false,
         };
         let mut contact = self.contacts.get(&incarnation.node).copied().unwrap_or(fresh);
         if let Some((_, replaced)) = self.predecessor.take_if(|(node, _)| *node == incarnation.node) {
@@ -72,8 +75,9 @@ impl Quarantine {
         }
         let (last, gap) = (contact.heard, now.since(contact.heard));
         if incarnation > contact.incarnation {
-            // The time of a restart is no gap.
-            contact = Contact { gaps: contact.gaps, blamed: contact.blamed, restarted: now, ..fresh };
+            // The time that a new incarnation needs to start is no gap.
+            let restarted = if contact.has_outlived { contact.restarted } else { now };
+            contact = Contact { gaps: contact.gaps, blamed: contact.blamed, restarted, ..fresh };
         } else if gap >= GAP {
             contact.steady_since = now;
             // Otherwise the cause may be the leader's own links.
@@ -90,9 +94,15 @@ impl Quarantine {
         self.contacts.insert(incarnation.node, Contact { heard: now.max(last), ..contact });
     }
 
+    /// The last request of `node` came under an incarnation that has ended.
+    pub(super) fn note_outlived(&mut self, node: NodeId) {
+        self.contacts.entry(node).and_modify(|it| it.has_outlived = true);
+    }
+
     /// Heartbeats, which are more frequent than requests, had many short gaps in the time `during`.
     pub(super) fn note_flapping(&mut self, node: NodeId, during: Flapped) {
-        if let Some(contact) = self.contacts.get_mut(&node).filter(|it| it.restarted <= during.from) {
+        let counts = |it: &&mut Contact| it.restarted <= during.from && it.heard.since(during.until) < STEADY_AFTER;
+        if let Some(contact) = self.contacts.get_mut(&node).filter(counts) {
             (contact.gaps, contact.blamed) = (GAPS_TOLERATED, contact.blamed.max(during.until));
         }
     }
@@ -182,11 +192,14 @@ mod tests {
     #[test]
     fn gaps_in_heartbeats_count_unless_the_node_has_restarted_meanwhile() {
         let at = |second| Moment(Duration::from_secs(second));
-        let mut quarantine = Quarantine::default();
-        for (second, number) in [(1, 1), (5, 2)] {
-            quarantine.heard(at(second), Incarnation { node: NodeId(3), number: IncarnationNumber(number) }, 3);
-        }
-        for (from, holds) in [(4, false), (6, true)] {
+        let incarnation = |number| Incarnation { node: NodeId(3), number: IncarnationNumber(number) };
+        for (from, has_lost_lease, holds) in [(4, false, false), (4, true, true), (6, false, true)] {
+            let mut quarantine = Quarantine::default();
+            quarantine.heard(at(1), incarnation(1), 3);
+            if has_lost_lease {
+                quarantine.note_outlived(NodeId(3));
+            }
+            quarantine.heard(at(5), incarnation(2), 3);
             quarantine.note_flapping(NodeId(3), Flapped { from: at(from), until: at(9) });
             assert_eq!(quarantine.holds(NodeId(3), (1..=3).map(NodeId), 3), holds);
         }

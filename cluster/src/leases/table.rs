@@ -180,6 +180,9 @@ impl LeaseTable {
             if let Some(nodes) = nodes {
                 l.quarantine.note_stall(now, l.checked);
                 l.quarantine.heard(asked, incarnation, nodes);
+                if ended {
+                    l.quarantine.note_outlived(incarnation.node);
+                }
                 if let Some(during) = flapped {
                     l.quarantine.note_flapping(incarnation.node, during);
                 }

@@ -7,14 +7,14 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::consensus::Flapped;
 use rookery_cluster::ids::{GroupId, NodeId};
 
-use super::{PROMPT, Pulse, SILENT};
+use super::{Pulse, SILENT};
 
 /// About what one lost packet adds to the round trip. A *gap* is the time that an answer takes beyond both.
 const RETRANSMISSION: Duration = Duration::from_millis(250);
 /// A longer gap counts as this long, so that a single cut has no consequence.
 const FULL_GAP: Duration = Duration::from_millis(600);
-/// Gaps are added up over this time.
-const WINDOW: Duration = Duration::from_secs(10);
+/// Gaps are added up over this time. It holds three cuts that are too short to end a lease, with the pauses between them.
+const WINDOW: Duration = Duration::from_secs(15);
 /// The sums at which a node loses its leaderships, and its lease.
 const LOSES_LEAD: Duration = FULL_GAP.saturating_mul(2);
 const LOSES_LEASE: Duration = FULL_GAP.saturating_mul(3);
@@ -35,12 +35,28 @@ impl Gaps {
 }
 
 impl Pulse {
+    /// Answers that have waited unread through a stall of this node say nothing about the links.
+    pub(super) fn note_stall(&mut self, now: Moment) {
+        if now.since(self.next) > RETRANSMISSION {
+            self.stalled = now;
+        }
+    }
+
     /// To be called before [`Pulse::answered`]. Returns the groups that `peer` is to lead, while the link to it works: all
     /// their other voters have been silent together again and again, so the fault is this node's.
-    pub(crate) fn note_gap(&mut self, peer: NodeId, now: Moment) -> Vec<GroupId> {
-        let gap_of = |id: &NodeId| now.since(self.peers.get(id)?.asked?).checked_sub(self.far + RETRANSMISSION);
-        let (mut given_up, has_stalled) = (Vec::new(), now.since(self.next) > PROMPT);
-        let Some(gap) = gap_of(&peer).filter(|_| !has_stalled) else { return given_up };
+    pub(crate) fn note_gap(
+        &mut self,
+        peer: NodeId,
+        now: Moment,
+        round_trip: impl Fn(NodeId) -> Duration,
+    ) -> Vec<GroupId> {
+        self.note_stall(now);
+        let gap_of = |id: &NodeId| {
+            let asked = self.peers.get(id)?.asked.filter(|asked| *asked >= self.stalled)?;
+            now.since(asked).checked_sub(round_trip(*id) + RETRANSMISSION)
+        };
+        let mut given_up = Vec::new();
+        let Some(gap) = gap_of(&peer) else { return given_up };
         // A voter that fell silent at another time is down, which says nothing about this node.
         let is_silent = |id: &NodeId| gap_of(id).is_some_and(|its| its.abs_diff(gap) <= SILENT);
         for (id, group) in self.groups.iter_mut().filter(|(_, it)| it.standing.leads) {
@@ -90,6 +106,7 @@ mod tests {
     }
 
     /// Node 1 leads nodes 2 and 3 for 20 seconds. `is_silent` gets a node, and the time in tenths of a second.
+    /// While node 0 is silent, the leader stalls.
     fn lead(is_silent: impl Fn(u64, u64) -> bool) -> Outcome {
         let (mut pulse, second, group) = (Pulse::new(NodeId(1)), Duration::from_secs(1), GroupId(1));
         let (members, mut outcome, start) =
@@ -100,12 +117,12 @@ mod tests {
             Standing { term: 1, leads: true, voters: vec![members.clone()], members, answered: None },
             start,
         );
-        for tenth in 0..200 {
+        for tenth in (0..200).filter(|tenth| !is_silent(0, *tenth)) {
             let now = Moment(Duration::from_millis(100 * tenth));
             let note = |first: &mut Option<u64>, happens: bool| *first = first.or(happens.then_some(tenth / 10));
             pulse.turn(now, 0);
             for peer in [2, 3].into_iter().filter(|peer| !is_silent(*peer, tenth)).map(NodeId) {
-                note(&mut outcome.gave_up, !pulse.note_gap(peer, now).is_empty());
+                note(&mut outcome.gave_up, !pulse.note_gap(peer, now, |_| Duration::ZERO).is_empty());
                 pulse.answered(peer, Some(Vec::new()), now);
             }
             note(&mut outcome.shunned_node_2, pulse.flaps(NodeId(2), now));
@@ -116,20 +133,25 @@ mod tests {
 
     #[test]
     fn a_leader_gives_up_after_two_long_gaps_or_some_short_ones_and_blames_nobody() {
-        assert_eq!(lead(|_, tenth| tenth % 40 < 20), Outcome { gave_up: Some(6), ..Outcome::default() });
-        assert_eq!(lead(|_, tenth| tenth % 16 < 8), Outcome { gave_up: Some(4), ..Outcome::default() });
+        assert_eq!(lead(|peer, tenth| peer > 0 && tenth % 40 < 20), Outcome { gave_up: Some(6), ..Outcome::default() });
+        assert_eq!(lead(|peer, tenth| peer > 0 && tenth % 16 < 8), Outcome { gave_up: Some(4), ..Outcome::default() });
     }
 
     #[test]
     fn rare_cuts_and_lost_packets_have_no_consequence() {
-        assert_eq!(lead(|_, tenth| tenth % 150 < 20), Outcome::default());
+        assert_eq!(lead(|peer, tenth| peer > 0 && tenth % 160 < 20), Outcome::default());
         assert_eq!(lead(|peer, tenth| peer == 2 && tenth % 10 < 3), Outcome::default());
+    }
+
+    #[test]
+    fn a_distant_follower_is_not_blamed_for_the_stalls_of_its_leader() {
+        assert_eq!(lead(|peer, tenth| matches!((peer, tenth % 30), (2, 0..3) | (0, 3..15))), Outcome::default());
     }
 
     #[test]
     fn a_flapping_follower_is_handed_nothing_and_reported_if_most_members_are_steady() {
         let shunned = Outcome { shunned_node_2: Some(4), ..Outcome::default() };
         assert_eq!(lead(|peer, tenth| peer == 2 && tenth % 30 < 15), Outcome { reported_node_2: Some(7), ..shunned });
-        assert_eq!(lead(|peer, tenth| peer == 3 || tenth % 30 < 15), shunned);
+        assert_eq!(lead(|peer, tenth| peer == 3 || peer == 2 && tenth % 30 < 15), shunned);
     }
 }

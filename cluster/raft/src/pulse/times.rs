@@ -1,0 +1,29 @@
+//! The timeouts of a group.
+
+use std::time::Duration;
+
+use rookery_cluster::limits::{META_NODE_HEARTBEAT, SHARD_NODE_HEARTBEAT};
+
+/// The times of a group.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Times {
+    /// Between two heartbeats, if a member takes no node heartbeats.
+    pub(crate) heartbeat: Duration,
+    /// A follower that trusts no leader stands for election after this and a random time, at most the difference to
+    /// `election_max`.
+    pub(crate) election_min: Duration,
+    /// How long a follower trusts a leader that it does not hear.
+    pub(crate) election_max: Duration,
+}
+
+impl Times {
+    /// A leader that no majority has answered for this long gives up.
+    pub(super) fn alone(&self) -> Duration {
+        self.election_min + self.election_max
+    }
+
+    /// Between two node heartbeats of the leader. Followers trust it for longer than three of them take.
+    pub(super) fn node_heartbeat(&self) -> Duration {
+        if 3 * SHARD_NODE_HEARTBEAT < self.election_max { SHARD_NODE_HEARTBEAT } else { META_NODE_HEARTBEAT }
+    }
+}
