@@ -86,6 +86,22 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     millis().or_else(seconds).or_else(longer).ok_or_else(|| "write a time such as 500ms, 60s or 5m".to_owned())
 }
 
+/// As [`duration`], in seconds.
+pub fn fractional_seconds(text: &str) -> Result<f64, String> {
+    duration(text).map(|it| it.as_secs_f64())
+}
+
+/// The same for a field that holds no fraction.
+pub fn whole_seconds<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let time = Some(duration(text)?).filter(|it| it.subsec_nanos() == 0).ok_or("it must be whole seconds")?;
+    T::try_from(time.as_secs()).map_err(|_| "it is too long".to_owned())
+}
+
+/// As [`size`], for a smaller field.
+pub fn small_size<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    T::try_from(size(text)?).map_err(|_| "it is too large".to_owned())
+}
+
 /// Reads `512KB`, `8MiB`, or bytes. A KB has 1,024 bytes.
 pub fn size(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text, |letter| letter.is_ascii_digit());

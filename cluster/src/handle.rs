@@ -13,6 +13,7 @@ mod pushes;
 mod queue_reports;
 mod refusals;
 mod trace;
+mod traffic;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,6 +36,10 @@ pub use self::pushes::{PushProgress, SeenPush};
 pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages};
 pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
+pub use self::traffic::{
+    Counters, Flow, RetainedWanted, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, SeenRetained, SeenTraffic,
+    TrafficAsked,
+};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};
 use crate::retained::{Record, Stamp, Time};

@@ -1,14 +1,16 @@
 //! The sender of a call, and what they may see of the metadata.
 
+use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use rookery_broker::core::Admitted;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId, NodeId};
 use rookery_cluster::metadata::{ApiToken, Broker, Namespace, Role, Scope, State, TokenGrant, Within};
 
 use super::parse::{BrokerRef, Target};
-use super::{ApiError, ApiResult, Call, Page, Service, Tools};
+use super::{Access, ApiError, ApiResult, Call, Page, Service, Tools};
 use crate::outbound::without_secrets;
 
 /// An authenticated sender of a call, who may read. It derefs to the node's [`Tools`].
@@ -43,6 +45,28 @@ impl Caller {
     /// The same caller with a later state.
     pub(crate) fn seeing(&self, state: Arc<State>) -> Self {
         Self { state, ..self.clone() }
+    }
+
+    /// The same caller now, for an action that goes on answering. Fails if its API token is no longer valid.
+    pub(crate) async fn again(&self, access: Access) -> ApiResult<Self> {
+        let Call { service, protocol, token, address, account, .. } = &*self.call;
+        Call { account: *account, ..Call::new(service, *protocol, token.as_deref(), *address) }.read(access).await
+    }
+
+    /// Where the call comes from. The port is 0.
+    pub(crate) fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.call.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0)
+    }
+
+    /// The rights with which the caller publishes and subscribes: every topic of the broker.
+    pub(crate) fn as_client(&self, target: &BrokerRef) -> ApiResult<Admitted> {
+        let broker = self.broker(target)?.id;
+        let no_token = || {
+            ApiError::forbidden(
+                "only an API token or a client's credential can publish and subscribe: `rookery token create` makes one",
+            )
+        };
+        self.messages.node().admit_program(broker, self.token.as_ref().ok_or_else(no_token)?).ok_or_else(broker_gone)
     }
 
     /// Whether the credential is that of an administrator of the whole cluster.

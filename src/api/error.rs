@@ -75,6 +75,10 @@ impl ApiError {
         Self::new(ApiErrorKind::Precondition, message)
     }
 
+    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(ApiErrorKind::Unavailable, message)
+    }
+
     pub(crate) fn internal(message: impl Into<String>) -> Self {
         Self::new(ApiErrorKind::Internal, message)
     }

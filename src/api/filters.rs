@@ -2,8 +2,7 @@
 //! ones and those in issued tokens keep their literal meaning.
 
 use rookery_cluster::metadata::{Level, State};
-use rookery_cluster::topics::bridge_of_state_topic;
-use rookery_cluster::topics::{CLIENT_ID_VARIABLE, TopicRules, VARIABLES};
+use rookery_cluster::topics::{CLIENT_ID_VARIABLE, TopicRules, VARIABLES, bridge_of_state_topic, validate_filter};
 use rookery_proto::admin;
 
 use super::error::ApiError;
@@ -52,6 +51,19 @@ pub(crate) fn check_upgraded(state: &State, what: &str) -> Result<(), ApiError> 
         true => Ok(()),
         false => Err(ApiError::precondition(format!("{what} needs this release on every node: finish the upgrade"))),
     }
+}
+
+/// Longest filter with `+` for a list, bytes. A search copies it at each step.
+const MAX_SEARCH_BYTES: usize = 1024;
+
+/// Refuses what is no topic filter, and a shared subscription.
+pub(crate) fn check_plain(filter: &str) -> Result<(), ApiError> {
+    let wrong = |why: &dyn std::fmt::Display| ApiError::invalid(format!("filter {filter:?}: {why}"));
+    validate_filter(filter).map_err(|why| wrong(&why))?;
+    if filter.len() > MAX_SEARCH_BYTES && filter.contains('+') {
+        return Err(ApiError::invalid(format!("a filter with + must have at most {MAX_SEARCH_BYTES} bytes")));
+    }
+    if filter.starts_with("$share/") { Err(wrong(&"it cannot be a shared subscription")) } else { Ok(()) }
 }
 
 /// Refuses variables that some node may not know.

@@ -1,11 +1,20 @@
 //! The gRPC protocol of the API: passes request messages to actions, and converts errors to statuses.
 
+mod standard;
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::stream::{BoxStream, unfold};
 use rookery_cluster::metadata::AdminProtocol;
 use tonic::metadata::MetadataValue;
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::bearer::{ADDRESS, address, bearer};
+use super::idle::IdleTimer;
 use super::{ApiError, ApiErrorKind, ApiResult, Call, Service};
 
 /// Largest request, bytes. The largest useful one names 100 client IDs.
@@ -13,6 +22,16 @@ pub const MAX_REQUEST_BYTES: usize = 256 << 10;
 
 /// An entry in the metadata of a status. `no` means that the same call fails again until somebody acts.
 pub const RETRY: &str = "rookery-retry";
+
+/// A stream has a reply at least this often, so that its caller can tell a quiet node from a dead one.
+pub const HEARTBEAT: Duration = Duration::from_secs(10);
+/// Longest text of an error. It is sent twice and escaped, in headers that many clients limit to 8 KiB.
+const MAX_ERROR_BYTES: usize = 1700;
+/// The pause that an error suggests before a retry.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// What an action returns that goes on answering. It ends with its first error.
+pub type Replies<T> = BoxStream<'static, ApiResult<T>>;
 
 /// A service of a `.proto` file.
 pub struct GrpcService {
@@ -29,10 +48,11 @@ pub struct GrpcService {
 /// - `-> Reply`: the action returns the reply.
 /// - `-> Reply {}`: it returns nothing.
 /// - `-> Reply { rows }`: it returns a page, whose rows go into that field.
+/// - `streams { ... -> Reply as Type; }`: it returns [`Replies`]. `Type` is the name of the stream in the generated trait.
 macro_rules! grpc {
     ($catalog:ident, $package:ident::$module:ident::{$service:ident, $server:ident} {
         $($method:ident($request:ident) -> $reply:ident $({ $($rows:ident)? })?;)*
-    }) => {{
+    } $(streams { $($streaming:ident($asked:ident) -> $item:ident as $stream:ident;)* })?) => {{
         struct Api($crate::api::Service);
 
         #[tonic::async_trait]
@@ -44,38 +64,63 @@ macro_rules! grpc {
                 let done = $crate::api::grpc::run(&self.0, $method, request).await;
                 done.map(grpc!(@reply $package::$reply $({ $($rows)? })?)).map(tonic::Response::new)
             }
-        )*}
+        )* $($(
+            type $stream = futures_util::stream::BoxStream<'static, Result<$package::$item, tonic::Status>>;
+
+            async fn $streaming(
+                &self,
+                request: tonic::Request<$package::$asked>,
+            ) -> Result<tonic::Response<Self::$stream>, tonic::Status> {
+                $crate::api::grpc::stream(&self.0, $streaming, request).await.map(tonic::Response::new)
+            }
+        )*)?}
 
         $catalog.grpc.push($crate::api::grpc::GrpcService {
             name: $package::$module::SERVICE_NAME,
-            add: |routes, service| {
-                let server = $package::$module::$server::new(Api(service));
-                routes.add_service(server.max_decoding_message_size($crate::api::grpc::MAX_REQUEST_BYTES))
-            },
+            add: |routes, service| routes.add_service(grpc!(@tuned $package::$module::$server::new(Api(service)))),
             #[cfg(test)]
-            actions: vec![$(std::any::type_name_of_val(&$method)),*],
+            actions: vec![$(std::any::type_name_of_val(&$method),)* $($(std::any::type_name_of_val(&$streaming),)*)?],
         });
     }};
+    (@tuned $server:expr) => {
+        $server
+            .max_decoding_message_size($crate::api::grpc::MAX_REQUEST_BYTES)
+            .accept_compressed(tonic::codec::CompressionEncoding::Gzip)
+            .send_compressed(tonic::codec::CompressionEncoding::Gzip)
+    };
     (@reply $package:ident::$reply:ident) => { Into::into };
     (@reply $package:ident::$reply:ident {}) => { |()| $package::$reply {} };
     (@reply $package:ident::$reply:ident { $rows:ident }) => { |page| $package::$reply { $rows: page.rows, next: page.next } };
 }
 pub(crate) use grpc;
 
-/// All services, and reflection for them.
+/// All services, with health and reflection.
 pub fn routes(service: &Service) -> Routes {
-    let mut routes = Routes::default();
-    let mut reflection =
-        tonic_reflection::server::Builder::configure().register_encoded_file_descriptor_set(rookery_proto::DESCRIPTORS);
-    for one in &service.0.catalog.grpc {
-        routes = (one.add)(routes, service.clone());
-        reflection = reflection.with_service_name(one.name);
-    }
-    match reflection.build_v1() {
-        Ok(reflection) => routes = routes.add_service(reflection.max_decoding_message_size(MAX_REQUEST_BYTES)),
-        Err(error) => tracing::error!(%error, "bug: the API's descriptors are invalid; gRPC reflection is off"),
-    }
-    routes
+    service.0.catalog.grpc.iter().fold(standard::routes(service), |routes, one| (one.add)(routes, service.clone()))
+}
+
+/// As [`run`], for an action that goes on answering until the node stops.
+pub async fn stream<R, T: Send + 'static, F>(
+    service: &Service,
+    action: fn(Call, R) -> F,
+    request: Request<R>,
+) -> Result<BoxStream<'static, Result<T, Status>>, Status>
+where
+    F: Future<Output = ApiResult<Replies<T>>>,
+{
+    let idle = request.extensions().get::<IdleTimer>().cloned();
+    let replies = run(service, action, request).await?.inspect(move |_| idle.iter().for_each(IdleTimer::reset));
+    let replies = unfold(Some((replies, service.clone())), |open| async {
+        let (mut replies, service) = open?;
+        let reply = tokio::select! {
+            biased;
+            () = service.tools().messages.stopped() => Err(ApiError::unavailable("this node stops")),
+            reply = replies.next() => reply?,
+        };
+        let open = reply.is_ok().then_some((replies, service));
+        Some((reply.map_err(status), open))
+    });
+    Ok(replies.boxed())
 }
 
 /// Carries out `action` for the sender of `request`.
@@ -94,20 +139,32 @@ where
 }
 
 pub(super) fn status(error: ApiError) -> Status {
-    let code = match error.kind {
-        ApiErrorKind::Invalid | ApiErrorKind::WrongMethod => Code::InvalidArgument,
-        ApiErrorKind::Unauthenticated => Code::Unauthenticated,
-        ApiErrorKind::Forbidden => Code::PermissionDenied,
-        ApiErrorKind::NotFound => Code::NotFound,
-        ApiErrorKind::AlreadyExists => Code::AlreadyExists,
-        ApiErrorKind::Precondition | ApiErrorKind::Changed => Code::FailedPrecondition,
-        ApiErrorKind::LimitReached => Code::ResourceExhausted,
-        ApiErrorKind::Unavailable | ApiErrorKind::NoMajority | ApiErrorKind::TooMany => Code::Unavailable,
-        ApiErrorKind::Unknown => Code::DeadlineExceeded,
-        ApiErrorKind::NotEverywhere => Code::Aborted,
-        ApiErrorKind::Internal => Code::Internal,
+    let (code, reason) = match error.kind {
+        ApiErrorKind::Invalid | ApiErrorKind::WrongMethod => (Code::InvalidArgument, "INVALID"),
+        ApiErrorKind::Unauthenticated => (Code::Unauthenticated, "UNAUTHENTICATED"),
+        ApiErrorKind::Forbidden => (Code::PermissionDenied, "FORBIDDEN"),
+        ApiErrorKind::NotFound => (Code::NotFound, "NOT_FOUND"),
+        ApiErrorKind::AlreadyExists => (Code::AlreadyExists, "ALREADY_EXISTS"),
+        ApiErrorKind::Precondition => (Code::FailedPrecondition, "PRECONDITION"),
+        ApiErrorKind::Changed => (Code::FailedPrecondition, "CHANGED"),
+        ApiErrorKind::LimitReached => (Code::ResourceExhausted, "LIMIT_REACHED"),
+        ApiErrorKind::Unavailable => (Code::Unavailable, "UNAVAILABLE"),
+        ApiErrorKind::NoMajority => (Code::Unavailable, "NO_MAJORITY"),
+        ApiErrorKind::TooMany => (Code::Unavailable, "TOO_MANY_WRONG_TOKENS"),
+        ApiErrorKind::Unknown => (Code::DeadlineExceeded, "OUTCOME_UNKNOWN"),
+        ApiErrorKind::NotEverywhere => (Code::Aborted, "NOT_CONFIRMED"),
+        ApiErrorKind::Internal => (Code::Internal, "INTERNAL"),
     };
-    let mut status = Status::new(code, error.message);
+    let mut details = ErrorDetails::with_error_info(reason, "rookery", HashMap::new());
+    if error.kind == ApiErrorKind::Unavailable {
+        details.set_retry_info(Some(RETRY_AFTER));
+    }
+    let mut message = error.message;
+    if message.len() > MAX_ERROR_BYTES {
+        let end = (0..=MAX_ERROR_BYTES).rfind(|at| message.is_char_boundary(*at)).unwrap_or_default();
+        message.replace_range(end.., "...");
+    }
+    let mut status = Status::with_error_details(code, message, details);
     if error.kind == ApiErrorKind::NoMajority {
         status.metadata_mut().insert(RETRY, MetadataValue::from_static("no"));
     }

@@ -89,7 +89,10 @@ pub fn name_in(field: &str, text: &str) -> ApiResult<Name> {
 
 /// Parses a request ID; `None` if it is empty.
 pub fn request_id(text: &str) -> ApiResult<Option<RequestId>> {
-    optional_id("request_id", text)
+    let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    let digits = if is_uuid { text.replace('-', "").to_ascii_lowercase() } else { text.to_owned() };
+    optional_id("request_id", &digits)
+        .map_err(|_| ApiError::invalid("request_id must be a UUID, or have 32 hexadecimal digits"))
 }
 
 /// Parses the time at which something was last changed; `None` if it is empty.

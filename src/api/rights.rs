@@ -29,6 +29,9 @@ impl Access {
     pub const USER: Self = Self { role: Role::User, ..Self::VIEWER };
     /// The same, for administrators.
     pub const ADMIN: Self = Self { role: Role::Admin, ..Self::VIEWER };
+    /// To publish and subscribe. The least role is the one that can issue credentials for every topic. This node's copy
+    /// of the metadata is enough, as for clients that connect.
+    pub const MESSAGES: Self = Self::USER.needed("to publish and subscribe").local();
 
     /// The token must cover a whole account.
     pub const fn of_account(self) -> Self {

@@ -17,8 +17,10 @@ use rookery_broker::Source;
 use rookery_broker::budgets::{Budgets, HTTP_BYTES, SOCKET_BYTES, TLS_BYTES};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::net::BoxStream;
+use rookery_cluster::pki::{PkiError, server_config_for_clients};
 use rustix::net::sockopt;
 use rustls::ServerConfig;
+use rustls::server::ResolvesServerCert;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -86,11 +88,26 @@ pub enum Protocol {
     Rest,
 }
 
+impl Protocol {
+    /// The TLS settings of a port. Its callers have no certificates.
+    ///
+    /// # Errors
+    /// The TLS library refuses them.
+    pub fn tls(
+        self,
+        certificates: Arc<dyn ResolvesServerCert>,
+        clock: SharedClock,
+    ) -> Result<Arc<ServerConfig>, PkiError> {
+        let versions: &[&[u8]] = if self == Self::Grpc { &[b"h2"] } else { &[b"h2", b"http/1.1"] };
+        server_config_for_clients(certificates, versions, clock)
+    }
+}
+
 /// An open port.
 pub struct Port {
     /// Its socket.
     pub listener: TcpListener,
-    /// With this, connections use TLS. Its ALPN must fit the protocol.
+    /// With this, connections use TLS. See [`Protocol::tls`].
     pub tls: Option<Arc<ServerConfig>>,
     /// The clock.
     pub clock: SharedClock,

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
@@ -153,6 +155,16 @@ pub struct Time(pub String);
 pub struct OrNull(pub String);
 /// A member that is left out if there is no value.
 pub struct Omitted<T>(pub Option<T>);
+
+/// The bytes, if they are text.
+pub fn if_text(bytes: &[u8]) -> Omitted<String> {
+    Omitted(std::str::from_utf8(bytes).ok().map(str::to_owned))
+}
+
+/// The bytes in Base64, if they are no text.
+pub fn if_binary(bytes: &[u8]) -> Omitted<String> {
+    Omitted(std::str::from_utf8(bytes).is_err().then(|| STANDARD.encode(bytes)))
+}
 
 macro_rules! plain_views {
     ($($type:ty, |$it:pat_param| $value:expr, $schema:tt;)*) => {$(

@@ -7,6 +7,8 @@ use rookery_broker::mqtt::codec::{QoS, Version};
 
 use super::{BenchError, wild};
 
+use crate::units::{fractional_seconds, small_size};
+
 /// Smallest payload, bytes: it contains the publisher, a sequence number and the time.
 pub(super) const STAMP_BYTES: usize = 20;
 
@@ -62,13 +64,13 @@ pub struct BenchOptions {
     #[arg(long, default_value_t = 20)]
     pub inflight: u64,
     /// Size of a message in bytes, at least 20.
-    #[arg(long, default_value_t = 64)]
+    #[arg(long, default_value_t = 64, value_parser = small_size::<usize>)]
     pub payload: usize,
     /// Seconds to measure. For idle, filters and sessions: the pause before the memory is measured.
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 3.0, value_parser = fractional_seconds)]
     pub seconds: f64,
     /// Seconds of load before the measurement.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 1.0, value_parser = fractional_seconds)]
     pub warmup: f64,
     /// Messages per second of all publishers together (latency, fleet: 1000), or takeovers per second of each client
     /// (takeover: 8).

@@ -13,7 +13,7 @@ use crate::auth::Lifetime;
 pub struct WhichBroker {
     /// Name or ID of the broker.
     pub name: String,
-    /// Name or ID of its namespace.
+    /// Name or ID of its namespace. May be left out if the context has one, or if there is only one.
     #[arg(long, visible_alias = "ns")]
     pub namespace: String,
 }
@@ -24,7 +24,7 @@ pub struct Of {
     /// Name or ID of the broker.
     #[arg(long)]
     pub broker: String,
-    /// Name or ID of the broker's namespace.
+    /// Name or ID of the broker's namespace. May be left out if the context has one, or if there is only one.
     #[arg(long, visible_alias = "ns")]
     pub namespace: String,
 }

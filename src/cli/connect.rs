@@ -1,6 +1,7 @@
 //! Finds the administration API and the API token: from flags, from the environment, from a context, or from the folder
 //! of `rookery dev`.
 
+pub(super) mod errors;
 mod foreign;
 
 use std::path::{Path, PathBuf};
@@ -11,17 +12,17 @@ use std::time::Duration;
 use clap::Args;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use rookery_cluster::rng::{Rng as _, SystemRng};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
+use self::errors::{cause, failure, is_broken, is_lasting, may_retry, unreachable};
 use self::foreign::foreign;
 use super::Failure;
 use super::context::{self, Context};
 use super::output::Output;
-use crate::api::RETRY;
 use crate::client::{read_text, system_authorities};
 use crate::dev::DevInfo;
 use crate::lifecycle::owner;
@@ -37,7 +38,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 /// The address of the API and the caller's token. A flag must override all environment variables, so clap does not read
 /// the variables.
-#[derive(Clone, Debug, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ApiOptions {
     /// The cluster: a name from `rookery context list`. Default: the one in use. [env: ROOKERY_CONTEXT]
     #[arg(long, value_name = "NAME", global = true, help_heading = "Server", conflicts_with_all = ["dev_dir", "data_dir"])]
@@ -61,7 +62,7 @@ pub(crate) struct ApiOptions {
     data_dir: Option<PathBuf>,
     /// The folder of `rookery dev`. [default: rookery-data]
     #[arg(long, value_name = "DIR", global = true, help_heading = "Server")]
-    dev_dir: Option<PathBuf>,
+    pub(crate) dev_dir: Option<PathBuf>,
     /// The format of results.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     pub(crate) output: Output,
@@ -138,7 +139,7 @@ impl ApiOptions {
             (None, None, None) => {
                 let looked = self.dev_folder().join("dev.json");
                 return Err(Failure::usage(format!("no server is given, and there is no {}", looked.display())).hint(
-                    "set --endpoint or ROOKERY_ENDPOINT, add a cluster with `rookery context add`, or run this in the folder where `rookery dev` was started",
+                    "on a node's machine, name its data folder with --data-dir DIR; elsewhere, set --endpoint or ROOKERY_ENDPOINT, add a cluster with `rookery context add`, or run this in the folder where `rookery dev` was started",
                 ));
             }
         };
@@ -149,7 +150,7 @@ impl ApiOptions {
             context.token.clone().map(Token::Text).or_else(file)
         });
         // The same is true of the token of `rookery dev`.
-        let is_dev = |url: &String| dev.is_some_and(|dev| dev.nodes.iter().any(|node| url.ends_with(&node.grpc)));
+        let is_dev = |url: &String| is_node_of(dev, url);
         let from_dev = dev.filter(|_| endpoint.as_ref().is_none_or(is_dev)).map(|dev| dev.api_token_file.clone());
         let text = |text: &str| Token::Text(text.trim().to_owned());
         let token = self.api_token.as_deref().map(text).or_else(|| self.api_token_file.clone().map(Token::File));
@@ -158,7 +159,7 @@ impl ApiOptions {
         let token = token.or(kept).or_else(|| from_dev.map(Token::File)).ok_or_else(|| {
             Failure::usage("no API token is given").hint(match of_context || self.ignores_variables() {
                 true => "name a file with --api-token-file: ROOKERY_API_TOKEN may belong to another cluster",
-                false => "set ROOKERY_API_TOKEN, or name a file with --api-token-file",
+                false => "set ROOKERY_API_TOKEN, or name a file with --api-token-file; on a node's machine, --data-dir DIR needs none",
             })
         })?;
         let ca = self.api_ca.clone().or_else(|| env("ROOKERY_CA").map(PathBuf::from));
@@ -168,6 +169,31 @@ impl ApiOptions {
     /// Whether calls go to the node of a data folder on this machine.
     pub(crate) fn calls_own_node(&self) -> bool {
         self.data_dir.is_some() && self.endpoint.is_none()
+    }
+
+    /// Whether a flag names a server or an API token.
+    pub(crate) fn has_flags(&self) -> bool {
+        let has_token = self.api_token.is_some() || self.api_token_file.is_some();
+        has_token || self.context.is_some() || self.endpoint.is_some() || self.data_dir.is_some()
+    }
+
+    /// Whether a context or `ROOKERY_ENDPOINT` names another cluster or namespace than that of `dev`.
+    pub(crate) fn points_away_from(&self, dev: Option<&DevInfo>) -> Result<bool, Failure> {
+        let context = self.chosen_context(variable)?.unwrap_or_default();
+        if let Some(url) = variable("ROOKERY_ENDPOINT").filter(|_| !self.ignores_variables()) {
+            return Ok(!is_node_of(dev, &url));
+        }
+        let has_other_namespace = context.namespace.zip(dev).is_some_and(|(its, dev)| its != dev.namespace);
+        Ok(has_other_namespace || !context.endpoints.iter().all(|url| is_node_of(dev, url)))
+    }
+
+    /// The options for one node of the `rookery dev` in this folder.
+    pub(crate) fn at_dev_node(&self, grpc: &str) -> Self {
+        Self {
+            endpoint: Some(format!("http://{grpc}")),
+            dev_dir: Some(self.dev_folder().to_owned()),
+            ..Self::default()
+        }
     }
 
     fn ignores_variables(&self) -> bool {
@@ -187,7 +213,7 @@ impl ApiOptions {
         Ok((Target { endpoints: vec![endpoint], token, ca }, Some(owner.ca_pem)))
     }
 
-    fn dev_folder(&self) -> &Path {
+    pub(crate) fn dev_folder(&self) -> &Path {
         self.dev_dir.as_deref().unwrap_or(Path::new(DEV_DIR))
     }
 }
@@ -235,6 +261,12 @@ impl Api {
             }
         };
         let token = token.read()?;
+        if rookery_jwt::Token::split(&token)
+            .is_ok_and(|it| it.claims.json().is_ok_and(|it: serde_json::Value| it.get("topicAcl").is_some()))
+        {
+            return Err(Failure::refused("this is the token of an MQTT client, not an API token")
+                .hint("`rookery token create` makes one"));
+        }
         let bearer = format!("Bearer {token}").parse().map_err(|_| Failure::usage("the API token is not one line"))?;
         let ca = match ca {
             _ if !endpoints.iter().any(|url| scheme(url) == "https") => None,
@@ -252,7 +284,7 @@ impl Api {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        runtime()?.block_on(self.call_async(true, call))
+        block_on(self.call_async(true, call))
     }
 
     /// As [`Self::call`], for a change that has no request ID and must not be made twice: if an answer is lost, the
@@ -261,10 +293,24 @@ impl Api {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        runtime()?.block_on(self.call_async(false, call))
+        block_on(self.call_async(false, call))
     }
 
-    async fn call_async<R, F>(&self, repeatable: bool, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
+    /// The same API, for a call that waits this much longer than others.
+    pub(crate) fn waiting(self, longer: Duration) -> Self {
+        Self {
+            endpoints: self.endpoints.into_iter().map(|it| it.timeout(CALL.saturating_add(longer))).collect(),
+            ..self
+        }
+    }
+
+    /// The next call begins at another endpoint.
+    pub(super) fn move_on(&self) {
+        self.answered
+            .store((self.answered.load(Ordering::Relaxed) + 1) % self.endpoints.len().max(1), Ordering::Relaxed);
+    }
+
+    pub(super) async fn call_async<R, F>(&self, repeatable: bool, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
@@ -277,13 +323,14 @@ impl Api {
             let first = self.answered.load(Ordering::Relaxed);
             let count = self.endpoints.len();
             // Once a node has answered with an error, the user sees that error, and not that another node is down.
-            let mut reached = false;
+            let (mut reached, mut causes) = (false, Vec::new());
             for (at, endpoint) in self.endpoints.iter().enumerate().cycle().skip(first).take(count) {
                 let channel = match endpoint.connect().await {
                     Ok(channel) => channel,
                     Err(_) if reached => continue,
                     Err(error) => {
-                        last = unreachable(endpoint, &error);
+                        causes.push(cause(endpoint, &error));
+                        last = unreachable(&causes);
                         continue;
                     }
                 };
@@ -332,8 +379,9 @@ macro_rules! call {
 }
 pub(crate) use call;
 
-fn runtime() -> Result<Runtime, Failure> {
-    Builder::new_current_thread().enable_all().build().map_err(Failure::refused)
+/// Runs the asynchronous part of a command.
+pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    Builder::new_current_thread().enable_all().build().map_err(Failure::refused)?.block_on(work)
 }
 
 /// A new request ID. It makes it safe to repeat a write.
@@ -345,6 +393,10 @@ pub(crate) fn request_id() -> String {
 pub(crate) fn dev_info(folder: &Path) -> Option<DevInfo> {
     let text = std::fs::read_to_string(folder.join("dev.json")).ok()?;
     serde_json::from_str(&text).ok()
+}
+
+fn is_node_of(dev: Option<&DevInfo>, url: &str) -> bool {
+    dev.is_some_and(|dev| dev.nodes.iter().any(|node| url.ends_with(&node.grpc)))
 }
 
 fn scheme(url: &str) -> String {
@@ -368,65 +420,6 @@ fn endpoint(url: &str, ca: Option<&str>) -> Result<Endpoint, Failure> {
     };
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem));
     endpoint.tls_config(tls).map_err(|error| bad(error.to_string()))
-}
-
-fn unreachable(endpoint: &Endpoint, error: &tonic::transport::Error) -> Failure {
-    // The outermost error says only "transport error". The cause is at the end of the chain.
-    let mut cause: &dyn std::error::Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    let cause = cause.to_string();
-    Failure::unreachable(format!("cannot connect to {}: {cause}", endpoint.uri())).hint(remedy(&cause))
-}
-
-fn remedy(cause: &str) -> &'static str {
-    if cause.contains("not valid for name") {
-        "use a host name that is in the certificate, such as the one in the node's `cluster.advertise`"
-    } else if cause.contains("certificate") {
-        "set --api-ca to the cluster's certificate authority: pki/ca.crt in the data folder of a node"
-    } else {
-        "is a node running there? (--endpoint, ROOKERY_ENDPOINT, or `rookery dev`)"
-    }
-}
-
-/// Whether the connection broke before the answer came.
-fn is_broken(status: &Status) -> bool {
-    std::error::Error::source(status).is_some()
-}
-
-/// Whether the call will fail until somebody starts missing nodes.
-fn is_lasting(status: &Status) -> bool {
-    status.metadata().get(RETRY).is_some_and(|value| value == "no")
-}
-
-fn may_retry(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded) || is_broken(status)
-}
-
-fn failure(status: &Status) -> Failure {
-    let what = status.message();
-    match status.code() {
-        Code::Unauthenticated => Failure::refused(what).hint(
-            "check --api-token-file or ROOKERY_API_TOKEN. On a node's machine, --data-dir DIR needs no token: \
-                 `rookery token create NAME --data-dir DIR` makes a new one",
-        ),
-        Code::PermissionDenied => Failure::refused(what).hint("use an API token that allows it"),
-        Code::Unavailable if is_lasting(status) => Failure::unreachable(what),
-        Code::Unavailable => Failure::unreachable(what).hint("try again, or try another node with --endpoint"),
-        Code::DeadlineExceeded | Code::Cancelled | Code::Unknown => Failure::unknown(what),
-        Code::Aborted if what.starts_with("committed") => {
-            Failure::unknown(what).hint("the change stays; `rookery cluster members` shows the state of those nodes")
-        }
-        Code::Aborted => Failure::unknown(what),
-        // The server speaks HTTP, but not gRPC.
-        Code::Unimplemented if what.contains("HTTP status") => {
-            Failure::unreachable("this is not the administration API, but perhaps the monitoring port")
-                .hint("use the port of `api.grpc`, by default 7947")
-        }
-        Code::Unimplemented => Failure::refused("the server does not know this call").hint("is it an older version?"),
-        _ => Failure::refused(what),
-    }
 }
 
 #[cfg(test)]

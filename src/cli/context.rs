@@ -250,7 +250,7 @@ fn has_namespace(command: &clap::Command) -> bool {
 
 /// The namespace of the context that a command with these `words` will use. An error in the file is reported later, when
 /// the command looks for its server.
-fn default_namespace(words: &[String], env: impl Fn(&str) -> Option<String>) -> Option<String> {
+pub(super) fn default_namespace(words: &[String], env: impl Fn(&str) -> Option<String>) -> Option<String> {
     let value = |flag: &str| {
         let at = words
             .iter()
@@ -267,7 +267,7 @@ fn default_namespace(words: &[String], env: impl Fn(&str) -> Option<String>) -> 
     chosen(name, env).ok()??.namespace
 }
 
-fn defaulting(command: clap::Command, namespace: &'static str) -> clap::Command {
+pub(super) fn defaulting(command: clap::Command, namespace: &'static str) -> clap::Command {
     let command = command.mut_subcommands(|inner| defaulting(inner, namespace));
     let has = |id: &str| command.get_arguments().find(|arg| arg.get_id() == id);
     let names_hub = has("hub").is_some();

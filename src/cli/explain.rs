@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::Failure;
 use crate::api::rfc3339;
+use crate::auth::{TopicAcl, looks_like_api_token};
 use crate::client::{ClientError, Options, Trust};
 
 /// Reasons that may pass without any action.
@@ -24,6 +25,9 @@ const PASSING: &[ReasonCode] = &[
     ReasonCode::CONNECTION_RATE_EXCEEDED,
     ReasonCode::MAXIMUM_CONNECT_TIME,
 ];
+
+/// A server tells the reason only to administrators.
+const LOOK_UP: &str = "`rookery client refusals` shows an administrator why";
 
 /// Whether the same client may succeed later.
 pub(crate) fn passes(error: &ClientError) -> bool {
@@ -44,7 +48,7 @@ pub(crate) fn passes(error: &ClientError) -> bool {
 /// The error for a user who connects with `options`, with advice.
 pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
     match &error {
-        ClientError::Url { .. } | ClientError::Trust { .. } | ClientError::Encode(_) => Failure::usage(error),
+        ClientError::Url { .. } | ClientError::Trust { .. } | ClientError::Encode(_) | ClientError::Identity(_) => Failure::usage(error),
         ClientError::Connect { .. } | ClientError::Timeout { .. } => {
             Failure::unreachable(error).hint("check the host and the port, and that the node runs")
         }
@@ -54,12 +58,13 @@ pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
         ClientError::Tls { .. } if options.trust == Trust::System => {
             Failure::refused(error).hint("if the cluster signs its own certificates, set --ca to its certificate authority (pki/ca.crt in the data folder of a node)")
         }
-        ClientError::Refused { .. } if options.password.is_none() => {
-            Failure::refused(error).hint("give the client's token with --token-file")
+        ClientError::Refused { reason, .. } if PASSING.contains(reason) => Failure::refused(error).hint(LOOK_UP),
+ClientError::Refused { .. } if options.password.is_none() && options.identity.is_none() => {
+            Failure::refused(error).hint("give a credential: --token-file, --user with --password-file, or --cert")
         }
         ClientError::Refused { reason, .. } => match wrong_token(*reason, options, SystemClock.wall()) {
             Some(why) => Failure::refused(why),
-            None => Failure::refused(error),
+            None => Failure::refused(error).hint(LOOK_UP),
         },
         ClientError::Disconnected { reason: ReasonCode::SESSION_TAKEN_OVER, .. } => {
             let client = match (options.client_id.as_str(), claims(options)) {
@@ -70,15 +75,35 @@ pub(crate) fn explain(error: ClientError, options: &Options) -> Failure {
                 .hint("a client ID can have only one connection: issue a credential for each client")
         }
         ClientError::Disconnected { reason: ReasonCode::NOT_AUTHORIZED, .. } => {
-            Failure::refused(error).hint("the token does not allow this topic, has expired, or was revoked")
+            Failure::refused(error).hint("the credential does not allow this topic, has expired, or was revoked")
         }
         ClientError::Failed { reason: ReasonCode::NOT_AUTHORIZED, what: "publish" } => {
-            Failure::refused(error).hint("the token does not allow this topic, or the broker's hook dropped the message")
+            Failure::refused(error).hint("the credential does not allow this topic, or the broker's hook dropped the message")
         }
         ClientError::Failed { reason: ReasonCode::NOT_AUTHORIZED, .. } => {
-            Failure::refused(error).hint("the token does not allow this topic")
+            Failure::refused(error).hint("the credential does not allow this topic")
         }
         _ => Failure::refused(error),
+    }
+}
+
+/// As [`explain`], while the client publishes to `topic`.
+pub(crate) fn explain_publish(error: ClientError, options: &Options, topic: &str) -> Failure {
+    let allowed = || {
+        let claims = claims(options)?;
+        let rights: TopicAcl = serde_json::from_value(claims["topicAcl"].clone()).ok()?;
+        Some(rights.resolve(claims["sub"].as_str()?).ok()?.may_publish(topic) && claims.get("clientIdPrefix").is_none())
+    };
+    match error {
+        ClientError::Closed => {
+            Failure::refused("the server closed the connection and did not accept the message").hint(LOOK_UP)
+        }
+        ClientError::Failed { reason: ReasonCode::NOT_AUTHORIZED, what: "publish" }
+            if allowed() == Some(true) && !topic.starts_with('$') =>
+        {
+            Failure::refused(error).hint("the token allows this topic, so the broker's hook has dropped the message")
+        }
+        error => explain(error, options),
     }
 }
 
@@ -93,22 +118,17 @@ fn wrong_token(reason: ReasonCode, options: &Options, now: UnixMillis) -> Option
     let (expires, subject) = (claim("exp").as_u64().map(|s| UnixMillis(s.saturating_mul(1000))), claim("sub"));
     let subject = subject.as_str().unwrap_or_default();
     match reason {
-        ReasonCode::CLIENT_ID_INVALID if !subject.is_empty() && subject != options.client_id => {
+        _ if options.password.as_deref().is_some_and(looks_like_api_token) => Some(
+            "this is an API token, not a client's credential: use it with --endpoint or a context, and without --url"
+                .into(),
+        ),
+        ReasonCode::CLIENT_ID_INVALID
+            if claim("clientIdPrefix").is_null() && !subject.is_empty() && subject != options.client_id =>
+        {
             Some(format!("this token is for client ID {subject:?}, not {:?}", options.client_id))
         }
-        ReasonCode::CLIENT_ID_INVALID if claims.is_none() && options.password.is_some() => {
-            Some(format!("this password is for another client ID than {:?} ({reason})", options.client_id))
-        }
-        ReasonCode::NOT_AUTHORIZED => Some(match expires.filter(|expires| *expires <= now) {
-            Some(expires) => format!("the token expired on {}", rfc3339(expires)),
-            None => format!("the server refused the token ({reason}): it was revoked, or is for another broker"),
-        }),
-        ReasonCode::BAD_CREDENTIALS if claims.is_none() => Some(format!(
-            "the server refused the password ({reason}): it is neither a token nor a password that `rookery broker issue` \
-             issued"
-        )),
-        ReasonCode::BAD_CREDENTIALS => {
-            Some(format!("the server refused the token ({reason}): another server or broker issued it"))
+        ReasonCode::NOT_AUTHORIZED => {
+            expires.filter(|it| *it <= now).map(|it| format!("the token expired on {}", rfc3339(it)))
         }
         _ => None,
     }
@@ -149,12 +169,23 @@ mod tests {
         assert_eq!(other, r#"this token is for client ID "dev-7", not "other""#);
         let old = refused(ReasonCode::NOT_AUTHORIZED, &options("", r#"{"sub":"a","exp":1000000000}"#));
         assert_eq!(old, "the token expired on 2001-09-09T01:46:40.000000Z");
-        let revoked = refused(ReasonCode::NOT_AUTHORIZED, &options("", r#"{"sub":"a"}"#));
-        assert!(revoked.contains("it was revoked"), "{revoked}");
-        let mut word = options("", "");
-        word.password = Some("secret".into());
-        assert!(refused(ReasonCode::BAD_CREDENTIALS, &word).contains("it is neither a token nor a password"));
-        assert!(refused(ReasonCode::CLIENT_ID_INVALID, &word).contains("another client ID"));
+    }
+
+    #[test]
+    fn what_the_client_cannot_know_is_not_guessed() {
+        for options in [options("", r#"{"sub":"a"}"#), Options { password: Some("secret".into()), ..options("", "") }] {
+            for said in [ReasonCode::NOT_AUTHORIZED, ReasonCode::BAD_CREDENTIALS].map(|it| refused(it, &options)) {
+                assert!(said.ends_with(LOOK_UP) && !said.contains("token"), "{said}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_token_that_allows_the_topic_is_not_blamed_for_a_drop() {
+        let options = options("", r#"{"sub":"a","topicAcl":"mine/#"}"#);
+        let failed = || ClientError::Failed { what: "publish", reason: ReasonCode::NOT_AUTHORIZED };
+        let is_blamed = |topic| explain_publish(failed(), &options, topic).to_string().contains("does not allow");
+        assert_eq!(["mine/x", "yours/x"].map(is_blamed), [false, true]);
     }
 
     #[test]

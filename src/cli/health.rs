@@ -6,14 +6,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use rookery_cluster::clock::{Clock as _, SystemClock};
 
 use super::Failure;
 use super::args::with_port;
 use super::output::print;
+use super::terminal::progress;
 use crate::config::{Config, Flags};
+use crate::plain::plain;
 
 /// Time limit for the connection, and for each part of the answer.
 const PATIENCE: Duration = Duration::from_secs(3);
+const ASK_EVERY: Duration = Duration::from_millis(250);
 /// The default port of `api.http`.
 const HTTP_PORT: u16 = 7948;
 /// A node's answer is always shorter. Another server at this address may send more.
@@ -28,6 +32,12 @@ pub(super) struct HealthCommand {
     /// Check only whether the node's process answers. It also answers while it waits for other nodes.
     #[arg(long)]
     live: bool,
+    /// Ask again and again until the answer is good.
+    #[arg(long)]
+    wait: bool,
+    /// With --wait: give up after this time.
+    #[arg(long, value_name = "DURATION", requires = "wait", default_value = "5m", value_parser = crate::units::duration)]
+    timeout: Duration,
     /// A TOML file with the node's settings.
     #[arg(long, value_name = "FILE", conflicts_with = "at")]
     config: Option<PathBuf>,
@@ -37,11 +47,26 @@ pub(super) struct HealthCommand {
 pub(super) fn run(command: &HealthCommand) -> Result<(), Failure> {
     let at = command.at.as_deref().map_or_else(|| configured(command), |at| Ok(address(at)))?;
     let path = if command.live { "/healthz" } else { "/readyz" };
-    let answer = ask(&at, path).map_err(|error| {
+    let (began, shown) = (SystemClock.now(), command.wait.then(|| progress(&format!("waiting for {at}"), None)));
+    let outcome = loop {
+        match (check(&at, path), &shown) {
+            (Err(why), Some(shown)) if SystemClock.now().since(began) < command.timeout => {
+                shown.set_message(plain(&why.to_string()).into_owned())
+            }
+            (outcome, _) => break outcome,
+        }
+        std::thread::sleep(ASK_EVERY);
+    };
+    drop(shown);
+    outcome.map(|line| print(&line))
+}
+
+fn check(at: &str, path: &str) -> Result<String, Failure> {
+    let answer = ask(at, path).map_err(|error| {
         Failure::unreachable(format!("no answer from {at}: {error}"))
             .hint("check that the node runs and listens on this address (`api.http`)")
     })?;
-    verdict(&at, &answer).map(|line| print(&line))
+    verdict(at, &answer)
 }
 
 /// The `api.http` address in the settings. If the node listens on all addresses, loopback is used.
@@ -121,7 +146,13 @@ mod tests {
             stream.write_all(answer.as_bytes()).unwrap();
             String::from_utf8(request).unwrap()
         });
-        let health = run(&HealthCommand { at: Some(format!("http://{at}/metrics")), live, config: None });
+        let health = run(&HealthCommand {
+            at: Some(format!("http://{at}/metrics")),
+            live,
+            config: None,
+            timeout: Duration::ZERO,
+            wait: false,
+        });
         (health, server.join().unwrap())
     }
 

@@ -9,13 +9,14 @@ mod context;
 mod dev;
 pub(crate) mod explain;
 mod failure;
+pub(crate) mod follow;
 mod health;
-pub(crate) mod mqtt;
+pub(crate) mod implied;
 pub(crate) mod output;
 pub(crate) mod pages;
 pub(crate) mod serve;
-mod subscribe;
 pub(crate) mod table;
+pub(crate) mod terminal;
 #[cfg(test)]
 mod tests;
 
@@ -30,16 +31,19 @@ pub use failure::Failure;
 use crate::features::accounts::cli as account;
 use crate::features::audit::cli as audit;
 use crate::features::brokers::cli as broker;
+use crate::features::changes::cli as changes;
 use crate::features::clients::cli::{self as client, trace};
 use crate::features::cluster::cli as cluster;
 use crate::features::hubs::cli as hub;
 use crate::features::imports::cli as import;
 use crate::features::ingest::cli::{self as ingest, datagen};
 use crate::features::links::cli as link;
+use crate::features::messages::cli::{publish, retained, subscribe};
 use crate::features::namespaces::cli as namespace;
 use crate::features::push::cli as push;
 use crate::features::queues::cli as queue;
 use crate::features::tokens::cli as token;
+use crate::features::traffic::cli as traffic;
 use crate::features::users::cli as user;
 use crate::telemetry;
 
@@ -87,6 +91,12 @@ enum Command {
     Datagen(datagen::DatagenCommand),
     /// Show where messages go, live, on all nodes.
     Trace(trace::TraceCommand),
+    /// Show live rates by node, broker and client.
+    Top(traffic::top::TopCommand),
+    /// List the topics that get messages, with their rates and last values.
+    Topics(traffic::TopicsCommand),
+    /// Print the changes of brokers, nodes and all other resources as they happen.
+    Watch(changes::WatchCommand),
     /// Manage API tokens.
     Token(WithApi<token::TokenCommand>),
     /// Print or export the audit log of all administrative changes.
@@ -96,9 +106,13 @@ enum Command {
     /// Give clusters names, and choose the one that commands administer.
     Context(context::ContextOptions),
     /// Publish a message.
-    Pub(mqtt::PubCommand),
+    Pub(publish::PubCommand),
     /// Subscribe, and print the messages that arrive.
     Sub(subscribe::SubCommand),
+    /// Publish a message, and print the answer of a client that gets it.
+    Request(publish::RequestCommand),
+    /// List, show and delete retained messages.
+    Retained(WithApi<retained::RetainedCommand>),
     /// Measure a broker: throughput, cost, loss, order, latency.
     Bench(crate::bench::BenchOptions),
     /// Check whether a node serves clients; for scripts and probes.
@@ -132,7 +146,7 @@ struct WithApi<C: Subcommand> {
 
 /// Runs the command in the process's arguments.
 pub fn main() -> ExitCode {
-    let ended = run(parse());
+    let ended = parse().and_then(run);
     telemetry::flush_log();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
@@ -143,11 +157,10 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// As `Cli::parse`, with the namespace of the context as a default.
-fn parse() -> Cli {
-    let words: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let command = context::with_default_namespace(Cli::command(), &words, connect::variable);
-    Cli::from_arg_matches(&command.get_matches()).unwrap_or_else(|error| error.exit())
+/// As `Cli::parse`, with a default for the namespace: that of the context, or the only one.
+fn parse() -> Result<Cli, Failure> {
+    let command = context::with_default_namespace(Cli::command(), &implied::words(), connect::variable);
+    Ok(Cli::from_arg_matches(&implied::matches(command)?).unwrap_or_else(|error| error.exit()))
 }
 
 fn run(cli: Cli) -> Result<(), Failure> {
@@ -171,7 +184,12 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Audit(command) => audit::run(&command),
         Command::Cluster(with) => cluster::run(&with.api, with.command),
         Command::Context(options) => context::run(options),
-        Command::Pub(command) => mqtt::publish(&command),
+        Command::Top(command) => traffic::top::run(&command),
+        Command::Topics(command) => traffic::topics(command),
+        Command::Watch(command) => changes::run(command),
+        Command::Retained(with) => retained::run(&Api::find(&with.api)?, with.command),
+        Command::Request(command) => publish::request(&command),
+        Command::Pub(command) => publish::publish(&command),
         Command::Sub(command) => subscribe::subscribe(&command),
         Command::Bench(options) => bench::run(&options),
         Command::Config(command) => config::run(command),

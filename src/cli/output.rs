@@ -20,7 +20,12 @@ pub(crate) enum Output {
 
 /// Prints a line. It is no error if nobody reads it any more (`| head`).
 pub(crate) fn print(text: &str) {
-    let _ = writeln!(std::io::stdout(), "{text}");
+    let _ = try_print(text);
+}
+
+/// The same for a command that would otherwise go on for ever.
+pub(crate) fn try_print(text: &str) -> std::io::Result<()> {
+    writeln!(std::io::stdout(), "{text}")
 }
 
 /// Prints a list of objects.
@@ -64,7 +69,27 @@ pub(crate) fn json(shown: &impl View) {
     print(&plain_json(&serde_json::to_string_pretty(&shown.value()).unwrap_or_default()));
 }
 
-fn table(columns: &[&str], objects: &[Value]) -> String {
+/// How much of a payload a table shows.
+pub(crate) const PREVIEW_BYTES: usize = 60;
+
+/// The beginning of a payload for a table: as text, or else in hexadecimal.
+pub(crate) fn preview(payload: &[u8]) -> String {
+    let head = &payload[..payload.len().min(PREVIEW_BYTES)];
+    let (text, shown) = match std::str::from_utf8(head) {
+        Ok(text) => (text.to_owned(), head.len()),
+        // The cut has split a character.
+        Err(error) if error.error_len().is_none() && head.len() < payload.len() => {
+            (String::from_utf8_lossy(&head[..error.valid_up_to()]).into_owned(), head.len())
+        }
+        Err(_) => (
+            Vec::from_iter(head.iter().take(PREVIEW_BYTES / 3).map(|it| format!("{it:02x}"))).join(" "),
+            PREVIEW_BYTES / 3,
+        ),
+    };
+    if shown < payload.len() { text + "…" } else { text }
+}
+
+pub(crate) fn table(columns: &[&str], objects: &[Value]) -> String {
     let heads = columns.iter().map(|column| column.replace('_', " ").to_uppercase()).collect();
     let row = |object: &Value| columns.iter().map(|column| cell(&object[*column])).collect();
     let rows: Vec<Vec<String>> = std::iter::once(heads).chain(objects.iter().map(row)).collect();

@@ -32,7 +32,8 @@ const SYSTEM_BUNDLES: &[&str] = &[
 pub(super) async fn dial(options: &Options) -> Result<Pin<Box<dyn Stream>>, ClientError> {
     let url = &options.url;
     let tcp = tcp(&options.dial.clone().unwrap_or_else(|| url.authority())).await?;
-    let config = url.scheme.is_tls().then(|| tls_config(&options.trust, None)).transpose()?;
+    let identity = options.identity.as_ref().map(|(chain, key)| (chain.as_str(), key.as_str()));
+    let config = url.scheme.is_tls().then(|| tls_config(&options.trust, identity)).transpose()?;
     upgrade(tcp, url, config, None).await
 }
 

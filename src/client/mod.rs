@@ -99,7 +99,14 @@ impl Client {
         qos: QoS,
         retain: bool,
     ) -> Result<ReasonCode, ClientError> {
-        let message = Publish { retain, ..message(topic, payload.into(), qos) };
+        self.publish_message(Publish { retain, ..message(topic, payload.into(), qos) }).await
+    }
+
+    /// As [`Client::publish`], with properties.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn publish_message(&mut self, message: Publish) -> Result<ReasonCode, ClientError> {
         let Some(id) = self.start_publish(message)? else {
             self.connection.flush().await?;
             return Ok(ReasonCode::SUCCESS);

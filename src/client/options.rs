@@ -19,6 +19,8 @@ pub struct Options {
     pub dial: Option<String>,
     /// The certificate authorities to trust, for TLS.
     pub trust: Trust,
+    /// The client's certificates and its private key, as PEM.
+    pub identity: Option<(String, String)>,
     /// The protocol version.
     pub version: Version,
     /// If it is empty, the server assigns one.
@@ -46,6 +48,7 @@ impl Options {
             url,
             dial: None,
             trust: Trust::System,
+            identity: None,
             version: Version::V5,
             client_id: String::new(),
             clean_start: true,

@@ -12,6 +12,8 @@ pub struct ApiConfig {
     pub grpc: SocketAddr,
     /// `api.tls`.
     pub tls: ApiTls,
+    /// `api.names`.
+    pub names: Vec<String>,
     /// `api.rest`; `None` if it is off.
     pub rest: Option<SocketAddr>,
     /// `api.http`; `None` if it is off.
@@ -38,7 +40,7 @@ impl ApiConfig {
         };
         let (grpc, rest, http) =
             (values.address("api.grpc")?, values.listener("api.rest")?, values.listener("api.http")?);
-        Ok(Self { grpc, rest, tls, http })
+        Ok(Self { grpc, rest, tls, names: values.texts("api.names"), http })
     }
 
     /// Whether the administration API uses TLS at this address, `api.grpc` or `api.rest`.

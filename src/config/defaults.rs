@@ -213,6 +213,13 @@ pub const FIELDS: &[Field] = &[
               `auto`: each of them does, unless it listens on loopback.",
     },
     Field {
+        key: "api.names",
+        kind: Kind::Domains,
+        default: "",
+        doc: "Further host names of `api.grpc` and `api.rest`, such as that of a load balancer. A caller that uses one \
+              gets a certificate for it from the cluster's authority. Give all nodes the same names.",
+    },
+    Field {
         key: "api.http",
         kind: Kind::Listener,
         default: "127.0.0.1:7948",

@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::key_source::{BadKeySource, KeySource};
 use super::network::{BadNetwork, Network};
+use crate::units::{size, whole_seconds};
 
 /// Most values in one list.
 pub const MAX_LISTED: usize = 32;
@@ -40,6 +41,8 @@ pub enum Kind {
     Path,
     /// A DNS name in lower case (RFC 1035 §2.3.1, at most 128 bytes).
     Domain,
+    /// Up to [`MAX_LISTED`] such names, separated by commas; may be empty.
+    Domains,
     /// A whole number within these limits.
     Integer {
         /// The smallest.
@@ -98,6 +101,10 @@ impl Field {
         let good = match self.kind {
             Kind::Text | Kind::Path => true,
             Kind::Domain => is_domain(text),
+            Kind::Domains => {
+                let is_name = |it: &str| is_domain(it) && it.parse::<IpAddr>().is_err();
+                text.is_empty() || listed(text).count() <= MAX_LISTED && listed(text).all(is_name)
+            }
             Kind::Integer { min, max, .. } => text.parse().is_ok_and(|n: u64| (min..=max).contains(&n)),
             Kind::Address => text.parse::<SocketAddr>().is_ok(),
             Kind::Listener => text == "off" || text.parse::<SocketAddr>().is_ok(),
@@ -128,9 +135,21 @@ fn is_list<T: FromStr>(text: &str) -> bool {
 }
 
 impl Kind {
+    /// A value such as `2GiB` or `5m` as a whole number of the setting's own unit. `None` if `text` has no unit that fits.
+    pub(super) fn converted(&self, text: &str) -> Option<u64> {
+        match self {
+            _ if !text.ends_with(char::is_alphabetic) => None,
+            Kind::Integer { unit: "MiB", .. } => {
+                size(text).ok().filter(|it| it.is_multiple_of(1 << 20)).map(|it| it >> 20)
+            }
+            Kind::Integer { unit: "seconds", .. } => whole_seconds(text).ok(),
+            _ => None,
+        }
+    }
+
     /// Whether a settings file may give a list.
     pub fn is_list(&self) -> bool {
-        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints | Kind::Brokers)
+        matches!(self, Kind::Listeners | Kind::Networks | Kind::Endpoints | Kind::Brokers | Kind::Domains)
     }
 
     /// What exactly is wrong with an address or with a host and port, if it is a known mistake in a single value.
@@ -170,6 +189,9 @@ impl Kind {
             Kind::Text => "a text".into(),
             Kind::Path => "a path".into(),
             Kind::Domain => "a name of lower-case letters, digits, hyphens and dots".into(),
+            Kind::Domains => {
+                format!("a list of up to {MAX_LISTED} host names in lower case (an array, or a text with commas)")
+            }
             Kind::Integer { min, max, unit } => format!("a number of {unit} from {min} to {max}"),
             Kind::Address => "an address such as 127.0.0.1:PORT or [::]:PORT".into(),
             Kind::Listener => "an address such as 0.0.0.0:PORT or [::]:PORT, or \"off\"".into(),

@@ -34,6 +34,7 @@ impl Args for Flags {
                 Kind::Text => "TEXT",
                 Kind::Path => "PATH",
                 Kind::Domain => "DOMAIN",
+                Kind::Domains => "NAME,...",
                 Kind::Integer { .. } => "NUMBER",
                 Kind::Address => "ADDRESS",
                 Kind::Listener => "ADDRESS|off",

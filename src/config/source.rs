@@ -105,12 +105,14 @@ fn find(key: &str, at: &Source) -> Result<&'static Field, ConfigError> {
     })
 }
 
-/// A value of the file in the form of an environment variable. A number must be a TOML number and a list may be an
-/// array of strings; all other values are strings.
+/// A value of the file in the form of an environment variable. A number without a unit must be a TOML number, and a list
+/// may be an array of strings; all other values are strings.
 fn toml_text(field: &Field, value: &Spanned<DeValue<'_>>, at: &Source) -> Result<String, ConfigError> {
     match (value.get_ref(), field.kind) {
         (DeValue::Integer(number), Kind::Integer { .. }) => Ok(number.as_str().replace('_', "")),
-        (DeValue::String(text), kind) if !matches!(kind, Kind::Integer { .. }) => Ok(text.to_string()),
+        (DeValue::String(text), kind) if !matches!(kind, Kind::Integer { .. }) || kind.converted(text).is_some() => {
+            Ok(text.to_string())
+        }
         (DeValue::Array(values), kind) if kind.is_list() && values.iter().all(|v| v.get_ref().is_str()) => {
             let texts: Vec<&str> = values.iter().filter_map(|value| value.get_ref().as_str()).collect();
             let none = if kind == Kind::Listeners { "off" } else { "" };

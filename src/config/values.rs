@@ -45,6 +45,7 @@ impl Values {
 
     /// Sets `field` if `text` is a valid value for it.
     pub(super) fn set(&mut self, field: &Field, text: String, source: Source) -> Result<(), ConfigError> {
+        let text = field.kind.converted(&text).map_or(text, |number| number.to_string());
         match field.check(&text) {
             Ok(()) => {
                 self.0.insert(field.key, (text, source));

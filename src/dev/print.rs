@@ -77,7 +77,6 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
     let clients: Vec<&String> = info.credentials.keys().collect();
     let (Some(first), Some(last)) = (info.nodes.first(), info.nodes.last()) else { return Vec::new() };
     let (Some(sub), Some(publ)) = (clients.first(), clients.last()) else { return Vec::new() };
-    // `rookery sub` uses the first credential. A second subscriber with the same one would end its connection.
     let other = info.more_credentials.keys().next().unwrap_or(sub);
     let token = |client: &str| format!("\"$(cat {})\"", quoted(&layout.credential_file(client)));
     let (program, ca, folder) = (program(), quoted(&info.ca), quoted(layout.root()));

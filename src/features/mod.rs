@@ -10,6 +10,7 @@ pub(crate) mod access;
 pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod brokers;
+pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod cluster;
 mod context;
@@ -23,10 +24,12 @@ pub(crate) mod ingest;
 pub(crate) mod keys;
 pub(crate) mod links;
 pub mod logins;
+pub(crate) mod messages;
 pub(crate) mod namespaces;
 pub mod push;
 pub(crate) mod queues;
 pub(crate) mod tokens;
+pub(crate) mod traffic;
 pub(crate) mod users;
 
 use std::sync::Arc;
@@ -51,6 +54,7 @@ pub fn catalog() -> Catalog {
     accounts::api::register(&mut catalog);
     audit::api::register(&mut catalog);
     brokers::api::register(&mut catalog);
+    changes::api::register(&mut catalog);
     clients::api::register(&mut catalog);
     cluster::api::register(&mut catalog);
     credentials::api::register(&mut catalog);
@@ -60,10 +64,12 @@ pub fn catalog() -> Catalog {
     keys::api::register(&mut catalog);
     links::api::register(&mut catalog);
     logins::api::register(&mut catalog);
+    messages::api::register(&mut catalog);
     namespaces::api::register(&mut catalog);
     push::api::register(&mut catalog);
     queues::api::register(&mut catalog);
     tokens::api::register(&mut catalog);
+    traffic::api::register(&mut catalog);
     users::api::register(&mut catalog);
     catalog
 }

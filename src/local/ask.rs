@@ -29,10 +29,38 @@ pub enum Asked {
     Unknown,
 }
 
+/// The answer to a request: the first message on its Response Topic with the same Correlation Data. On a new topic, also one
+/// without any.
+pub struct Expected {
+    /// The Response Topic.
+    pub topic: String,
+    correlation: Bytes,
+    is_new: bool,
+}
+
+impl Expected {
+    /// Gives a request the two properties, unless it has them. `id` must be unique.
+    pub fn mark(request: &mut Publish, id: &str) -> Self {
+        let properties = &mut request.properties;
+        let is_new = properties.response_topic.is_none();
+        let topic = properties.response_topic.get_or_insert_with(|| format!("{}/response/{id}", request.topic)).clone();
+        let correlation = properties.correlation_data.get_or_insert_with(|| Bytes::from(id.to_owned())).clone();
+        Self { topic, correlation, is_new }
+    }
+
+    /// What to subscribe to before the request is published.
+    pub fn filter(&self, qos: QoS) -> SubscribeFilter {
+        SubscribeFilter { retain_handling: RetainHandling::Never, ..SubscribeFilter::new(&self.topic, qos) }
+    }
+
+    /// Whether a message of that subscription is the answer.
+    pub fn is_answer(&self, message: &Publish) -> bool {
+        message.properties.correlation_data.as_ref().map_or(self.is_new, |data| *data == self.correlation)
+    }
+}
+
 impl Local {
-    /// Publishes `message`, which is in `memory`, with the rights of `by`. Without a Response Topic it gets a new one,
-    /// below its topic. The first message there with the same Correlation Data is the answer. On a new topic, so is one
-    /// without any.
+    /// Publishes `message`, which is in `memory`, with the rights of `by`. Waits for what is [`Expected`].
     pub async fn ask(
         &self,
         by: &Admitted,
@@ -42,12 +70,8 @@ impl Local {
         from: SocketAddr,
     ) -> Asked {
         let id = new_client_id(self.0.clock.wall(), &*self.0.rng);
-        let properties = &mut message.properties;
-        let is_new = properties.response_topic.is_none();
-        let topic = properties.response_topic.get_or_insert_with(|| format!("{}/response/{id}", message.topic)).clone();
-        let correlation = properties.correlation_data.get_or_insert_with(|| Bytes::from(id.clone())).clone();
-        let qos = by.settings.qos().min(QoS::AtLeastOnce);
-        let filter = SubscribeFilter { retain_handling: RetainHandling::Never, ..SubscribeFilter::new(&topic, qos) };
+        let expected = Expected::mark(&mut message, &id);
+        let (topic, filter) = (&expected.topic, expected.filter(by.settings.qos().min(QoS::AtLeastOnce)));
         let subscribed = async {
             let mut connection = self.connect_http(by, id.into(), from, |_| {}).await?;
             connection.subscriber.subscribe(vec![filter]).await.map_err(|Refused { reason, what }| {
@@ -71,7 +95,7 @@ impl Local {
                 Some(Published::Unknown) | None => return Asked::Unknown,
             },
         }
-        match tokio::time::timeout(patience, answer(&mut connection.subscriber, &correlation, is_new)).await {
+        match tokio::time::timeout(patience, answer(&mut connection.subscriber, &expected)).await {
             Ok(Some(answer)) => Asked::Answered(answer),
             Ok(None) => Asked::Unknown,
             Err(_) => Asked::Late,
@@ -79,12 +103,12 @@ impl Local {
     }
 }
 
-/// The first answer; `None` if the connection ends. `alone`: nobody else gets answers on the topic.
-async fn answer(subscriber: &mut Subscriber, correlation: &Bytes, alone: bool) -> Option<Box<Publish>> {
+/// The first answer; `None` if the connection ends.
+async fn answer(subscriber: &mut Subscriber, expected: &Expected) -> Option<Box<Publish>> {
     loop {
         let message = subscriber.next().await.ok()?;
         message.packet_id.into_iter().for_each(|id| subscriber.acknowledge(id));
-        if message.properties.correlation_data.as_ref().map_or(alone, |data| data == correlation) {
+        if expected.is_answer(&message) {
             return Some(Box::new(message));
         }
     }

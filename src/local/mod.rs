@@ -25,7 +25,7 @@ mod tests;
 
 use std::sync::Arc;
 
-pub use ask::{Asked, MOST_PATIENCE};
+pub use ask::{Asked, Expected, MOST_PATIENCE};
 pub use body::BodyMemory;
 pub use client::Client;
 pub use durable::{Durable, SESSION_EXPIRY};

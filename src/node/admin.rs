@@ -20,12 +20,12 @@ use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::Member;
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::SharedDistances;
-use rookery_cluster::pki::NodeTls;
 use rookery_cluster::placement;
 use rookery_cluster::swim::Members;
 use rookery_cluster::threads::Threads;
 use rookery_cluster::topics::NamedQueue;
 use rookery_raft::Groups;
+use rustls::server::ResolvesServerCert;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -269,7 +269,7 @@ impl ApiPorts {
         config: &Config,
         service: Service,
         health: Arc<dyn Health>,
-        tls: &NodeTls,
+        certificates: Arc<dyn ResolvesServerCert>,
         clock: SharedClock,
         budgets: &Arc<Budgets>,
     ) -> Result<Self, NodeError> {
@@ -285,11 +285,12 @@ impl ApiPorts {
         let stop = watch::Sender::new(false);
         let mut tasks = JoinSet::new();
         let uses_tls = |at| config.api.uses_tls(at);
-        let grpc_tls = uses_tls(config.api.grpc).then(|| tls.admin_config(clock.clone())).transpose()?;
+        let grpc_tls =
+            uses_tls(config.api.grpc).then(|| Protocol::Grpc.tls(certificates.clone(), clock.clone())).transpose()?;
         let mut administration = vec![(Protocol::Grpc, grpc, grpc_tls, Handle::current())];
         let mut rest_threads = None;
         if let Some((rest, at)) = rest {
-            let rest_tls = uses_tls(at).then(|| tls.rest_config(clock.clone())).transpose()?;
+            let rest_tls = uses_tls(at).then(|| Protocol::Rest.tls(certificates.clone(), clock.clone())).transpose()?;
             // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
             let threads = Threads::start("rest", REST_THREADS).map_err(NodeError::Threads)?;
             let rest = move_port(rest, &threads).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rookery_broker::Mail;
 use rookery_broker::core::{PAST_CONNECTIONS, View as _};
-use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, KickedSession};
+use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, KickedSession, TrafficAsked};
 use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_cluster::limits::CLAIM_TIMEOUT;
 use rookery_cluster::metadata::State;
@@ -35,6 +35,7 @@ fn most(asked: &ClientsAsked) -> usize {
         | ClientsAsked::Pushes(_)
         | ClientsAsked::Links(_)
         | ClientsAsked::Hub(_)
+        | ClientsAsked::Traffic(_)
         | ClientsAsked::Partitions(_) => 0,
     }
 }
@@ -50,7 +51,9 @@ fn only_broker(asked: &ClientsAsked) -> Option<BrokerId> {
         | ClientsAsked::Pushes(broker)
         | ClientsAsked::Links(broker)
         | ClientsAsked::Partitions(broker) => Some(*broker),
-        ClientsAsked::Hub(_) => None,
+        ClientsAsked::Traffic(TrafficAsked::Sample(wanted)) => Some(wanted.broker),
+        ClientsAsked::Traffic(TrafficAsked::Retained(wanted)) => Some(wanted.broker),
+        ClientsAsked::Hub(_) | ClientsAsked::Traffic(TrafficAsked::Counters(_)) => None,
     }
 }
 
@@ -91,8 +94,9 @@ async fn in_cell(services: &NodeServices, asked: ClientsAsked) -> Option<Clients
         services.mailboxes().first()?.post(Mail::Evict { client: client.clone(), answer });
         return tokio::time::timeout(EVICTION, replied).await.ok()?.ok();
     }
+    let needed = if matches!(asked, ClientsAsked::Traffic(TrafficAsked::Retained(_))) { 1 } else { usize::MAX };
     let (limit, most, asked) = (limit(&asked), most(&asked), Arc::new(asked));
-    let workers = services.mailboxes().iter().map(|mailbox| {
+    let workers = services.mailboxes().iter().take(needed).map(|mailbox| {
         let (reply, replied) = oneshot::channel();
         mailbox.post(Mail::Clients { asked: asked.clone(), answer: Box::new(|found| drop(reply.send(found))) });
         replied

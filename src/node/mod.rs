@@ -13,6 +13,7 @@
 //! When its incarnation in a cell ends (R3), the node starts that cell again. All other parts keep running.
 
 mod admin;
+mod api_tls;
 mod cells;
 mod clients;
 mod drain;

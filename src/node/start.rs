@@ -24,6 +24,7 @@ use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
 
 use super::admin::{Admin, ApiPorts};
+use super::api_tls::ApiCertificates;
 use super::cells::Cells;
 use super::home_cell::{Contact, HomeAnswers};
 use super::monitoring::NodeHealth;
@@ -243,7 +244,11 @@ impl Node {
         let api = match host.administers(administration(&service, &health)) {
             true => None,
             false => {
-                Some(ApiPorts::open(config, service, health.clone(), &tls, clock.clone(), &services.budgets).await?)
+                let certificates = ApiCertificates::new(&config.api.names, &tls, authority.clone());
+                Some(
+                    ApiPorts::open(config, service, health.clone(), certificates, clock.clone(), &services.budgets)
+                        .await?,
+                )
             }
         };
         tasks.spawn(drain::follow(admin.clone()));

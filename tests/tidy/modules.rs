@@ -143,7 +143,7 @@ pub const MODULES: &[Module] = &[
     pure(BACKOFF, &[], &[]),
     pure(RATE, &[], &[CLOCK]),
     pure(LIMITS, &[], &[IDS]),
-    driver(CONSENSUS, &["futures_util"], &[IDS]),
+    driver(CONSENSUS, &["futures_util"], &[IDS, CLOCK]),
     pure(HANDLE, &[], &[CLOCK, IDS, QUEUES, RETAINED, TOPICS]),
     // cluster: the four traits for I/O, each with its real implementation
     driver(CLOCK, &["rustix"], &[]),
@@ -186,8 +186,8 @@ pub const MODULES: &[Module] = &[
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
     pure("cluster/src/forward/inbox", &[], &["cluster/src/forward/outbox", LIMITS]),
     pure("cluster/src/leases/holder", &[], &[CLOCK, IDS, LIMITS]),
-    pure("cluster/src/leases/quarantine", &[], &[CLOCK, IDS, LIMITS]),
-    pure("cluster/src/leases/table", &[], &[CLOCK, IDS, LIMITS, "cluster/src/leases/quarantine"]),
+    pure("cluster/src/leases/quarantine", &[], &[CLOCK, IDS, LIMITS, CONSENSUS]),
+    pure("cluster/src/leases/table", &[], &[CLOCK, IDS, LIMITS, "cluster/src/leases/quarantine", CONSENSUS]),
     pure(CLAIMS_PROTOCOL, &[], &[CLOCK, CONSENSUS, CONTROL, HANDLE, IDS, LEVEL, LIMITS, RETAINED, SESSIONS]),
     pure("cluster/src/placement/plan", &[], &[CLOCK, IDS, LIMITS, METADATA]),
     // cluster: the drivers
@@ -355,7 +355,7 @@ pub const MODULES: &[Module] = &[
         &[BLOCKING, DISK, CLOCK, CONSENSUS, IDS, LIMITS, METADATA, NET, PKI, PROTO, RNG],
     ),
     // The only crate that uses openraft.
-    pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS]),
+    pure("cluster/raft/src/pulse", &[], &[CLOCK, IDS, LIMITS, CONSENSUS]),
     pure("cluster/raft/src/log_sizes", &[], &[]),
     pure("cluster/raft/src/net/window", &[], &[]),
     driver(
@@ -450,7 +450,11 @@ pub const MODULES: &[Module] = &[
     pure("src/text", &[], &[]),
     pure("src/plain", &[], &[]),
     pure("src/units", &[], &[]),
-    driver("src/config", &["clap", "ipnet", "toml", "tracing_subscriber"], &[LIMITS, METADATA, "src/text"]),
+    driver(
+        "src/config",
+        &["clap", "ipnet", "toml", "tracing_subscriber"],
+        &[LIMITS, METADATA, "src/text", "src/units"],
+    ),
     driver(
         "broker/src",
         &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
@@ -498,7 +502,7 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/bench",
         &["clap", "hdrhistogram", "mio", "rustix", "serde_json", "tokio", "tonic"],
-        &[CLOCK, PROTO, RNG, "src/client", CODEC],
+        &[CLOCK, PROTO, RNG, "src/client", CODEC, "src/units"],
     ),
     pure("src/features/hooks/queue", &[], &[CLOCK, IDS]),
     pure("src/features/hooks/batch", &["base64", "serde_json"], &[CLOCK, "broker/src/core", LIMITS]),
@@ -706,6 +710,7 @@ pub const MODULES: &[Module] = &[
         "src/api",
         &[
             "axum",
+            "base64",
             "form_urlencoded",
             "futures_util",
             "hyper",
@@ -717,7 +722,9 @@ pub const MODULES: &[Module] = &[
             "time",
             "tokio",
             "tonic",
+            "tonic_health",
             "tonic_reflection",
+            "tonic_types",
         ],
         &[
             CLOCK,
@@ -741,12 +748,13 @@ pub const MODULES: &[Module] = &[
             "src/local",
             "src/outbound",
             "src/units",
+            "broker/src/core",
         ],
     ),
     // The parts of every resource. Actions know neither HTTP nor gRPC.
     driver(
         ACTIONS,
-        &["futures_util", "rustls", "tokio"],
+        &["base64", "futures_util", "prost", "rustls", "serde_json", "tokio"],
         &[
             BLOCKING,
             CLOCK,
@@ -777,6 +785,8 @@ pub const MODULES: &[Module] = &[
             "src/client",
             "src/outbound",
             "src/features/access/lists",
+            CODEC,
+            "src/local",
         ],
     ),
     driver(
@@ -840,12 +850,15 @@ pub const MODULES: &[Module] = &[
             LIMITS,
             METADATA,
             TOPICS,
+            BACKOFF,
+            "src/dev",
+            "src/local",
         ],
     ),
     driver(
         "src/api/serve",
         &["axum", "futures_util", "hyper", "hyper_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_rustls"],
-        &[CLOCK, NET, PANICS, "broker/src", "src/api", "src/listeners", "src/read_buffer"],
+        &[CLOCK, NET, PANICS, "broker/src", "src/api", "src/listeners", "src/read_buffer", PKI],
     ),
     driver(
         "src/admission",
@@ -1097,7 +1110,7 @@ pub const MODULES: &[Module] = &[
     // The composition root connects the drivers, so it may use all of them.
     driver(
         "src/node",
-        &["futures_util", "parking_lot", "tokio", "tonic"],
+        &["futures_util", "parking_lot", "rustls", "tokio", "tonic"],
         &[
             ACTIONS,
             BLOCKING,
@@ -1186,6 +1199,7 @@ pub const MODULES: &[Module] = &[
             "csv",
             "encoding_rs",
             "futures_util",
+            "indicatif",
             "rand",
             "reqwest",
             "rustix",

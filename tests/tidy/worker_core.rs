@@ -12,6 +12,7 @@ const CORE: &str = "broker/src/core/";
 const HANDLERS: &[&str] = &[
     "refusals",
     "trace",
+    "sample",
     "dropped",
     "watch",
     "borrow",

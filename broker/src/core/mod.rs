@@ -43,6 +43,7 @@ mod resume;
 mod retain;
 mod roster;
 mod routes;
+mod sample;
 mod share;
 mod stats;
 mod subscribe;
@@ -90,6 +91,7 @@ use self::retain::Retention;
 pub use self::roster::PAST_CONNECTIONS;
 pub use self::routes::Batch;
 use self::routes::Routes;
+use self::sample::Samplers;
 pub use self::stats::{DropReason, Dropped, Stats};
 use self::subscribe::Barriers;
 use self::switch::Switch;
@@ -130,6 +132,7 @@ pub struct Core {
     history: History,
     refusals: Vec<Refusal>,
     traces: Traces,
+    samplers: Samplers,
     system: System,
     /// Tickets of [`Input::Drain`] to be answered with the current step.
     drained: Vec<u64>,
@@ -183,6 +186,7 @@ impl Core {
             history: History::new(seed),
             refusals: Vec::new(),
             traces: Traces::default(),
+            samplers: Samplers::default(),
             system: System::default(),
             drained: Vec::new(),
             elsewhere: BTreeMap::new(),

@@ -40,6 +40,7 @@ impl Core {
         self.recount();
         self.tick_system(now);
         self.end_abandoned_traces(now);
+        self.end_abandoned_samplers(now);
         self.end_overdue_waits(now, view, out);
         self.give_up_on_bystanders();
         self.release_overdue_claims(now);

@@ -155,7 +155,8 @@ impl Core {
         let mut message = Message::new(publish.topic, &publish);
         message.will = Some(WillKey { name: will.name, client: Some(Publisher::of(&will.client).hash()) });
         let (from, strategy) = ((Source::Will(number), tenant), self.tenants[tenant].strategy());
-        let mut origin = Origin::client(from, &will.client, strategy, &message, self.traces.are_on());
+        let mut origin =
+            Origin::client(from, &will.client, strategy, &message, self.traces.are_on() || self.samplers.are_on());
         origin.time = will.time;
         let matches = self.tenants[tenant].matches(publish.topic);
         let plan = self.plan(now, &origin, matches, &message).ok();

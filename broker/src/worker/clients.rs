@@ -1,8 +1,8 @@
 //! Answers questions of administrators about this worker's clients.
 
-use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound, Kicked};
+use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound, Kicked, SeenTraffic, TrafficAsked};
 
-use super::super::core::Input;
+use super::super::core::{Core, Input};
 use super::super::mailbox::ClientsAnswer;
 use super::Shared;
 
@@ -13,6 +13,7 @@ impl Shared {
             ClientsAsked::Describe(client) => self.core.borrow().describe_client(client),
             ClientsAsked::Trace(wanted) => self.core.borrow_mut().trace(self.now(), wanted),
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),
+            ClientsAsked::Traffic(asked) => ClientsFound { traffic: self.traffic(asked), ..ClientsFound::default() },
             // The node answers these itself.
             ClientsAsked::Partitions(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
                 ClientsFound::default()
@@ -24,6 +25,22 @@ impl Shared {
             }
         };
         answer(found);
+    }
+
+    fn traffic(&self, asked: &TrafficAsked) -> SeenTraffic {
+        let (mut core, mut seen) = (self.core.borrow_mut(), SeenTraffic::default());
+        match asked {
+            TrafficAsked::Counters(brokers) => seen.counters = core.counters(brokers.as_deref()),
+            TrafficAsked::Sample(wanted) => seen.sample = core.sample(self.now(), wanted),
+            TrafficAsked::Retained(wanted) => {
+                let mut page = None;
+                if let Some((store, most)) = self.config.services.store().zip(core.listed_page_bounds(wanted.most)) {
+                    store.page(wanted.broker, &wanted.filter, wanted.after.clone(), most, |it| page = Some(it));
+                }
+                seen.retained = page.map(|page| (Core::listed_retained(&page), page.next));
+            }
+        }
+        seen
     }
 
     /// Ends a session that is in its shard, and has no connection.

@@ -73,6 +73,9 @@ pub(super) fn asked_to_wire(asked: &ClientsAsked) -> wire::ClientsRequest {
             topic: topic.to_string(),
         }),
         ClientsAsked::Pushes(broker) => Asked::Pushes(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
+        ClientsAsked::Traffic(asked) => {
+            Asked::Traffic(postcard::to_extend(asked, Vec::new()).unwrap_or_default().into())
+        }
         ClientsAsked::Hub(order) => Asked::Hub(order.clone()),
         ClientsAsked::Partitions(broker) => Asked::Partitions(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
         ClientsAsked::Links(broker) => Asked::Links(Bytes::copy_from_slice(&broker.0.to_be_bytes())),
@@ -102,6 +105,9 @@ pub(super) fn asked_from_wire(request: wire::ClientsRequest) -> Result<ClientsAs
         Some(Asked::Pushes(broker)) => ClientsAsked::Pushes(broker_from_wire(&broker)?),
         Some(Asked::Partitions(broker)) => ClientsAsked::Partitions(broker_from_wire(&broker)?),
         Some(Asked::Links(broker)) => ClientsAsked::Links(broker_from_wire(&broker)?),
+        Some(Asked::Traffic(asked)) => ClientsAsked::Traffic(
+            postcard::from_bytes(&asked).map_err(|_| Status::invalid_argument("the question is malformed"))?,
+        ),
         Some(Asked::Hub(order)) => ClientsAsked::Hub(order),
         None => return Err(Status::invalid_argument("the request is of a kind that this version does not know")),
     })
@@ -131,6 +137,7 @@ pub(super) fn found_to_wire(found: ClientsFound) -> wire::ClientsResponse {
             .flat_map(|it| postcard::to_extend(it, Vec::new()))
             .map(Bytes::from)
             .collect(),
+        traffic: postcard::to_extend(&found.traffic, Vec::new()).unwrap_or_default().into(),
         links: found.links.iter().flat_map(|it| postcard::to_extend(it, Vec::new())).map(Bytes::from).collect(),
     }
 }
@@ -143,6 +150,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         wire::KickedSession::Ended => KickedSession::Ended,
     };
     let partitions: Result<_, _> = answer.partitions.iter().map(|it| postcard::from_bytes(it)).collect();
+    let traffic = if answer.traffic.is_empty() { Ok(<_>::default()) } else { postcard::from_bytes(&answer.traffic) };
     let links: Result<_, _> = answer.links.iter().map(|it| postcard::from_bytes(it)).collect();
     Ok(ClientsFound {
         clients: answer.clients.into_iter().map(|one| client_from_wire(node, one)).collect::<Result<_, _>>()?,
@@ -154,6 +162,7 @@ fn found_from_wire(node: NodeId, answer: wire::ClientsResponse) -> Result<Client
         pushes: answer.pushes.into_iter().map(|push| push_from_wire(node, push)).collect::<Result<_, _>>()?,
         hub: answer.hub,
         partitions: partitions.map_err(|_| Status::invalid_argument("a partition of a queue is malformed"))?,
+        traffic: traffic.map_err(|_| Status::invalid_argument("the traffic is malformed"))?,
         links: links.map_err(|_| Status::invalid_argument("a link is malformed"))?,
     })
 }
@@ -299,6 +308,7 @@ mod tests {
             ClientsAsked::Pushes(client.0),
             ClientsAsked::Partitions(client.0),
             ClientsAsked::Links(client.0),
+            ClientsAsked::Traffic(crate::handle::TrafficAsked::Counters(Some(vec![client.0]))),
         ] {
             assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
         }
@@ -348,6 +358,7 @@ mod tests {
                 detail: "more".into(),
             }],
             missed: 4,
+            traffic: crate::handle::SeenTraffic { retained: Some(<_>::default()), ..<_>::default() },
             links: vec![crate::handle::SeenLink {
                 id: crate::ids::LinkId(8),
                 node: NodeId(3),

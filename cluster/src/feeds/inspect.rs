@@ -147,7 +147,9 @@ impl Feeds {
             ClientsAsked::Partitions(broker) => {
                 ClientsFound { partitions: named::see(config, &replica, Some(*broker)), ..<_>::default() }
             }
-            ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => ClientsFound::default(),
+            ClientsAsked::Traffic(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
+                ClientsFound::default()
+            }
         };
         let answers_for = |shard: &&GroupId| {
             let status = config.consensus.status(**shard);

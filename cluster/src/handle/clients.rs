@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{SeenLink, SeenPartition, SeenPush, Subscription, TraceWanted, TracedStep};
+use super::{SeenLink, SeenPartition, SeenPush, SeenTraffic, Subscription, TraceWanted, TracedStep, TrafficAsked};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, NodeId};
 
@@ -64,6 +64,8 @@ pub enum ClientsAsked {
     Partitions(BrokerId),
     /// The links of a broker. Only asked if it has some.
     Links(BrokerId),
+    /// A question about messages. Only asked when no node runs 0.1.0.
+    Traffic(TrafficAsked),
 }
 
 /// Which clients are listed.
@@ -220,6 +222,8 @@ pub struct ClientsFound {
     pub partitions: Vec<SeenPartition>,
     /// The answer to [`ClientsAsked::Links`]. While a link moves, two nodes may name it.
     pub links: Vec<SeenLink>,
+    /// The answer to [`ClientsAsked::Traffic`].
+    pub traffic: SeenTraffic,
 }
 
 impl ClientsFound {
@@ -230,7 +234,7 @@ impl ClientsFound {
         let mut up_to = all.iter().filter_map(|found| found.up_to.as_ref()).min().cloned();
         let (mut clients, mut ended, mut kicked) = (Vec::new(), Vec::new(), Kicked::default());
         let (mut steps, mut missed, mut pushes, mut hub) = (Vec::new(), 0, Vec::new(), Vec::new());
-        let (mut partitions, mut links) = (Vec::new(), Vec::new());
+        let (mut partitions, mut links, mut traffic) = (Vec::new(), Vec::new(), Vec::new());
         for found in all {
             let reached = |client: &SeenClient| up_to.as_ref().is_none_or(|up_to| client.key <= *up_to);
             clients.extend(found.clients.into_iter().filter(reached));
@@ -242,6 +246,7 @@ impl ClientsFound {
             pushes.extend(found.pushes);
             links.extend(found.links);
             hub.extend(found.hub);
+            traffic.push(found.traffic);
             partitions.extend(found.partitions);
         }
         let rank = |client: &SeenClient| (client.connection.is_some(), client.epoch);
@@ -263,7 +268,19 @@ impl ClientsFound {
         steps.sort_by_key(|step: &TracedStep| step.at);
         missed += steps.len().saturating_sub(STEPS) as u64;
         steps.truncate(STEPS);
-        Self { clients, up_to, ended, kicked, steps, missed, pushes, hub, partitions, links }
+        Self {
+            clients,
+            up_to,
+            ended,
+            kicked,
+            steps,
+            missed,
+            pushes,
+            hub,
+            partitions,
+            links,
+            traffic: SeenTraffic::join(traffic),
+        }
     }
 }
 

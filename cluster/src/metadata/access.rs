@@ -23,7 +23,7 @@ use crate::topics::TopicRules;
 const USERS_IN_PART: usize = 200;
 
 /// All that one broker has of it.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BrokerAccess {
     rules: Arc<AccessRules>,
     /// Each with the number of its last change.
@@ -37,7 +37,7 @@ pub(super) struct BrokerAccess {
 }
 
 /// For each kind of client, the number of the last change of its rules. A connection ends when that moves on.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs, reason = "named after the kinds")]
 pub struct AccessVersions {
     pub users: u64,

@@ -7,7 +7,7 @@ use super::outcome::{Outcome, Refused, RefusedKind};
 use super::state::State;
 use super::{
     accounts, administration, authors, backup, brokers, cluster, former_names, keys, leaving, lists, namespaces, nodes,
-    placement, pushes, revocations, stored, tokens, trust,
+    placement, pushes, revisions, revocations, stored, tokens, trust,
 };
 use crate::clock::UnixMillis;
 use crate::ids::LogIndex;
@@ -36,6 +36,7 @@ pub fn apply(state: &mut State, index: LogIndex, command: &Command) -> Outcome {
         let before = state.clone();
         let answer = run(state, cx, &command.body);
         lists::follow(state, &before);
+        revisions::follow(state, &before, cx.at);
         answer.unwrap_or_else(Outcome::Refused)
     };
     state.requests.remember(command.request_id, outcome.clone(), author);

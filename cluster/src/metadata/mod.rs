@@ -42,6 +42,7 @@ mod recovery;
 mod released;
 mod replicated;
 mod requests;
+mod revisions;
 mod revocations;
 mod roles;
 mod shares;
@@ -98,6 +99,7 @@ pub use pushes::{
 pub use queues::{PARTITION_BYTES, QueueChange};
 pub use recovery::RecoveryStep;
 pub use replicated::MetadataMachine;
+pub use revisions::{MAX_REVISIONS, RevisedKind, Revision, RevisionEvent};
 pub use revocations::MAX_JTI_BYTES;
 pub use roles::{Role, TokenGrant};
 pub use state::State;

@@ -28,6 +28,7 @@ use super::placement::Placement;
 use super::pushes::Push;
 use super::recovery::Recovery;
 use super::requests::Requests;
+use super::revisions::Revision;
 use super::stored::Stored;
 use super::tokens::ApiToken;
 use super::trust::{Retiring, SealingKeyId};
@@ -76,6 +77,7 @@ pub struct State {
     pub(super) homes: Homes,
     pub(super) recovery: Recovery,
     pub(super) access: OrdMap<BrokerId, BrokerAccess>,
+    pub(super) revisions: OrdMap<u64, Arc<Revision>>,
     /// Only in a node's view: what the lease groups of homes have applied on that node.
     #[serde(skip)]
     pub(super) home_leases: OrdMap<CellId, Arc<State>>,

@@ -119,7 +119,7 @@ pub enum StoredChange {
 pub(super) struct Stored {
     all: OrdMap<TextHash, StoredCredential>,
     /// The hashes of each broker's credentials. Not stored, but rebuilt when a snapshot is read.
-    by_broker: OrdMap<BrokerId, OrdSet<TextHash>>,
+    pub(super) by_broker: OrdMap<BrokerId, OrdSet<TextHash>>,
     /// The hashes by the [`fingerprint`] of their client. Rebuilt in the same way.
     by_client: OrdSet<(u64, TextHash)>,
     /// The keys of each ingest, the oldest first. Rebuilt in the same way.

@@ -140,14 +140,9 @@ impl NodeTls {
         self.server.clone()
     }
 
-    /// For administrators, who have no certificate. HTTP/2 with the node's own certificate.
-    pub fn admin_config(&self, clock: SharedClock) -> Result<Arc<ServerConfig>, PkiError> {
-        server_config_for_clients(self.current.clone(), &[b"h2"], clock)
-    }
-
-    /// The same for clients of the REST API, which may speak HTTP/1.1.
-    pub fn rest_config(&self, clock: SharedClock) -> Result<Arc<ServerConfig>, PkiError> {
-        server_config_for_clients(self.current.clone(), &[b"h2", b"http/1.1"], clock)
+    /// The node's current certificate, for the ports of the API.
+    pub fn resolver(&self) -> Arc<dyn ResolvesServerCert> {
+        self.current.clone()
     }
 
     /// This node.

@@ -388,7 +388,7 @@ pub struct WaitAppliedResponse {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClientsRequest {
-    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "clients_request::Asked", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub asked: ::core::option::Option<clients_request::Asked>,
 }
 /// Nested message and enum types in `ClientsRequest`.
@@ -417,6 +417,9 @@ pub mod clients_request {
         /// The links of this broker: 16 bytes, big-endian.
         #[prost(bytes, tag = "9")]
         Links(::prost::bytes::Bytes),
+        /// A TrafficAsked of the cluster crate as postcard.
+        #[prost(bytes, tag = "10")]
+        Traffic(::prost::bytes::Bytes),
     }
 }
 /// Which messages are traced, see the cluster crate.
@@ -524,6 +527,9 @@ pub struct ClientsResponse {
     /// Links, each a SeenLink of the cluster crate as postcard.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// A SeenTraffic of the cluster crate as postcard; empty from a node of 0.1.0.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub traffic: ::prost::bytes::Bytes,
 }
 /// How a push subscription goes, see the cluster crate. Times are Unix milliseconds.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

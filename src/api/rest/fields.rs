@@ -51,6 +51,9 @@ pub const fn required(field: Field) -> Field {
     Field { required: true, ..field }
 }
 
+/// Numbers up to this one are the same in every JSON library.
+pub const MAX_NUMBER: u64 = 1 << 53;
+
 pub const ID: Kind = Kind::Pattern("^[0-9a-f]{32}$");
 pub const NAME_OR_ID: Kind = Kind::Pattern("^([0-9a-f]{32}|[A-Za-z]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?)$");
 pub const PRESETS: Kind = Kind::Word(&["standard", "beta"]);

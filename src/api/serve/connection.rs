@@ -99,7 +99,14 @@ impl Site {
             let admission = self.admission(open.clone(), &request);
             match (self.protocol, &self.service) {
                 // The library reserves a message as soon as it has read its length.
-                (Protocol::Grpc, _) => admission.0(grpc::MAX_REQUEST_BYTES)?,
+                (Protocol::Grpc, _) => {
+                    let is_compressed = request.headers().get("grpc-encoding").is_some_and(|it| it == "gzip");
+                    admission.0(grpc::MAX_REQUEST_BYTES * if is_compressed { 2 } else { 1 })?;
+                    // Most libraries accept gzip without being told to, which would only cost processor time.
+                    if !is_compressed {
+                        request.headers_mut().remove("grpc-accept-encoding");
+                    }
+                }
                 // Only the endpoint knows how much of the body it keeps, and how it words a refusal.
                 (Protocol::Rest, Some(_)) => drop(request.extensions_mut().insert(admission)),
                 (Protocol::Rest, None) => admission.0(0)?,

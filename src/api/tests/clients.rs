@@ -48,6 +48,7 @@ pub(super) fn answer(asked: &ClientsAsked) -> (ClientsFound, Vec<NodeId>) {
         | ClientsAsked::Pushes(_)
         | ClientsAsked::Links(_)
         | ClientsAsked::Hub(_)
+        | ClientsAsked::Traffic(_)
         | ClientsAsked::Partitions(_) => {}
     }
     (found, vec![NodeId(2)])

@@ -78,7 +78,9 @@ async fn slow_uploads_leave_room_for_an_administrator() {
 async fn silent_sockets_delay_no_tls_handshake() {
     let (tls, ca) = node_tls();
     let trusting = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).domain_name("localhost");
-    let world = World::start(PATIENT, Some((tls.admin_config(Arc::new(SystemClock)).unwrap(), trusting))).await;
+    let world =
+        World::start(PATIENT, Some((Protocol::Grpc.tls(tls.resolver(), Arc::new(SystemClock)).unwrap(), trusting)))
+            .await;
     let mut silent = Vec::new();
     for _ in 0..100 {
         silent.push(TcpStream::connect(world.address).await.unwrap());

@@ -55,7 +55,7 @@ async fn the_rest_api_speaks_both_versions_of_http_with_tls() {
     let world = World::new().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://localhost:{}/client/v4/memberships", listener.local_addr().unwrap().port());
-    let config = Some(tls.rest_config(Arc::new(SystemClock)).unwrap());
+    let config = Some(Protocol::Rest.tls(tls.resolver(), Arc::new(SystemClock)).unwrap());
     let mut server = JoinSet::new();
     let (port, budgets) = (port(listener, config), Budgets::unlimited());
     server.spawn(serve_within(BOUNDS, Protocol::Rest, world.service.clone(), port, budgets, std::future::pending()));
@@ -73,7 +73,9 @@ async fn the_rest_api_speaks_both_versions_of_http_with_tls() {
 async fn with_tls_the_nodes_certificate_is_shown() {
     let (tls, ca) = node_tls();
     let trusting = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).domain_name("localhost");
-    let world = World::start(BOUNDS, Some((tls.admin_config(Arc::new(SystemClock)).unwrap(), trusting))).await;
+    let world =
+        World::start(BOUNDS, Some((Protocol::Grpc.tls(tls.resolver(), Arc::new(SystemClock)).unwrap(), trusting)))
+            .await;
     world.create_namespace("demo", "").await.unwrap();
     let plain = Endpoint::from_shared(format!("http://{}", world.address)).unwrap().connect_lazy();
     assert!(NamespacesClient::new(plain).list(world.ask(<_>::default())).await.is_err());

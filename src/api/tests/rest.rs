@@ -360,8 +360,16 @@ async fn passwords_over_rest() {
 
 #[test]
 fn every_action_is_in_rest_and_in_the_document() {
-    // A backup is a stream of binary records that only `rookery cluster backup` can make a file of.
-    let grpc_only = [std::any::type_name_of_val(&features::cluster::actions::backup)];
+    let grpc_only = [
+        // A stream of binary records that only `rookery cluster backup` can make a file of.
+        std::any::type_name_of_val(&features::cluster::actions::backup),
+        // Callers of REST poll the list.
+        std::any::type_name_of_val(&features::changes::actions::watch),
+        // `features::http` has these.
+        std::any::type_name_of_val(&features::messages::actions::publish),
+        std::any::type_name_of_val(&features::messages::actions::subscribe),
+        std::any::type_name_of_val(&features::messages::actions::ask),
+    ];
     let catalog = features::catalog();
     let document = crate::api::rest::openapi::document(&catalog);
     for action in catalog.grpc.iter().flat_map(|service| &service.actions).filter(|it| !grpc_only.contains(it)) {

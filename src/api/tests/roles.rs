@@ -9,8 +9,8 @@ use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::features::{
-    access, accounts, audit, brokers, clients, cluster, credentials, hubs, keys, links, logins, namespaces, push,
-    queues, tokens, users,
+    access, accounts, audit, brokers, changes, clients, cluster, credentials, hubs, keys, links, logins, messages,
+    namespaces, push, queues, tokens, traffic, users,
 };
 
 /// A call of an action.
@@ -107,6 +107,16 @@ fn one_of_each() -> Vec<Case> {
         Admin "update cluster" cluster::actions::update, a::UpdateClusterRequest {};
         Admin "make backup" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into() };
         Admin "" cluster::actions::backup, a::BackupRequest { seal: vec![0; 32].into(), after };
+        Viewer "" changes::actions::list, a::ChangesRequest {};
+        Viewer "" changes::actions::watch, a::ChangesRequest {};
+        User "" messages::actions::publish, a::PublishRequest { namespace, broker };
+        User "" messages::actions::subscribe, a::SubscribeRequest { namespace, broker };
+        User "" messages::actions::ask, a::AskRequest { namespace, broker };
+        Viewer "" messages::actions::retained::list_retained, a::ListRetainedRequest { namespace, broker };
+        User "delete retained messages" messages::actions::retained::delete_retained,
+            a::DeleteRetainedRequest { namespace, broker };
+        Viewer "" traffic::actions::counters, a::CountersRequest {};
+        Viewer "" traffic::actions::sample, a::SampleRequest { namespace, broker };
         Viewer "" clients::actions::list, a::ListClientsRequest { namespace, broker };
         Viewer "" clients::actions::refusals, a::ListRefusalsRequest { namespace, broker };
         Viewer "" clients::actions::describe, a::DescribeClientRequest { namespace, broker, client_id };

@@ -3,6 +3,7 @@ use std::net::TcpListener;
 
 use tokio::io::AsyncReadExt as _;
 
+use super::errors::remedy;
 use super::*;
 
 fn options(endpoint: Option<&str>, token: Option<&str>, file: Option<&str>, dev_dir: Option<&str>) -> ApiOptions {

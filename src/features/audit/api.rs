@@ -5,12 +5,9 @@ use rookery_proto::admin;
 use super::actions::{MAX_AUDIT_PART, read};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
-use crate::api::rest::fields::{Kind, query};
+use crate::api::rest::fields::{Kind, MAX_NUMBER, query};
 use crate::api::rest::{ROOT, routes};
 use crate::api::view::{OrNull, Time, view};
-
-/// Numbers up to this one are the same in every JSON library.
-const MAX_NUMBER: u64 = 1 << 53;
 
 view!(admin::AuditRecord as "AuditRecord", |it| {
     number,

@@ -17,6 +17,7 @@ use crate::auth::Lifetime;
 use crate::cli::args::{Condition, WhichBroker, seconds};
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::pages::{Paging, read_pages};
+use crate::cli::terminal::Confirmation;
 use crate::cli::{Failure, output};
 use crate::features::access::cli as access;
 use crate::features::credentials::cli as credentials;
@@ -143,6 +144,8 @@ pub enum BrokerCommand {
         which: WhichBroker,
         #[command(flatten)]
         condition: Condition,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     #[command(flatten)]
     Credentials(credentials::CredentialCommand),
@@ -259,7 +262,15 @@ pub fn run(api: &Api, command: BrokerCommand) -> Result<(), Failure> {
             let found = call!(api, BrokersClient.describe(message))?;
             show(api.output, &found);
         }
-        BrokerCommand::Delete { which: WhichBroker { name, namespace }, condition: Condition { unchanged_since } } => {
+        BrokerCommand::Delete {
+            which: WhichBroker { name, namespace },
+            condition: Condition { unchanged_since },
+            confirmation,
+        } => {
+            confirmation.ask(
+                api.output,
+                &format!("Delete broker {name} of namespace {namespace}, with its credentials, sessions and messages?"),
+            )?;
             let (broker, request_id) = (name.clone(), request_id());
             let message = DeleteBrokerRequest { namespace, broker, unchanged_since, request_id };
             call!(api, BrokersClient.delete(message))?;

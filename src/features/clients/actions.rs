@@ -23,14 +23,14 @@ const USUAL: u32 = 100;
 const CONNECTS: usize = 10;
 
 /// Whose clients a list has.
-enum Owners {
+pub enum Owners {
     All,
     Namespace(Target<NamespaceId>),
     Broker(BrokerRef),
 }
 
 impl Owners {
-    fn parse(namespace: &str, broker: &str) -> ApiResult<Self> {
+    pub fn parse(namespace: &str, broker: &str) -> ApiResult<Self> {
         match (Target::optional(namespace), Target::optional(broker)) {
             (None, None) => Ok(Self::All),
             (None, Some(_)) => Err(ApiError::invalid("name the broker's namespace, too")),
@@ -40,7 +40,7 @@ impl Owners {
     }
 
     /// The brokers that the caller may see, sorted. `None`: the whole cluster.
-    fn brokers(&self, caller: &Caller) -> ApiResult<Option<Vec<BrokerId>>> {
+    pub fn brokers(&self, caller: &Caller) -> ApiResult<Option<Vec<BrokerId>>> {
         let state = &caller.state;
         let brokers_of = |namespace: NamespaceId| state.brokers_of(namespace).map(|broker| broker.id);
         let mut brokers: Vec<_> = match self {

@@ -23,6 +23,7 @@ use crate::auth::Lifetime;
 use crate::cli::args::{seconds, with_port};
 use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output::{self, Output};
+use crate::cli::terminal::{Confirmation, during};
 use crate::cli::{Failure, serve};
 use crate::config::Flags;
 use crate::lifecycle::bootstrap::{Founded, Joined};
@@ -111,6 +112,8 @@ pub enum ClusterCommand {
     Remove {
         /// The node's name or number.
         node: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Send a node's clients to other nodes, and hand over the Raft groups that it leads. It keeps its replicas. Waits
     /// until that is done.
@@ -175,7 +178,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
         ClusterCommand::Join { at, token, node } => {
             let at = with_port(&at, PEER_PORT);
             let Joined { node: id, broken_links } =
-                serve::join(node.config.as_deref(), &node.settings, &at, token.trim())?;
+                during("joining", || serve::join(node.config.as_deref(), &node.settings, &at, token.trim()))?;
             broken_links.iter().for_each(|link| tell(&format!("warning: {}", plain(link))));
             if !broken_links.is_empty() {
                 tell(
@@ -196,12 +199,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             }
             Ok(())
         }
-        ClusterCommand::Remove { node } => {
-            let message = RemoveNodeRequest { node: node.clone(), request_id: request_id() };
-            call!(Api::find(options)?, ClusterClient.remove_node(message))?;
-            output::done(options.output, &format!("node {node} was removed"));
-            Ok(())
-        }
+        ClusterCommand::Remove { node, confirmation } => remove(options, &node, confirmation),
         ClusterCommand::Drain(drain) => drain::drain(options, drain),
         ClusterCommand::Undrain(node) => drain::undrain(options, node),
         ClusterCommand::Update { replicas, replace_after } => {
@@ -241,8 +239,17 @@ fn init(output: Output, node: &NodeSettings) -> Result<(), Failure> {
     Ok(())
 }
 
+fn remove(options: &ApiOptions, node: &str, confirmation: Confirmation) -> Result<(), Failure> {
+    confirmation.ask(options.output, &format!("Remove node {node}? It can only return with an empty data folder."))?;
+    let (api, message) = (Api::find(options)?, RemoveNodeRequest { node: node.to_owned(), request_id: request_id() });
+    during(&format!("moving the replicas of node {node}"), || call!(api, ClusterClient.remove_node(message)))?;
+    output::done(options.output, &format!("node {node} was removed"));
+    Ok(())
+}
+
 fn restore(output: Output, file: &Path, authority: RestoreFlags, node: &NodeSettings) -> Result<(), Failure> {
-    let (founded, at, contents) = serve::restore(node.config.as_deref(), &node.settings, file, authority.choices())?;
+    let (founded, at, contents) =
+        during("restoring", || serve::restore(node.config.as_deref(), &node.settings, file, authority.choices()))?;
     tell(&format!("restored the backup of {}: {}", rfc3339(contents.at), summed_up(&contents)));
     authority.tell(&contents);
     print_founded(output, node, &founded, &at);

@@ -20,6 +20,7 @@ use crate::cli::args::Of;
 use crate::cli::connect::{Api, call, read_file, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::pages::{Paging, read_pages};
+use crate::cli::terminal::progress;
 use crate::features::access::cli::TopicFlags;
 use crate::plain::plain;
 
@@ -171,7 +172,7 @@ pub fn run(api: &Api, command: UserCommand) -> Result<(), Failure> {
 
 /// Stores any number of users.
 pub fn import(api: &Api, of: &Of, all: &[ImportedUser], keep_topics: bool) -> Result<(), Failure> {
-    let mut stored = 0;
+    let (shown, mut stored) = (progress("importing users", Some(all.len())), 0);
     while stored < all.len() {
         let mut bytes = 0;
         let fits = |user: &&ImportedUser| {
@@ -186,6 +187,7 @@ pub fn import(api: &Api, of: &Of, all: &[ImportedUser], keep_topics: bool) -> Re
         };
         call!(api, Users.import(message)).map_err(again)?;
         stored += message.users.len();
+        shown.set_position(stored as u64);
     }
     Ok(())
 }

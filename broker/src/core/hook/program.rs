@@ -19,7 +19,13 @@ impl Core {
         view: &dyn View,
         out: &mut Vec<Effect>,
     ) {
-        match self.check_program(now, ticket, publish, view) {
+        let checked = self.check_program(now, ticket, publish, view);
+        if checked.is_ok() {
+            let tenant = self.tenants.of(publish.broker);
+            self.tenants[tenant].count_from_program(publish.packet.len());
+            self.tenants.drop_idle(tenant);
+        }
+        match checked {
             Err(why) => out.push(Effect::Published { ticket, reason: why.reason }),
             Ok((held, true)) => self.ask_hook(now, Asked::Message(held), publish.jti.clone()),
             Ok((held, false)) => {

@@ -64,7 +64,13 @@ impl Core {
             Author::Client { conn, ack } => Source::Held { conn, ack: ack.unwrap_or_default() },
             Author::Program { ticket } => Source::Program(ticket),
         };
-        let mut origin = Origin::client((source, tenant), &held.client, held.strategy, &message, self.traces.are_on());
+        let mut origin = Origin::client(
+            (source, tenant),
+            &held.client,
+            held.strategy,
+            &message,
+            self.traces.are_on() || self.samplers.are_on(),
+        );
         // The client may have another connection by now.
         origin.session = self.clients.serving_or_parked(&(held.broker, held.client.clone()));
         origin.time = held.time;

@@ -54,7 +54,7 @@ pub(in crate::core) struct Origin {
     selection: Selection,
     /// Set if the message is to be retained.
     publisher: Option<Publisher>,
-    /// Set while messages are traced.
+    /// Set while messages are traced. For a publisher without `session`, also while they are sampled.
     traced: Option<ClientId>,
     /// The publisher's session on this worker. Its subscriptions with No Local do not get the message.
     pub session: Option<ConnKey>,
@@ -65,7 +65,7 @@ pub(in crate::core) struct Origin {
 }
 
 impl Origin {
-    /// A message of `client`. `is_traced`: whether any message is traced now.
+    /// A message of `client`. `is_traced`: whether a trace or a sampler needs its client ID.
     #[inline(always)]
     pub fn client(
         (source, tenant): (Source, TenantIndex),
@@ -288,6 +288,9 @@ impl Core {
         }
         if self.traces.are_on() {
             self.note_published(tenant, origin.traced.as_deref().unwrap_or_default(), message, matches);
+        }
+        if self.samplers.are_on() {
+            self.sample_publish(broker, origin.session, origin.traced.as_deref(), message);
         }
         let nobody =
             matches.receivers.is_empty() && matches.routes.is_empty() && plan.shards().is_empty() && members.is_empty();

@@ -1,7 +1,8 @@
 //! Sends retained messages to new subscribers, in pages. The next page is read when the client has taken the last one.
 
+use bytes::BytesMut;
 use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::Holder;
+use rookery_cluster::handle::{Holder, SeenRetained};
 use rookery_cluster::limits::RETAINED_CHUNK_BYTES;
 use rookery_cluster::retained::{Found, Page, Pages};
 use rookery_cluster::sessions::{Addressed, Item, Receivers};
@@ -12,7 +13,7 @@ use crate::core::tenants::Options;
 use crate::mqtt::codec::{
     MAX_PACKET, PublishRef, QoS, RetainHandling, Sender, SubscribeFilter, Version, decode_publish, split,
 };
-use crate::mqtt::session::{Delivery, Marks, Message, Settings};
+use crate::mqtt::session::{Delivery, Marks, Message, Settings, stamp};
 
 /// Most messages in a page.
 const PAGE_MESSAGES: usize = 256;
@@ -30,6 +31,24 @@ impl Core {
             && !self.retention.readers.is_empty()
             && self.routes.has_credit(Holder::Store)
             && !self.routes.workers_behind()
+    }
+
+    /// The bounds of a page for an administrator. `None` while this node may lack some messages.
+    pub fn listed_page_bounds(&self, messages: usize) -> Option<Pages> {
+        self.retention.complete.then_some(Pages { messages, bytes: RETAINED_CHUNK_BYTES, steps: PAGE_STEPS })
+    }
+
+    /// The messages of such a page, as a subscriber would get them.
+    pub fn listed_retained(page: &Page) -> Vec<SeenRetained> {
+        let seen = |found: &Found| {
+            let ((_, publish), mut packet) = (decoded(&found.message)?, BytesMut::new());
+            let mut message = Message::new(publish.topic, &publish);
+            (message.expiry, message.properties) =
+                (seconds_left(found, page.read_at), stamp::removed(message.properties));
+            message.encode_transfer(&mut packet).ok()?;
+            Some(SeenRetained { at: found.stamp.time.wall(), packet: packet.freeze() })
+        };
+        page.found.iter().filter_map(seen).collect()
     }
 
     pub(super) fn read_for_subscribers(&mut self, out: &mut Vec<Effect>) {
@@ -121,7 +140,7 @@ impl Core {
         let tenant = client.tenant();
         // The client may have unsubscribed.
         let Some(options) = self.tenants[tenant].options(key, filter) else { return };
-        let left = found.expires.map(|at| at.0.saturating_sub(read_at.0).div_ceil(1000));
+        let left = seconds_left(found, read_at);
         if left == Some(0) {
             return;
         }
@@ -129,7 +148,7 @@ impl Core {
             return self.count_dropped(tenant, DropReason::Corrupt, 1);
         };
         let mut message = Message::new(publish.topic, &publish);
-        message.expiry = left.map(|seconds| u32::try_from(seconds).unwrap_or(u32::MAX));
+        message.expiry = left;
         if client.has_seen(&message)
             || client.admitted().acl.hides(message.topic)
             || options.no_local && by == Some(Publisher::of(client.id()))
@@ -167,6 +186,10 @@ fn page_bounds(settings: &Settings) -> Pages {
     let messages = PAGE_MESSAGES.min(settings.queue_messages / 2).max(1);
     let bytes = RETAINED_CHUNK_BYTES.min(settings.queue_bytes / 2).max(1);
     Pages { messages, bytes, steps: PAGE_STEPS }
+}
+
+fn seconds_left(found: &Found, now: UnixMillis) -> Option<u32> {
+    found.expires.map(|at| u32::try_from(at.0.saturating_sub(now.0).div_ceil(1000)).unwrap_or(u32::MAX))
 }
 
 fn decoded(message: &[u8]) -> Option<(Option<Publisher>, PublishRef<'_>)> {

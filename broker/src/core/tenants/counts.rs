@@ -17,6 +17,10 @@ pub struct Counts {
     pub bytes_sent: u64,
     /// Publishes not delivered, by reason.
     pub dropped: BTreeMap<DropReason, u64>,
+    /// Messages accepted over HTTP or gRPC.
+    pub from_programs: u64,
+    /// Their bytes.
+    pub bytes_from_programs: u64,
 }
 
 /// Figures about a broker on one worker.
@@ -38,6 +42,8 @@ impl Figures {
         let (counts, more) = (&mut self.counts, &other.counts);
         counts.received += more.received;
         counts.sent += more.sent;
+        counts.from_programs += more.from_programs;
+        counts.bytes_from_programs += more.bytes_from_programs;
         counts.bytes_received += more.bytes_received;
         counts.bytes_sent += more.bytes_sent;
         for (reason, n) in &more.dropped {

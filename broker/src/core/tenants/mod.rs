@@ -154,6 +154,11 @@ impl Tenants {
         }
     }
 
+    /// The brokers that have figures.
+    pub fn counted(&self) -> impl Iterator<Item = BrokerId> {
+        self.by_broker.keys().chain(self.past.keys()).copied()
+    }
+
     /// The bytes that are buffered for one of the tenant's clients have changed from `before` to `now`.
     pub fn buffered(&mut self, tenant: TenantIndex, before: usize, now: usize) {
         if self.table[tenant].account.buffered(before, now) {

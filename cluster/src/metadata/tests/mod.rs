@@ -12,6 +12,7 @@ mod nodes;
 mod props;
 mod pushes;
 mod released;
+mod revisions;
 mod rules;
 mod shares;
 mod stored;

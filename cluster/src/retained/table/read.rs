@@ -3,6 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use super::{Key, Slot, Source, Table, Topics};
 use crate::clock::UnixMillis;
@@ -12,7 +13,7 @@ use crate::retained::scan::{Filter, Verdict, key, topic};
 use crate::retained::{Record, Stamp};
 
 /// Position of a page's end, and whether the record at this position was part of the page.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cursor {
     key: String,
     seen: bool,

@@ -10,6 +10,7 @@ use rookery_cluster::metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, M
 use crate::api::Caller;
 use crate::api::filters::check_upgraded;
 use crate::api::{ApiError, ApiResult};
+use crate::units::{size, whole_seconds};
 
 /// Limits by name, in the order in which they are set.
 pub type Limits = Vec<(String, u64)>;
@@ -60,7 +61,14 @@ fn range(key: &str) -> RangeInclusive<u64> {
 fn value(limit: &LimitEntry, text: &str) -> ApiResult<u64> {
     if limit.words.is_empty() {
         let range = range(limit.key);
-        return without_separators(text).parse().ok().filter(|value| range.contains(value)).ok_or_else(|| {
+        let with_unit = || match limit.key {
+            key if key.contains("bytes") => size(text).ok(),
+            key if key.ends_with("_s") && !key.ends_with("_per_s") => whole_seconds(text).ok(),
+            _ => None,
+        };
+        let has_unit = text.ends_with(char::is_alphabetic);
+        let number = if has_unit { with_unit() } else { without_separators(text).parse().ok() };
+        return number.filter(|value| range.contains(value)).ok_or_else(|| {
             let (least, most) = range.into_inner();
             ApiError::invalid(format!("{} must be a whole number from {least} to {most}, not {text:?}", limit.key))
         });

@@ -36,8 +36,8 @@ pub struct TraceCommand {
     /// Show who would get a message with this topic now. Nothing is published.
     #[arg(long, value_name = "TOPIC", conflicts_with_all = ["client", "topic", "seconds"])]
     publish: Option<String>,
-    /// End after so many seconds. Without it, the trace ends with Ctrl-C.
-    #[arg(long = "for", value_name = "SECONDS")]
+    /// End after this time, such as 30s. Without it, the trace ends with Ctrl-C.
+    #[arg(long = "for", value_name = "DURATION", value_parser = crate::units::whole_seconds::<u64>)]
     seconds: Option<u64>,
 }
 

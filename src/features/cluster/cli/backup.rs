@@ -21,6 +21,7 @@ use crate::auth::Lifetime;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions};
 use crate::cli::output;
+use crate::cli::terminal::progress;
 use crate::plain::plain;
 use crate::telemetry::tell;
 
@@ -188,10 +189,13 @@ fn fetch(
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(part);
     let file = file.map_err(|error| failed(error.into()))?;
     let mut writer = Writer::begin(BufWriter::new(file), &about).map_err(&failed)?;
+    let (shown, mut fetched) = (progress("backing up", None), 0);
     loop {
         for item in &reply.items {
             writer.put(item).map_err(&failed)?;
+            fetched += item.len();
         }
+        shown.set_message(format!("{} MiB", fetched >> 20));
         absent.extend(reply.absent);
         if reply.next.is_empty() {
             break;

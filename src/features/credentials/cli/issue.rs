@@ -15,6 +15,7 @@ use crate::auth::Clients;
 use crate::cli::Failure;
 use crate::cli::connect::{Api, call, request_id};
 use crate::cli::output::{self, Output};
+use crate::cli::terminal::progress;
 use crate::telemetry::tell;
 
 /// Most credentials of one call.
@@ -118,8 +119,9 @@ fn issue(api: &Api, request: &IssueRequest, clients: &Clients, id: String) -> Re
 /// Shows the credentials. If a call fails, those before it are shown all the same.
 fn show(api: &Api, request: &IssueRequest, calls: Vec<Clients>, details: bool) -> Result<(), Failure> {
     let mut credentials = Vec::new();
-    let mut failed = None;
+    let (shown, mut failed) = (progress("issuing", Some(calls.iter().map(Clients::count).sum())), None);
     for clients in calls {
+        shown.set_position(credentials.len() as u64);
         match issue(api, request, &clients, request_id()) {
             Ok(issued) => credentials.extend(issued),
             Err(failure) => {
@@ -128,6 +130,7 @@ fn show(api: &Api, request: &IssueRequest, calls: Vec<Clients>, details: bool) -
             }
         }
     }
+    drop(shown);
     if failed.is_none() || !credentials.is_empty() {
         show_credentials(api.output, details, &IssueReply { credentials });
     }
@@ -138,7 +141,7 @@ fn show(api: &Api, request: &IssueRequest, calls: Vec<Clients>, details: bool) -
 fn save(api: &Api, request: &IssueRequest, calls: &[Clients], file: &Path) -> Result<(), Failure> {
     let total: usize = calls.iter().map(Clients::count).sum();
     let mut ledger = Ledger::open(file, request, calls)?;
-    let mut before = 0;
+    let (shown, mut before) = (progress("issuing", Some(total)), 0);
     for (call, clients) in (0..).zip(calls) {
         let (from, to) = (before, before + clients.count());
         before = to;
@@ -162,7 +165,9 @@ fn save(api: &Api, request: &IssueRequest, calls: &[Clients], file: &Path) -> Re
         };
         let missing = issued.get(ledger.written().saturating_sub(from)..).unwrap_or_default();
         ledger.add(missing)?;
+        shown.set_position(to as u64);
     }
+    drop(shown);
     ledger.finish()?;
     match api.output {
         Output::Json => output::json(&json!({"issued": total, "file": file.display().to_string()})),

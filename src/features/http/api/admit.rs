@@ -14,12 +14,8 @@ use crate::api::parse::{self, BrokerRef};
 use crate::api::rest::Routed;
 use crate::api::rest::codes::{CREDENTIAL, Failure, NO_TOKEN, UNAVAILABLE};
 use crate::api::rest::given::Given;
-use crate::api::{Access, ApiError, ApiResult, Call, Service, broker_gone};
+use crate::api::{Access, ApiError, ApiResult, Call, Service};
 use crate::auth::{Denied, is_ingest_key, looks_like_api_token};
-
-/// The least role is the one that can issue credentials for every topic. This node's copy of the metadata is enough, as
-/// for clients that connect.
-const PROGRAM: Access = Access::USER.needed("to publish and subscribe").local();
 
 /// The rights of a request.
 pub async fn admit(request: &Routed, given: &Given, from: SocketAddr) -> Result<Admitted, Failure> {
@@ -64,7 +60,7 @@ pub async fn admit(request: &Routed, given: &Given, from: SocketAddr) -> Result<
 }
 
 async fn admit_program(call: Call, named: Option<BrokerRef>, host: &str) -> ApiResult<Admitted> {
-    let caller = call.read(PROGRAM).await?;
+    let caller = call.read(Access::MESSAGES).await?;
     let domain = &caller.endpoint.domain;
     let named = named.or_else(|| broker_of_host(host, domain)).ok_or_else(|| {
         ApiError::invalid(format!(
@@ -72,9 +68,7 @@ async fn admit_program(call: Call, named: Option<BrokerRef>, host: &str) -> ApiR
              path /client/v4/accounts/ACCOUNT/pubsub/namespaces/NAMESPACE/brokers/BROKER/..."
         ))
     })?;
-    let broker = caller.broker(&named)?.id;
-    let no_token = || ApiError::forbidden("only an API token or a client's credential can publish and subscribe");
-    caller.messages.node().admit_program(broker, caller.token.as_ref().ok_or_else(no_token)?).ok_or_else(broker_gone)
+    caller.as_client(&named)
 }
 
 fn refusal(denied: Denied) -> Failure {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::api::rest::given::Given;
+use crate::api::view::{if_binary, if_text};
 
 /// A message. Members that are missing have the value of the URL's parameters.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -112,10 +113,7 @@ fn plain(json: &RawValue) -> Result<String, String> {
 }
 
 fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => (Some(text.to_owned()), None),
-        Err(_) => (None, Some(STANDARD.encode(bytes))),
-    }
+    (if_text(bytes).0, if_binary(bytes).0)
 }
 
 fn decoded(name: &str, encoded: &str) -> Result<Bytes, String> {

@@ -63,7 +63,7 @@ pub struct DatagenCommand {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     clients: u64,
     /// Fill each record up to this size with random digits.
-    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = clap::value_parser!(u16))]
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = crate::units::small_size::<u16>)]
     record_bytes: u16,
     /// PEM file of the certificate authority to trust, instead of the system's.
     #[arg(long, value_name = "FILE")]
@@ -90,7 +90,7 @@ pub fn run(command: &DatagenCommand) -> Result<(), Failure> {
     let key = command.api_key.clone().or_else(|| variable("ROOKERY_API_KEY"));
     let key = key.ok_or_else(|| Failure::usage("no key is given").hint("set --api-key"))?;
     let seed = command.seed.unwrap_or_else(|| SystemRng.u64());
-    crate::cli::mqtt::run(async {
+    crate::cli::connect::block_on(async {
         let senders = command.senders(key.trim()).await?;
         let start = SystemClock.now();
         let sent = senders.into_iter().zip(0..).map(|(sender, n)| command.send(sender, seed.wrapping_add(n)));

@@ -54,6 +54,12 @@ impl Tenant {
         self.counts.received += 1;
     }
 
+    /// Counts a message of so many bytes that was accepted over HTTP or gRPC.
+    pub fn count_from_program(&mut self, bytes: usize) {
+        self.counts.from_programs += 1;
+        self.counts.bytes_from_programs += bytes as u64;
+    }
+
     /// Counts bytes that a client sent.
     pub fn count_bytes_received(&mut self, bytes: usize) {
         self.counts.bytes_received += bytes as u64;

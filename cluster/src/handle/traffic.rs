@@ -1,0 +1,166 @@
+//! What nodes tell administrators about the messages of brokers.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::clock::UnixMillis;
+use crate::ids::{BrokerId, NodeId};
+use crate::retained::Cursor;
+
+/// Most samplers of a broker at one time.
+pub const SAMPLERS_OF_BROKER: usize = 8;
+/// Most topics, and most clients, in a sample.
+pub const SAMPLED_ROWS: usize = 4000;
+/// Most counters in an answer.
+const COUNTERS: usize = 10_000;
+
+/// A question about messages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TrafficAsked {
+    /// The counters of these brokers, which are sorted. `None`: of all.
+    Counters(Option<Vec<BrokerId>>),
+    /// What was published since the last such question.
+    Sample(SampleWanted),
+    /// A page of retained messages. Any one worker that serves the broker has the whole answer.
+    Retained(RetainedWanted),
+}
+
+/// Starts, reads or stops a sampler.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SampleWanted {
+    /// Identifies the sampler.
+    pub sampler: u64,
+    /// The broker.
+    pub broker: BrokerId,
+    /// Only topics that match it.
+    pub filter: Option<String>,
+    /// Whether this is the first question.
+    pub starts: bool,
+    /// Whether this is the last question.
+    pub stops: bool,
+}
+
+/// Which retained messages are listed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RetainedWanted {
+    /// The broker.
+    pub broker: BrokerId,
+    /// A valid filter.
+    pub filter: String,
+    /// The end of the previous page.
+    pub after: Option<Cursor>,
+    /// Most messages.
+    pub most: usize,
+}
+
+/// The answer of a worker, a node, or all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenTraffic {
+    /// For [`TrafficAsked::Counters`].
+    pub counters: BTreeMap<(BrokerId, NodeId), Counters>,
+    /// For [`TrafficAsked::Sample`].
+    pub sample: Sample,
+    /// For [`TrafficAsked::Retained`]. `None` while the node may lack some messages.
+    pub retained: Option<(Vec<SeenRetained>, Option<Cursor>)>,
+}
+
+/// The counters of a broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "as in the API's `BrokerCounters`")]
+pub struct Counters {
+    pub connections: u64,
+    pub received: u64,
+    pub sent: u64,
+    pub dropped: u64,
+    pub bytes_received: u64,
+    pub bytes_sent: u64,
+}
+
+/// What was published in some time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sample {
+    /// That time.
+    pub span: Duration,
+    /// By topic.
+    pub topics: BTreeMap<String, Flow>,
+    /// By the publisher's client ID.
+    pub clients: BTreeMap<String, Flow>,
+    /// Whether some messages were left out.
+    pub is_estimate: bool,
+    /// Whether a worker has not started the sampler, because the broker has [`SAMPLERS_OF_BROKER`].
+    pub is_refused: bool,
+}
+
+/// The messages of a topic or a client.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flow {
+    /// Their number.
+    pub messages: u64,
+    /// The size of their payloads.
+    pub bytes: u64,
+    /// For a topic: the time and the first bytes of the last payload.
+    pub last: (UnixMillis, Bytes),
+}
+
+/// A retained message.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenRetained {
+    /// When it was published.
+    pub at: UnixMillis,
+    /// As a PUBLISH of MQTT 5.
+    pub packet: Bytes,
+}
+
+impl Flow {
+    /// Adds later messages, or those of another worker.
+    pub fn add(&mut self, more: Self) {
+        self.messages += more.messages;
+        self.bytes += more.bytes;
+        if more.last.0 >= self.last.0 {
+            self.last = more.last;
+        }
+    }
+}
+
+impl SeenTraffic {
+    /// Adds up several answers, and keeps the busiest rows.
+    pub fn join(all: Vec<Self>) -> Self {
+        let mut sum = Self::default();
+        for Self { counters, sample, retained } in all {
+            for (key, more) in counters {
+                let it = sum.counters.entry(key).or_default();
+                it.connections += more.connections;
+                it.received += more.received;
+                it.sent += more.sent;
+                it.dropped += more.dropped;
+                it.bytes_received += more.bytes_received;
+                it.bytes_sent += more.bytes_sent;
+            }
+            for (flows, more) in [(&mut sum.sample.topics, sample.topics), (&mut sum.sample.clients, sample.clients)] {
+                more.into_iter().for_each(|(name, flow)| flows.entry(name).or_default().add(flow));
+            }
+            sum.sample.span = sum.sample.span.max(sample.span);
+            sum.sample.is_estimate |= sample.is_estimate;
+            sum.sample.is_refused |= sample.is_refused;
+            sum.retained = sum.retained.or(retained);
+        }
+        keep_largest(&mut sum.counters, COUNTERS, |it| it.connections);
+        for flows in [&mut sum.sample.topics, &mut sum.sample.clients] {
+            sum.sample.is_estimate |= flows.len() > SAMPLED_ROWS;
+            keep_largest(flows, SAMPLED_ROWS, |it| it.messages);
+        }
+        sum
+    }
+}
+
+fn keep_largest<K: Ord, V>(map: &mut BTreeMap<K, V>, most: usize, size: fn(&V) -> u64) {
+    if map.len() > most {
+        let mut rows = Vec::from_iter(std::mem::take(map));
+        rows.sort_by_key(|(_, row)| Reverse(size(row)));
+        *map = rows.into_iter().take(most).collect();
+    }
+}

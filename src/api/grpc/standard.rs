@@ -1,0 +1,72 @@
+//! The services that gRPC tools expect of every server: health and reflection. They need no API token.
+
+use std::time::Duration;
+
+use futures_util::stream::{BoxStream, StreamExt as _, unfold};
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse, health_server};
+use tonic_reflection::server::Builder;
+
+use super::grpc;
+use crate::api::Service;
+
+/// How often a watch of the health looks for a change.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn routes(service: &Service) -> Routes {
+    let routes = Routes::new(grpc!(@tuned health_server::HealthServer::new(Health(service.clone()))));
+    let reflection = || {
+        let files =
+            [rookery_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET, tonic_types::pb::FILE_DESCRIPTOR_SET];
+        let builder = files.into_iter().fold(Builder::configure(), Builder::register_encoded_file_descriptor_set);
+        let names = service.0.catalog.grpc.iter().map(|it| it.name).chain([health_server::SERVICE_NAME]);
+        names.fold(builder, Builder::with_service_name)
+    };
+    match (reflection().build_v1(), reflection().build_v1alpha()) {
+        (Ok(v1), Ok(v1alpha)) => routes.add_service(grpc!(@tuned v1)).add_service(grpc!(@tuned v1alpha)),
+        (Err(error), _) | (_, Err(error)) => {
+            tracing::error!(%error, "bug: the API's descriptors are invalid; gRPC reflection is off");
+            routes
+        }
+    }
+}
+
+/// Says the same as `/readyz`, for the node and for each of its services.
+#[derive(Clone)]
+struct Health(Service);
+
+impl Health {
+    fn status(&self, name: &str) -> ServingStatus {
+        if !name.is_empty() && self.0.0.catalog.grpc.iter().all(|it| it.name != name) {
+            return ServingStatus::ServiceUnknown;
+        }
+        if self.0.tools().cluster.ready().is_ok() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    }
+}
+
+#[tonic::async_trait]
+impl health_server::Health for Health {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(&self, request: Request<HealthCheckRequest>) -> Result<Response<HealthCheckResponse>, Status> {
+        match self.status(&request.get_ref().service) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("this node has no such service")),
+            status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
+        }
+    }
+
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let changes = unfold((self.clone(), request.into_inner().service, None), |(health, name, told)| async move {
+            loop {
+                let status = health.status(&name);
+                if Some(status) != told {
+                    return Some((Ok(HealthCheckResponse { status: status.into() }), (health, name, Some(status))));
+                }
+                tokio::time::timeout(LOOK_EVERY, health.0.tools().messages.stopped()).await.err()?;
+            }
+        });
+        Ok(Response::new(changes.boxed()))
+    }
+}

@@ -1,0 +1,66 @@
+//! Traffic in gRPC, REST and JSON.
+
+use rookery_proto::admin;
+
+use super::actions::{counters, sample};
+use crate::api::Catalog;
+use crate::api::grpc::grpc;
+use crate::api::rest::fields::{BROKER, Kind, NAMESPACE, query};
+use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, routes};
+use crate::api::view::{if_binary, if_text, view};
+
+view!(admin::BrokerCounters as "BrokerCounters", |it| {
+    node, namespace, broker, connections,
+    /// Messages from clients.
+    received,
+    /// Messages to clients.
+    sent,
+    dropped, bytes_received, bytes_sent,
+});
+view!(admin::CountersReply, |it| {
+    counters,
+    /// The names of nodes that did not answer. What they know is missing.
+    absent,
+});
+view!(admin::Flow as "Flow", |it| {
+    /// The topic or the client ID.
+    name,
+    messages,
+    bytes,
+    /// For a topic: the first 256 bytes of the last payload in the sample.
+    payload = if_text(&it.payload),
+    /// The same, if that is no text.
+    payload_base64 = if_binary(&it.payload),
+});
+view!(admin::SampleReply, |it| {
+    /// For the next call.
+    sampler,
+    /// The time that the figures cover.
+    seconds,
+    topics,
+    clients,
+    /// False if the figures are estimates, or if rows are missing.
+    exact,
+    /// The names of nodes that did not answer. What they know is missing.
+    absent,
+});
+
+pub fn register(catalog: &mut Catalog) {
+    grpc!(catalog, admin::traffic_server::{Traffic, TrafficServer} {
+        counters(CountersRequest) -> CountersReply;
+        sample(SampleRequest) -> SampleReply;
+    });
+    routes! { catalog, admin:
+        /// Returns the counters of all brokers, by node.
+        GET ACCOUNT_PATH "/counters", listAllCounters: counters(CountersRequest {});
+        /// Returns the counters of a broker, by node.
+        GET BROKER_PATH "/counters", listCounters: counters(CountersRequest { namespace: NAMESPACE, broker: BROKER });
+        /// Shows what was published since the previous call, by topic and by client. A viewer gets no payloads.
+        GET BROKER_PATH "/sample", sampleTraffic: sample(SampleRequest {
+            namespace: NAMESPACE, broker: BROKER,
+            filter: query("filter", Kind::Text, "Only topics that match this filter."),
+            sampler: query("sampler", Kind::Text, "`sampler` of the previous answer. Without it, a sampler starts."),
+            stop: query("stop", Kind::Flag, "Stop the sampler now, instead of 15 seconds after the last call."),
+        });
+    }
+}
