@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rookery_check::history::Reply;
 use rookery_proto::admin::brokers_client::BrokersClient;
+use rookery_proto::admin::changes_client::ChangesClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::links_client::LinksClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
@@ -50,6 +51,10 @@ impl Admin {
 
     pub fn brokers(&self) -> BrokersClient<Via> {
         BrokersClient::new(self.0.clone())
+    }
+
+    pub fn changes(&self) -> ChangesClient<Via> {
+        ChangesClient::new(self.0.clone())
     }
 
     pub fn push(&self) -> PushSubscriptionsClient<Via> {

@@ -214,6 +214,13 @@ pub enum Event {
         node: Node,
         is_admitted: bool,
     },
+    /// A watcher that had the revision `after` has got the next change.
+    Change {
+        node: Node,
+        after: u64,
+        revision: u64,
+        change: String,
+    },
 }
 
 /// What a run was asked to do.

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
-use rookery_check::history::{Message, Reply, Request};
-use rookery_proto::admin::{DescribeBrokerRequest, RevokeRequest, UpdateBrokerRequest};
+use rookery_check::history::{Event, Message, Reply, Request};
+use rookery_proto::admin::{ChangesRequest, DescribeBrokerRequest, RevokeRequest, UpdateBrokerRequest};
 
 use super::clients::{clean, connect};
 use super::connections::be_served;
@@ -53,11 +53,42 @@ async fn read(env: &Env, host: &Host, broker: &str) -> Result<(), String> {
     }
 }
 
+/// Follows all changes, every few seconds at another node.
+async fn watch(env: &Env) {
+    let mut after = 0;
+    loop {
+        let host = env.any_host();
+        let record = |after, revision, change| {
+            _ = env.history.record(Event::Change { node: host.node, after, revision, change })
+        };
+        let follow = async {
+            let mut replies = host.admin.changes().watch(ChangesRequest { after }).await?.into_inner();
+            while let Some(reply) = replies.message().await? {
+                for it in reply.changes {
+                    let change = format!("{} {} {} at {}", it.kind, it.id, it.event, it.at);
+                    record(std::mem::replace(&mut after, it.revision), it.revision, change);
+                }
+                // Later, only changes move it on, so that a skipped one shows.
+                after = if after == 0 { reply.revision } else { after };
+            }
+            Ok::<_, tonic::Status>(())
+        };
+        if let Ok(Err(status)) = tokio::time::timeout(env.dice.millis(500..4000), follow).await
+            && status.code() == tonic::Code::FailedPrecondition
+            && after > 0
+        {
+            record(std::mem::take(&mut after), 0, status.message().to_owned());
+        }
+        tokio::time::sleep(env.dice.millis(50..300)).await;
+    }
+}
+
 pub async fn metadata(stage: &mut Stage) -> Result<()> {
     let register = |number: u64| format!("metadata-{number}");
     for number in 0..REGISTERS {
         stage.broker(&register(number)).await?;
     }
+    (0..2).for_each(|_| stage.listen(watch));
     // Readers outnumber writers, so that a lost value is likely to be read before it is replaced.
     for actor in 0..6 {
         stage.act(async move |env| {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Finding;
 use crate::facts::Facts;
-use crate::history::{Message, Reply, Request};
+use crate::history::{Event, Message, Reply, Request};
 use crate::overlap::{Stretch, overlapping};
 
 /// One value of a key.
@@ -14,7 +14,35 @@ struct Value {
     stretch: Stretch,
 }
 
-pub fn registers(facts: &Facts<'_>, finding: &mut Finding) {
+pub fn changes_last(facts: &Facts<'_>, finding: &mut Finding) {
+    registers(facts, finding);
+    watches(facts, finding);
+}
+
+/// Watchers get each revision once, and it is the same change at every node.
+fn watches(facts: &Facts<'_>, finding: &mut Finding) {
+    let mut first = BTreeMap::new();
+    for (position, event) in facts.events() {
+        let Event::Change { node, after, revision, change } = event else { continue };
+        finding.checked += 1;
+        let (earlier, known) = *first.entry(revision).or_insert((position, change));
+        if *revision != after + 1 {
+            finding.broken(
+                "watch-gap",
+                [position],
+                format!("node {node} sent revision {revision} after {after}: {change}"),
+            );
+        } else if known != change {
+            finding.broken(
+                "watch-differs",
+                [earlier, position],
+                format!("revision {revision} is both {known} and {change}"),
+            );
+        }
+    }
+}
+
+fn registers(facts: &Facts<'_>, finding: &mut Finding) {
     let mut keys: BTreeMap<&str, BTreeMap<Message, Value>> = BTreeMap::new();
     let initial =
         || BTreeMap::from([(0, Value { written: 0, refused: None, stretch: Stretch { begun: 0, lasted: 0 } })]);

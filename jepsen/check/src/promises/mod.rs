@@ -58,7 +58,7 @@ pub enum Promise {
 type Checker = fn(&Facts<'_>, &mut Finding);
 
 const PROMISES: [(Promise, &str, Checker); 21] = [
-    (Promise::P1, "changes by administrators last", admin::registers),
+    (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
     (Promise::P4, "an acknowledged message reaches connected subscribers", delivery::connected),

@@ -23,6 +23,16 @@ fn read(script: &mut Script, value: u64) {
 }
 
 #[test]
+fn watchers_get_the_same_changes_without_a_gap() {
+    let change = |after, revision, change: &str| Event::Change { node: 1, after, revision, change: change.into() };
+    let mut s = Script::new();
+    s.add(change(1, 2, "a"));
+    assert_eq!(after!(s, P1, s.add(change(1, 2, "a")), s.add(change(2, 3, "b"))), NOTHING);
+    assert_eq!(after!(s, P1, s.add(change(2, 4, "c"))), ["watch-gap"]);
+    assert_eq!(after!(s, P1, s.add(change(1, 2, "b"))), ["watch-differs"]);
+}
+
+#[test]
 fn a_register_never_goes_back() {
     let mut s = Script::new();
     write(&mut s, "k", 1, Reply::Done);
