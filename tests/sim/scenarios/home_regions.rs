@@ -143,7 +143,8 @@ fn a_home_that_is_cut_off_serves_and_disconnects_nobody() {
             sent.extend(s.publishes_for(publisher, 5));
         }
         s.heal_network();
-        sent.extend(s.publishes_for(publisher, 10));
+        // After three cuts, the nodes are quarantined for 10 seconds. The home serves meanwhile.
+        sent.extend(s.publishes_for(publisher, 16));
         assert!(s.all_serve() && s.is_up(near) && s.is_up(newcomer) && s.present(s.kept("cid", FAR)));
         s.must("nothing is lost", 3000, || s.got(near) == sent && s.got_by("cid") == sent);
         s.end();
