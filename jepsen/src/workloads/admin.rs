@@ -58,9 +58,8 @@ async fn watch(env: &Env) {
     let mut after = 0;
     loop {
         let host = env.any_host();
-        let record = |after, revision, change| {
-            _ = env.history.record(Event::Change { node: host.node, after, revision, change })
-        };
+        let record =
+            |after, revision, change| env.history.record(Event::Change { node: host.node, after, revision, change });
         let follow = async {
             let mut replies = host.admin.changes().watch(ChangesRequest { after }).await?.into_inner();
             while let Some(reply) = replies.message().await? {
