@@ -23,7 +23,7 @@ pub const MAX_REQUEST_BYTES: usize = 256 << 10;
 /// An entry in the metadata of a status. `no` means that the same call fails again until somebody acts.
 pub const RETRY: &str = "rookery-retry";
 
-/// A stream has a reply at least this often, so that its caller can tell a quiet node from a dead one.
+/// The longest time between two replies of a stream. Callers use it to detect a dead node.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Longest text of an error. It is sent twice and escaped, in headers that many clients limit to 8 KiB.
 const MAX_ERROR_BYTES: usize = 1700;

@@ -14,9 +14,9 @@ use rookery_cluster::topics::matches;
 use super::{ConnKey, Core, Figures};
 use crate::mqtt::session::Message;
 
-/// A sampler aims at one to two times so many messages between two questions.
+/// A sampler tries to pick between `TARGET` and twice `TARGET` messages for each reading.
 const TARGET: u64 = SAMPLED_ROWS as u64 / 2;
-/// Beyond that, it halves its rate after every so many.
+/// Past twice [`TARGET`], the sampling rate is halved after every `HALVE_EVERY` picked messages.
 const HALVE_EVERY: u64 = 500;
 /// How much of a payload is kept.
 const PAYLOAD_BYTES: usize = 256;
@@ -34,7 +34,7 @@ struct Sampler {
     sample: Sample,
     /// What the sample counts in the broker's memory.
     bytes: usize,
-    /// Messages that matched the filter, and those of them that were picked.
+    /// How many messages matched the filter, and how many were picked.
     seen: u64,
     picked: u64,
     /// One message in two to this power is picked.

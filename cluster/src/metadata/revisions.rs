@@ -94,7 +94,7 @@ pub(super) fn follow(state: &mut State, before: &State, at: UnixMillis) {
         return;
     }
     let mut found = Comparison { before, now: state, found: Vec::new() }.run();
-    // A record is created before those that belong to it, and deleted after them.
+    // Creations list the parent first, and deletions list it last.
     let deleted = Vec::from_iter(found.extract_if(.., |it| it.event == RevisionEvent::Deleted));
     for revision in found.into_iter().chain(deleted.into_iter().rev()) {
         // Counting from the time keeps a cluster that was restored from a backup from using the old numbers again.

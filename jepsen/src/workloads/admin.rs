@@ -67,7 +67,7 @@ async fn watch(env: &Env) {
                     let change = format!("{} {} {} at {}", it.kind, it.id, it.event, it.at);
                     record(std::mem::replace(&mut after, it.revision), it.revision, change);
                 }
-                // Later, only changes move it on, so that a skipped one shows.
+                // Take only the first reply's revision. A later one could hide a missing change.
                 after = if after == 0 { reply.revision } else { after };
             }
             Ok::<_, tonic::Status>(())

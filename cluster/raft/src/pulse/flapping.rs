@@ -42,8 +42,8 @@ impl Pulse {
         }
     }
 
-    /// To be called before [`Pulse::answered`]. Returns the groups that `peer` is to lead, while the link to it works: all
-    /// their other voters have been silent together again and again, so the fault is this node's.
+    /// Call this before [`Pulse::answered`]. Returns the groups to hand over to `peer`, because this node has
+    /// repeatedly lost contact with all their other voters at once.
     pub(crate) fn note_gap(
         &mut self,
         peer: NodeId,
@@ -57,7 +57,7 @@ impl Pulse {
         };
         let mut given_up = Vec::new();
         let Some(gap) = gap_of(&peer) else { return given_up };
-        // A voter that fell silent at another time is down, which says nothing about this node.
+        // Only voters that stopped answering at the same time point to a fault in this node's links.
         let is_silent = |id: &NodeId| gap_of(id).is_some_and(|its| its.abs_diff(gap) <= SILENT);
         for (id, group) in self.groups.iter_mut().filter(|(_, it)| it.standing.leads) {
             let [voters] = &group.standing.voters[..] else { continue };

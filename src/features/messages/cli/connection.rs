@@ -64,7 +64,7 @@ pub(super) enum Way {
     Api(Api, Of),
 }
 
-/// With `rookery dev`, a command that waits for messages gets a client ID of its own, so that several can run.
+/// With `rookery dev`, each `sub` and `request` gets a new client ID, so they do not disconnect each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Subscriber,
