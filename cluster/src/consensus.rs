@@ -194,6 +194,10 @@ pub trait Consensus: Send + Sync + 'static {
     /// On the leader only: hands leadership of `group` to `to` if it is a voter that answers and has caught up.
     /// After [`ProposeError::Unavailable`] nothing has changed.
     fn transfer_leader(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>>;
+
+    /// On the leader only: gives up the leadership of `group` at once. If `successor` does not take it, the voters hold
+    /// an election.
+    fn resign(&self, _group: GroupId, _successor: NodeId) {}
 }
 
 /// The groups, shared.

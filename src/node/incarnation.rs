@@ -88,7 +88,7 @@ impl Node {
         superseded.map_or(Ok(()), |other| Err(NodeError::Superseded { other, data: self.config.node.data_dir.clone() }))
     }
 
-    /// Gives away what this node leads, whenever it is quarantined. A transfer succeeds only while its links are on.
+    /// Gives away what this node leads, whenever it is quarantined.
     async fn step_down_in_quarantine(&self, services: &NodeServices) -> Infallible {
         loop {
             // The sender is part of the lease.

@@ -395,4 +395,12 @@ impl Consensus for Groups {
     fn transfer_leader(&self, group: GroupId, to: NodeId) -> BoxFuture<'_, Result<(), ProposeError>> {
         Box::pin(async move { self.replica(group)?.transfer_leader(to).await })
     }
+
+    fn resign(&self, group: GroupId, successor: NodeId) {
+        let status = self.status(group);
+        if status.leads {
+            self.0.node_heartbeats.hand_over(group, status.term);
+            crate::node_heartbeats::transfer(&self.0, group, successor);
+        }
+    }
 }

@@ -207,7 +207,7 @@ fn heartbeat(inner: &Inner, group: GroupId) {
     }
 }
 
-fn transfer(inner: &Inner, group: GroupId, to: NodeId) {
+pub(crate) fn transfer(inner: &Inner, group: GroupId, to: NodeId) {
     if let Some(replica) = inner.replica(group) {
         tracing::info!(%group, "this node keeps losing contact; it gives up the leadership of a group");
         inner.peers().threads(group).spawn(async move { replica.raft.trigger().transfer_leader(to.0).await });

@@ -29,7 +29,7 @@ pub async fn step_down(node: NodeId, consensus: &dyn Consensus, metadata: &Metad
     }
 }
 
-/// Tries once to transfer the groups of `cell` that `node` leads, if its lease has ended.
+/// Gives up the groups of `cell` that the quarantined `node` leads, if its lease has ended.
 pub async fn step_down_in(cell: CellId, node: NodeId, consensus: &dyn Consensus, metadata: &Metadata) {
     let view = metadata.view();
     let others = live_in(cell, &view, &candidates(&view));
@@ -37,7 +37,18 @@ pub async fn step_down_in(cell: CellId, node: NodeId, consensus: &dyn Consensus,
         return;
     }
     let groups = view.groups().filter(|group| group.cell() == cell);
-    join_all(groups.map(|group| hand_over(consensus, group, &others))).await;
+    join_all(groups.map(|group| give_up(consensus, group, &others))).await;
+}
+
+/// To a node with bad links every successor looks unreliable, so all transfers may be refused. It then resigns, unless
+/// the group needs it for a majority.
+async fn give_up(consensus: &dyn Consensus, group: GroupId, others: &[Candidate]) {
+    hand_over(consensus, group, others).await;
+    let status = consensus.status(group);
+    let successors = successors(group, &status.voters, others);
+    if status.leads && 2 * successors.len() > status.voters.len() {
+        consensus.resign(group, successors[0]);
+    }
 }
 
 /// Whether this node led the group, and another one does now.
@@ -46,16 +57,21 @@ async fn hand_over(consensus: &dyn Consensus, group: GroupId, others: &[Candidat
     if !status.leads {
         return false;
     }
-    let mut voters = status.voters.clone();
-    voters.retain(|voter| others.iter().any(|other| other.node == *voter));
-    // The shard's next leader would choose the same node, so the shard moves only once.
-    let preferred = plan::leader(group, &status.voters, others);
-    let is_drained = |voter: &NodeId| others.iter().any(|other| other.node == *voter && other.drained);
-    voters.sort_by_key(|voter| (Some(*voter) != preferred, is_drained(voter)));
-    for to in voters {
+    for to in successors(group, &status.voters, others) {
         if consensus.transfer_leader(group, to).await.is_ok() {
             return true;
         }
     }
     false
+}
+
+/// The live voters, the best leader first.
+fn successors(group: GroupId, all: &[NodeId], others: &[Candidate]) -> Vec<NodeId> {
+    let mut voters = all.to_vec();
+    voters.retain(|voter| others.iter().any(|other| other.node == *voter));
+    // The shard's next leader would choose the same node, so the shard moves only once.
+    let preferred = plan::leader(group, all, others);
+    let is_drained = |voter: &NodeId| others.iter().any(|other| other.node == *voter && other.drained);
+    voters.sort_by_key(|voter| (Some(*voter) != preferred, is_drained(voter)));
+    voters
 }

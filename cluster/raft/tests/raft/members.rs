@@ -188,3 +188,15 @@ fn a_leader_that_has_left_its_group_leads_no_more_after_a_transfer() {
         assert!(transferred.is_err() || !groups.status(GROUP).leads);
     });
 }
+
+#[test]
+fn a_leader_that_resigns_is_replaced_although_its_successor_is_dead() {
+    let mut cluster = Cluster::bare(3);
+    cluster.nodes.iter_mut().for_each(|node| node.add(GROUP).unwrap());
+    cluster.nodes[0].on(async |groups| groups.initialize(GROUP, &[NodeId(1)]).await).unwrap();
+    set_voters(&mut cluster, 1, &[1, 2, 3]);
+    cluster.nodes[1].kill();
+    cluster.nodes[0].on(async |groups| groups.resign(GROUP, NodeId(2)));
+    assert!(!cluster.nodes[0].status().leads);
+    eventually("node 3 leads", || cluster.nodes[2].status().leads);
+}

@@ -31,13 +31,14 @@ struct Raft {
     hanging_transfers: Option<watch::Sender<usize>>,
     /// If set, this node never catches up with a shard, and this counts the changes that wait for it.
     absent: Mutex<Option<(NodeId, watch::Sender<usize>)>>,
+    refuses_transfers: Mutex<bool>,
 }
 
 fn raft(hanging_transfers: Option<watch::Sender<usize>>) -> (Arc<Raft>, Metadata) {
     let (machine, view) = handle::machine();
     let metadata = Mutex::new((machine, LogIndex(0)));
-    let raft =
-        Arc::new(Raft { metadata, groups: watch::Sender::default(), hanging_transfers, absent: Mutex::default() });
+    let (groups, absent, refuses_transfers) = Default::default();
+    let raft = Arc::new(Raft { metadata, groups, hanging_transfers, absent, refuses_transfers });
     (raft.clone(), Metadata::new(raft, view, Arc::new(Still), Arc::new(SystemRng)))
 }
 
@@ -86,9 +87,15 @@ impl Consensus for Raft {
             count.send_modify(|count| *count += 1);
             return std::future::pending().boxed();
         }
-        let status = GroupStatus { leader: Some(to), leads: false, ..self.status(group) };
-        self.groups.send_modify(|groups| drop(groups.insert(group, status)));
+        if *self.refuses_transfers.lock() {
+            return async { Err(ProposeError::Unavailable) }.boxed();
+        }
+        self.resign(group, to);
         async { Ok(()) }.boxed()
+    }
+    fn resign(&self, group: GroupId, successor: NodeId) {
+        let status = GroupStatus { leader: Some(successor), leads: false, ..self.status(group) };
+        self.groups.send_modify(|groups| drop(groups.insert(group, status)));
     }
 }
 
@@ -227,4 +234,21 @@ async fn a_node_that_stops_hands_every_group_to_a_live_voter() {
     metadata.propose(CommandBody::ExpireLease { incarnation }).await.unwrap();
     crate::placement::step_down(NodeId(1), &*raft, &metadata).await;
     assert!(raft.groups.borrow().values().all(|it| it.leader == Some(NodeId(3))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quarantined_node_resigns_where_the_others_are_a_majority() {
+    let (raft, metadata) = raft(None);
+    plan_shards(&metadata, 4, [1, 2, 3]).await;
+    *raft.refuses_transfers.lock() = true;
+    for (group, voters) in [(GroupId(1), [1, 2, 3]), (GroupId(2), [1, 2, 4])] {
+        let led = GroupStatus { voters: voters.map(NodeId).to_vec(), ..raft.status(group) };
+        raft.groups.send_modify(|groups| drop(groups.insert(group, led)));
+    }
+    for node in [1, 4].map(NodeId) {
+        let incarnation = crate::ids::Incarnation { node, number: IncarnationNumber(1) };
+        metadata.propose(CommandBody::ExpireLease { incarnation }).await.unwrap();
+    }
+    crate::placement::step_down_in(CellId::CLUSTER, NodeId(1), &*raft, &metadata).await;
+    assert_eq!([1, 2].map(|group| raft.status(GroupId(group)).leads), [false, true]);
 }
