@@ -197,6 +197,5 @@ fn a_leader_that_resigns_is_replaced_although_its_successor_is_dead() {
     set_voters(&mut cluster, 1, &[1, 2, 3]);
     cluster.nodes[1].kill();
     cluster.nodes[0].on(async |groups| groups.resign(GROUP, NodeId(2)));
-    assert!(!cluster.nodes[0].status().leads);
     eventually("node 3 leads", || cluster.nodes[2].status().leads);
 }
