@@ -2,7 +2,7 @@
 
 use futures_util::stream::{self, StreamExt as _};
 use rookery_cluster::clock::Moment;
-use rookery_cluster::metadata::{MAX_REVISIONS, RevisedKind, Revision, Role, Within};
+use rookery_cluster::metadata::{MAX_REVISIONS, RevisedKind, Revision, RevisionEvent, Role, Within};
 use rookery_proto::admin;
 
 use crate::api::grpc::{HEARTBEAT, Replies};
@@ -72,7 +72,29 @@ fn may_see(caller: &Caller, revision: &Revision) -> bool {
 
 fn message((revision, it): (u64, &Revision)) -> admin::Change {
     let Revision { at, kind, event, id, name, namespace, broker, .. } = it.clone();
-    let [kind, event] = [format!("{kind:?}"), format!("{event:?}")].map(|word| word.to_lowercase());
+    let kind = match kind {
+        RevisedKind::Cluster => "cluster",
+        RevisedKind::Node => "node",
+        RevisedKind::Account => "account",
+        RevisedKind::Token => "token",
+        RevisedKind::Namespace => "namespace",
+        RevisedKind::Broker => "broker",
+        RevisedKind::Hub => "hub",
+        RevisedKind::Queue => "queue",
+        RevisedKind::Link => "link",
+        RevisedKind::Push => "push",
+        RevisedKind::Ingest => "ingest",
+        RevisedKind::Access => "access",
+        RevisedKind::Credentials => "credentials",
+        RevisedKind::Revocations => "revocations",
+    };
+    let event = match event {
+        RevisionEvent::Updated => "updated",
+        RevisionEvent::Created => "created",
+        RevisionEvent::Deleted => "deleted",
+        RevisionEvent::Up => "up",
+        RevisionEvent::Down => "down",
+    };
     let namespace = namespace.map(|(_, name)| name).unwrap_or_default();
-    admin::Change { revision, at: rfc3339(at), kind, event, id, name, namespace, broker }
+    admin::Change { revision, at: rfc3339(at), kind: kind.into(), event: event.into(), id, name, namespace, broker }
 }
