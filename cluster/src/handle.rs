@@ -37,8 +37,8 @@ pub use self::queue_reports::{Fate, QueueReport, QueueReports, ReportedMessages}
 pub use self::refusals::{REFUSALS_PER_ANSWER, RefusalsWanted, SeenRefusal};
 pub use self::trace::{TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness};
 pub use self::traffic::{
-    Counters, Flow, RetainedWanted, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, SeenRetained, SeenTraffic,
-    TrafficAsked,
+    Counters, Flow, HookActivity, RetainedWanted, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, SeenRetained,
+    SeenTraffic, Totals, TrafficAsked,
 };
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, NodeId, Nonce, SessionId, WillName, WorkerId};

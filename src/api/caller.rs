@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Deref;
 use std::sync::Arc;
 
+use futures_util::future::{BoxFuture, join_all};
 use rookery_broker::core::Admitted;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::ids::{AccountId, BrokerId, NamespaceId, NodeId};
@@ -153,6 +154,29 @@ impl Caller {
     pub(crate) async fn ask_nodes(&self, asked: ClientsAsked) -> (ClientsFound, Vec<String>) {
         let (found, silent) = self.cluster.clients(self.state.live_set().keys().copied().collect(), asked).await;
         (found, silent.into_iter().map(|node| self.node_name(node)).collect())
+    }
+
+    /// The answer of each node, with or without a lease, and the names of those that did not answer.
+    pub(crate) async fn ask_each<'a, T>(
+        &self,
+        ask: impl Fn(NodeId) -> BoxFuture<'a, Option<T>>,
+    ) -> (Vec<(NodeId, T)>, Vec<String>) {
+        let nodes = Vec::from_iter(self.state.nodes().map(|node| node.id));
+        let answers = join_all(nodes.iter().copied().map(ask)).await;
+        let (mut found, mut absent) = (Vec::new(), Vec::new());
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            match answer {
+                Some(answer) => found.push((node, answer)),
+                None => absent.push(self.node_name(node)),
+            }
+        }
+        (found, absent)
+    }
+
+    /// The caller's API token, and its text.
+    pub(crate) fn own_token(&self) -> ApiResult<(&ApiToken, &str)> {
+        let missing = || ApiError::precondition("this needs an API token: `rookery token create NAME` makes one");
+        self.token.as_deref().zip(self.call.token.as_deref()).ok_or_else(missing)
     }
 
     /// Refuses a URL that nodes would not send requests to. `field` is its name in the request.

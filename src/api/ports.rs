@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rookery_cluster::consensus::{BoxFuture, GroupStatus, LogEnd};
 use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::handle::{ClientsAsked, ClientsFound, RefusalsWanted, SeenRefusal};
-use rookery_cluster::ids::{CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
+use rookery_cluster::handle::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
+use rookery_cluster::ids::{BrokerId, CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
 use rookery_cluster::topics::NamedQueue;
@@ -56,6 +56,14 @@ pub trait ClusterView: Send + Sync + 'static {
     }
     /// What a node has refused lately; `None` if it does not answer.
     fn refusals(&self, _node: NodeId, _wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
+        Box::pin(async { None })
+    }
+    /// A node's totals of the last hour; `None` if it does not answer.
+    fn history(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
+        Box::pin(async { None })
+    }
+    /// A node's requests to a broker's on-publish hook, and to its hub's handlers; `None` if it does not answer.
+    fn hook_activity(&self, _node: NodeId, _broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
         Box::pin(async { None })
     }
     /// What `nodes` say about clients, and which of the nodes did not answer in time.

@@ -22,13 +22,15 @@ use crate::outbound::Outbound;
 /// If a read takes longer than this, the service checks whether there is a majority at all.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// What a broker's endpoint consists of, besides the names of the broker and its namespace.
+/// Where clients and browsers connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerEndpoint {
     /// `node.domain`.
     pub domain: String,
     /// The port of MQTT over TLS.
     pub mqtts_port: u16,
+    /// The origin of this node's console, such as `https://node1:7949`. `None` if it has none.
+    pub console: Option<String>,
 }
 
 /// The parts of the node that actions use. The metadata is not among them: only a [`Writer`](super::Writer) changes it.

@@ -39,6 +39,7 @@ mod accounts;
 mod audit;
 mod client_auth;
 mod clients;
+mod console;
 mod crowded;
 mod hooks;
 mod ineffective;
@@ -214,7 +215,11 @@ impl World {
             rng: Arc::new(SystemRng),
             everywhere: others.clone(),
             cluster: Arc::new(OneNode(metadata.clone())),
-            endpoint: BrokerEndpoint { domain: "example.com".into(), mqtts_port: 8883 },
+            endpoint: BrokerEndpoint {
+                domain: "example.com".into(),
+                mqtts_port: 8883,
+                console: Some("http://n1:7949".into()),
+            },
             outbound: crate::outbound::testing::to_loopback(),
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -34,6 +34,7 @@ use crate::features::brokers::cli as broker;
 use crate::features::changes::cli as changes;
 use crate::features::clients::cli::{self as client, trace};
 use crate::features::cluster::cli as cluster;
+use crate::features::console::cli as console;
 use crate::features::hubs::cli as hub;
 use crate::features::imports::cli as import;
 use crate::features::ingest::cli::{self as ingest, datagen};
@@ -97,6 +98,8 @@ enum Command {
     Topics(traffic::TopicsCommand),
     /// Print the changes of brokers, nodes and all other resources as they happen.
     Watch(changes::WatchCommand),
+    /// Print a link that opens the web console, signed in with your API token.
+    Console(console::ConsoleCommand),
     /// Manage API tokens.
     Token(WithApi<token::TokenCommand>),
     /// Print or export the audit log of all administrative changes.
@@ -186,6 +189,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Context(options) => context::run(options),
         Command::Top(command) => traffic::top::run(&command),
         Command::Topics(command) => traffic::topics(command),
+        Command::Console(command) => console::run(&command),
         Command::Watch(command) => changes::run(command),
         Command::Retained(with) => retained::run(&Api::find(&with.api)?, with.command),
         Command::Request(command) => publish::request(&command),

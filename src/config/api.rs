@@ -18,6 +18,8 @@ pub struct ApiConfig {
     pub rest: Option<SocketAddr>,
     /// `api.http`; `None` if it is off.
     pub http: Option<SocketAddr>,
+    /// `api.console`.
+    pub console: bool,
 }
 
 /// Whether the administration API uses TLS.
@@ -40,7 +42,14 @@ impl ApiConfig {
         };
         let (grpc, rest, http) =
             (values.address("api.grpc")?, values.listener("api.rest")?, values.listener("api.http")?);
-        Ok(Self { grpc, rest, tls, names: values.texts("api.names"), http })
+        Ok(Self {
+            grpc,
+            rest,
+            tls,
+            names: values.texts("api.names"),
+            http,
+            console: values.text("api.console") == "on",
+        })
     }
 
     /// Whether the administration API uses TLS at this address, `api.grpc` or `api.rest`.

@@ -206,6 +206,13 @@ pub const FIELDS: &[Field] = &[
               API token, clients a credential, and senders to an ingest its key. The usual port is 7949.",
     },
     Field {
+        key: "api.console",
+        kind: Kind::Choice(&["on", "off"]),
+        default: "on",
+        doc: "Whether `api.rest` also serves the web console, at `/console/`. The console tells everybody who can reach \
+              the port the names of the nodes, and the addresses of their consoles and WebSocket listeners.",
+    },
+    Field {
         key: "api.tls",
         kind: Kind::Choice(&["auto", "on", "off"]),
         default: "auto",

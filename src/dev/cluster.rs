@@ -248,6 +248,7 @@ impl Nodes {
             self.layout.write_secret(&self.layout.credential_file(client), token)?;
         }
         Ok(DevInfo {
+            console: demo.console().await.map_err(DevError::Demo)?,
             account: demo.account().await.map_err(DevError::Demo)?,
             nodes,
             ca: self.layout.ca_file(),

@@ -7,10 +7,11 @@ use rookery_proto::admin::access_client::AccessClient;
 use rookery_proto::admin::accounts_client::AccountsClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::console_client::ConsoleClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::{
-    CreateBrokerRequest, CreateJoinTokenRequest, CreateNamespaceRequest, IssueRequest, ListAccountsRequest, Topics,
-    UpdateAccessRequest,
+    CreateBrokerRequest, CreateConsoleLinkRequest, CreateJoinTokenRequest, CreateNamespaceRequest, IssueRequest,
+    ListAccountsRequest, Topics, UpdateAccessRequest,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -23,6 +24,8 @@ const CALL: Duration = Duration::from_secs(15);
 /// How often a call is repeated while the cluster has no leader.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long the link to the console works.
+const LINK_S: u64 = 24 * 3600;
 
 /// The demo broker.
 pub struct Demo {
@@ -85,6 +88,22 @@ impl Demo {
         });
         let accounts = reply.await.map_err(|status| status.message().to_owned())?.into_inner().accounts;
         Ok(accounts.into_iter().next().map(|account| account.id).unwrap_or_default())
+    }
+
+    /// A link to the console; empty if the node has none.
+    ///
+    /// # Errors
+    /// The error of the node.
+    pub async fn console(&self) -> Result<String, String> {
+        let reply = call(&self.token, CreateConsoleLinkRequest { expiration: Some(LINK_S) }, |request| {
+            let mut client = ConsoleClient::new(self.channel.clone());
+            async move { client.create_link(request).await }
+        });
+        match reply.await {
+            Ok(link) => Ok(link.into_inner().url),
+            Err(status) if status.code() == Code::FailedPrecondition => Ok(String::new()),
+            Err(status) => Err(status.message().to_owned()),
+        }
     }
 
     /// Tokens by client ID: the `known` ones of an earlier run, or `number` new ones.

@@ -84,6 +84,9 @@ pub struct DevInfo {
     pub account: String,
     /// A file with an API token that can administer the whole cluster.
     pub api_token_file: PathBuf,
+    /// A link that signs in to the console, for a day. Empty if the first node has no console.
+    #[serde(default)]
+    pub console: String,
     /// Tokens by client ID, [`CREDENTIALS`] of them.
     pub credentials: BTreeMap<String, String>,
     /// Tokens of further clients, [`MORE_CREDENTIALS`] of them.

@@ -143,6 +143,9 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
         format!("Break it: {kill}"),
         format!("In place of `kill {0}`, try {cut}`start {0}` and `add`.", last.id),
     ]);
+    if !info.console.is_empty() {
+        all.extend([String::new(), format!("See it in your browser: {}", info.console)]);
+    }
     all.extend([String::new(), "Ctrl-C stops all nodes. Their data stays for the next `rookery dev`.".to_owned()]);
     all
 }

@@ -11,6 +11,7 @@ use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::rng::SharedRng;
 
+use super::hooks::Activity;
 use crate::auth::Sealer;
 use crate::config::Config;
 use crate::outbound::Outbound;
@@ -32,4 +33,6 @@ pub(crate) struct Context {
     pub peers: SharedPeers,
     /// Asks other nodes about their clients.
     pub handover: Handover,
+    /// Remembers how the last requests to hooks and event handlers ended.
+    pub activity: Arc<Activity>,
 }

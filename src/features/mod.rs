@@ -13,6 +13,7 @@ pub(crate) mod brokers;
 pub(crate) mod changes;
 pub(crate) mod clients;
 pub(crate) mod cluster;
+pub(crate) mod console;
 mod context;
 pub(crate) mod credentials;
 pub mod fuzz;
@@ -34,6 +35,7 @@ pub(crate) mod users;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rookery_cluster::ids::Incarnation;
 use tokio::task::JoinSet;
 
@@ -57,7 +59,9 @@ pub fn catalog() -> Catalog {
     changes::api::register(&mut catalog);
     clients::api::register(&mut catalog);
     cluster::api::register(&mut catalog);
+    console::api::register(&mut catalog);
     credentials::api::register(&mut catalog);
+    hooks::api::register(&mut catalog);
     self::http::api::register(&mut catalog);
     hubs::api::register(&mut catalog);
     ingest::api::register(&mut catalog);
@@ -76,6 +80,8 @@ pub fn catalog() -> Catalog {
 
 /// The features of one node.
 pub(crate) struct Features {
+    pub activity: Arc<hooks::Activity>,
+    pub history: Mutex<traffic::history::History>,
     pub hooks: Arc<HooksFeature>,
     pub hubs: HubsFeature,
     pub ingest: Arc<IngestFeature>,
@@ -87,6 +93,8 @@ impl Features {
     pub fn new(context: Context) -> Self {
         let context = Arc::new(context);
         Self {
+            activity: context.activity.clone(),
+            history: Mutex::default(),
             hooks: Arc::new(HooksFeature::new(&context)),
             hubs: HubsFeature::new(context.clone()),
             ingest: Arc::new(IngestFeature::new(context.clone())),

@@ -45,6 +45,10 @@ pub enum Question {
     LogEnds,
     /// For any node. Answers `Vec<SeenRefusal>`.
     Refusals(RefusalsWanted),
+    /// For any node. Answers `Vec<Totals>`.
+    History,
+    /// For any node. Answers `[HookActivity; 2]`.
+    HookActivity(BrokerId),
 }
 
 /// This node's answers.

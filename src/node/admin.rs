@@ -13,8 +13,8 @@ use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::{BoxFuture, Consensus, GroupStatus, LogEnd};
 use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
 use rookery_cluster::distance::RoundTrip;
-use rookery_cluster::handle::{ClientsAsked, ClientsFound, RefusalsWanted, SeenRefusal};
-use rookery_cluster::ids::{CellId, GroupId, LogIndex, NodeId};
+use rookery_cluster::handle::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
+use rookery_cluster::ids::{BrokerId, CellId, GroupId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::Member;
@@ -26,6 +26,7 @@ use rookery_cluster::threads::Threads;
 use rookery_cluster::topics::NamedQueue;
 use rookery_raft::Groups;
 use rustls::server::ResolvesServerCert;
+use serde::de::DeserializeOwned;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -78,6 +79,13 @@ pub struct Admin {
     pub distances: SharedDistances,
     /// Answers calls for backups.
     pub(super) backups: Backups,
+}
+
+impl Admin {
+    /// Asks a question that any node answers at once.
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Option<T> {
+        tokio::time::timeout(clients::ANSWER, self.home_calls.ask(node, CellId::CLUSTER, &question)).await.ok()?
+    }
 }
 
 impl Everywhere for Admin {
@@ -189,10 +197,15 @@ impl ClusterView for Admin {
     }
 
     fn refusals(&self, node: NodeId, wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
-        Box::pin(async move {
-            let question = Question::Refusals(wanted);
-            tokio::time::timeout(clients::ANSWER, self.home_calls.ask(node, CellId::CLUSTER, &question)).await.ok()?
-        })
+        Box::pin(self.ask(node, Question::Refusals(wanted)))
+    }
+
+    fn history(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
+        Box::pin(self.ask(node, Question::History))
+    }
+
+    fn hook_activity(&self, node: NodeId, broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
+        Box::pin(self.ask(node, Question::HookActivity(broker)))
     }
 
     fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {

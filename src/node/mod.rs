@@ -19,6 +19,7 @@ mod clients;
 mod drain;
 mod follow;
 mod handover;
+mod history;
 mod home_cell;
 mod homes;
 mod host;

@@ -30,7 +30,7 @@ use super::home_cell::{Contact, HomeAnswers};
 use super::monitoring::NodeHealth;
 use super::peer_port::PeerPort;
 use super::services::Parts;
-use super::{Administration, Host, Node, drain, follow, local, recovery};
+use super::{Administration, Host, Node, drain, follow, history, local, recovery};
 use crate::admission::Admission;
 use crate::api::{BrokerEndpoint, Service, Tools};
 use crate::config::Config;
@@ -142,6 +142,7 @@ impl Node {
             budgets: budgets.clone(),
             peers: peers.clone(),
             handover: handover.clone(),
+            activity: Arc::default(),
         });
         let cells = Cells::new(Parts {
             cell: CellId::CLUSTER,
@@ -252,6 +253,7 @@ impl Node {
             }
         };
         tasks.spawn(drain::follow(admin.clone()));
+        tasks.spawn(history::record(admin.clone()));
         tasks.spawn(recovery::follow(files.node, metadata.clone(), groups.clone()));
         keep_certificate(&mut tasks, config, tls, &authority);
         tasks.spawn(latency_warning::watch(files.node, metadata.clone(), peers.distances()));
@@ -361,6 +363,7 @@ fn endpoint(config: &Config) -> BrokerEndpoint {
     BrokerEndpoint {
         domain: config.node.domain.clone(),
         mqtts_port: config.listeners.mqtts.first().map_or(8883, SocketAddr::port),
+        console: card::console(config),
     }
 }
 

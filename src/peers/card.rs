@@ -30,6 +30,13 @@ pub fn addresses(config: &Config) -> Addresses {
     }
 }
 
+/// The origin of this node's console, if it has one.
+pub fn console(config: &Config) -> Option<String> {
+    let at = config.api.rest.filter(|_| config.api.console)?;
+    let scheme = if config.api.uses_tls(at) { "https" } else { "http" };
+    Some(format!("{scheme}://{}", client_address(&advertised(config), at)))
+}
+
 /// The address of a listener for others. If it listens on all addresses, its host is that of the peer port.
 fn client_address(peer: &str, at: SocketAddr) -> String {
     match peer.rsplit_once(':') {
@@ -53,7 +60,7 @@ pub fn card(config: &Config, level: Level) -> NodeCard {
 pub fn gossip(config: &Config, incarnation: Incarnation) -> membership::NodeCard {
     let addresses = addresses(config);
     let known = [("peer", addresses.peer), ("mqtts", addresses.mqtts), ("grpc", addresses.grpc)];
-    membership::NodeCard {
+    let needed = membership::NodeCard {
         incarnation,
         revision: 1,
         region: config.node.region.clone(),
@@ -61,5 +68,9 @@ pub fn gossip(config: &Config, incarnation: Incarnation) -> membership::NodeCard
         version: env!("CARGO_PKG_VERSION").to_owned(),
         addresses: known.map(|(purpose, at)| (purpose.to_owned(), at)).into_iter().collect::<BTreeMap<_, _>>(),
         round_trips: Vec::new(),
-    }
+    };
+    let mut full = needed.clone();
+    full.addresses.extend(console(config).map(|origin| (membership::CONSOLE.to_owned(), origin)));
+    // A very long host name must not keep the node from starting.
+    if full.check().is_ok() { full } else { needed }
 }

@@ -5,6 +5,7 @@ mod admin;
 mod chaos;
 mod clients;
 mod cluster;
+mod console;
 mod credentials;
 mod dev;
 mod features;

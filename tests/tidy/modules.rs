@@ -510,6 +510,7 @@ pub const MODULES: &[Module] = &[
         "src/features/hooks",
         &["base64", "futures_util", "parking_lot", "tokio"],
         &[
+            HANDLE,
             MUTANTS,
             QUOTA,
             CLOCK,
@@ -756,6 +757,8 @@ pub const MODULES: &[Module] = &[
         ACTIONS,
         &["base64", "futures_util", "prost", "rustls", "serde_json", "tokio"],
         &[
+            "src/features/hooks",
+            "src/features/traffic/history",
             BLOCKING,
             CLOCK,
             CONSENSUS,
@@ -793,6 +796,7 @@ pub const MODULES: &[Module] = &[
         RESOURCE_API,
         &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
         &[
+            "cluster/src/membership",
             ACTIONS,
             CLOCK,
             CODEC,
@@ -889,7 +893,20 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/features/context",
         &[],
-        &[CLOCK, CONTROL, IDS, LEASES, METADATA, NET, RNG, "broker/src", "src/auth", "src/config", "src/outbound"],
+        &[
+            "src/features/hooks",
+            CLOCK,
+            CONTROL,
+            IDS,
+            LEASES,
+            METADATA,
+            NET,
+            RNG,
+            "broker/src",
+            "src/auth",
+            "src/config",
+            "src/outbound",
+        ],
     ),
     driver(
         "src/features/hooks/feature",
@@ -959,10 +976,13 @@ pub const MODULES: &[Module] = &[
         ],
     ),
     driver("src/features/queues/feature", &[], &[FEEDS, HANDLE, METADATA, "src/telemetry"]),
+    pure("src/features/traffic/history", &[], &[HANDLE, IDS]),
     driver(
         "src/features",
-        &["tokio"],
+        &["parking_lot", "tokio"],
         &[
+            "src/features/hooks",
+            "src/features/traffic/history",
             IDS,
             RESOURCE_API,
             "src/api",
@@ -1112,6 +1132,7 @@ pub const MODULES: &[Module] = &[
         "src/node",
         &["futures_util", "parking_lot", "rustls", "tokio", "tonic"],
         &[
+            "src/features/traffic/history",
             ACTIONS,
             BLOCKING,
             CLOCK,

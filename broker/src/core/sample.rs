@@ -20,6 +20,8 @@ const TARGET: u64 = SAMPLED_ROWS as u64 / 2;
 const HALVE_EVERY: u64 = 500;
 /// How much of a payload is kept.
 const PAYLOAD_BYTES: usize = 256;
+/// The same if the filter matches only one topic.
+const SINGLE_PAYLOAD_BYTES: usize = 16 << 10;
 
 /// The samplers of this worker by broker. No list is empty.
 #[derive(Debug, Default)]
@@ -63,9 +65,15 @@ impl Sampler {
         Some(weight)
     }
 
+    fn payload_bytes(&self) -> usize {
+        let is_single = self.filter.as_ref().is_some_and(|filter| !filter.contains(['+', '#']));
+        if is_single { SINGLE_PAYLOAD_BYTES } else { PAYLOAD_BYTES }
+    }
+
     fn count(&mut self, at: UnixMillis, client: &str, message: &Message<'_>, weight: u64) {
         let flow = Flow { messages: weight, bytes: weight * message.payload.len() as u64, ..Flow::default() };
-        let last = (at, Bytes::copy_from_slice(&message.payload[..message.payload.len().min(PAYLOAD_BYTES)]));
+        let size = message.payload.len();
+        let last = (at, Bytes::copy_from_slice(&message.payload[..size.min(self.payload_bytes())]), size as u64);
         self.sample.topics.entry(cut(message.topic)).or_default().add(Flow { last, ..flow });
         if !client.is_empty() {
             self.sample.clients.entry(cut(client)).or_default().add(flow);
@@ -122,7 +130,12 @@ impl Core {
             let Some(weight) = sampler.pick() else { continue };
             let client = named.or_else(|| Some(&**self.clients.client(session?)?.id())).unwrap_or_default();
             let texts = client.len().min(TRACED_TEXT) + message.topic.len().min(TRACED_TEXT);
-            let bytes = 2 * size_of::<(String, Flow)>() + texts + message.payload.len().min(PAYLOAD_BYTES);
+            // The payloads of a single topic replace each other, so their room is booked with the first one.
+            let payload = match sampler.bytes {
+                0 => sampler.payload_bytes(),
+                _ => message.payload.len().min(PAYLOAD_BYTES),
+            };
+            let bytes = 2 * size_of::<(String, Flow)>() + texts + payload;
             if self.tenants.may_keep(broker, bytes) {
                 self.tenants.book(broker, 0, bytes);
                 sampler.bytes += bytes;

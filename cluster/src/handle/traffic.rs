@@ -80,6 +80,26 @@ pub struct Counters {
     pub bytes_sent: u64,
 }
 
+/// All brokers of a node in one interval of its history.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "as in the API's `NodeHistory`")]
+pub struct Totals {
+    pub connections: u64,
+    pub queued: u64,
+    pub received: u64,
+    pub sent: u64,
+    pub dropped: u64,
+}
+
+/// The requests of a node to a broker's hook, or to a hub's event handlers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookActivity {
+    /// When the last request ended, and how long it took.
+    pub last: Option<(UnixMillis, Duration)>,
+    /// When a request last failed, and why.
+    pub error: Option<(UnixMillis, String)>,
+}
+
 /// What was published in some time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sample {
@@ -102,8 +122,8 @@ pub struct Flow {
     pub messages: u64,
     /// The size of their payloads.
     pub bytes: u64,
-    /// For a topic: the time and the first bytes of the last payload.
-    pub last: (UnixMillis, Bytes),
+    /// For a topic: the time, the first bytes and the size of the last payload.
+    pub last: (UnixMillis, Bytes, u64),
 }
 
 /// A retained message.

@@ -9,6 +9,8 @@ use crate::ids::Incarnation;
 
 /// Largest encoded card, bytes. It shares a datagram with a SWIM packet.
 pub const MAX_CARD_BYTES: usize = 512;
+/// Among the addresses of a card, the key of the origin of the node's console.
+pub const CONSOLE: &str = "console";
 
 /// A node's card. It gives hints to operators and to the placement; no connection depends on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,7 +24,7 @@ use foca::{
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-pub use card::{BadCard, MAX_CARD_BYTES, NodeCard};
+pub use card::{BadCard, CONSOLE, MAX_CARD_BYTES, NodeCard};
 pub use identity::Identity;
 
 use crate::clock::Moment;

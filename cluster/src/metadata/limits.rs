@@ -65,22 +65,19 @@ by_name::limits! {
     /// it.
     #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
     pub struct BrokerLimits {
-        /// Largest packet that a client may send, bytes, including headers (MQTT 5: Maximum Packet Size). At most
-        /// `limits::MAX_PACKET_BYTES`. Larger: DISCONNECT 0x95.
+        /// The largest packet that a client may send, with its headers.
         pub packet_bytes: u32,
-        /// Longest client ID, bytes; at most [`MAX_CLIENT_ID_BYTES`]. IDs of the form that the service generates are
-        /// always allowed. Longer: CONNACK 0x85.
+        /// The longest client ID. Generated IDs are always allowed.
         pub client_id_bytes: u16,
-        /// Longest user name, bytes. Longer: CONNACK 0x86.
+        /// The longest user name.
         pub username_bytes: u16,
-        /// Longest topic name or filter, bytes. Longer: 0x90 or 0x8F.
+        /// The longest topic name or filter.
         pub topic_bytes: u16,
-        /// Most slashes in a topic name or filter. More: 0x90 or 0x8F.
+        /// Most slashes in a topic name or filter.
         pub topic_slashes: u16,
         /// Most unacknowledged QoS 1 and 2 publishes from a client (MQTT 5: Receive Maximum). Not 0.
         pub receive_maximum: u16,
-        /// Most unacknowledged QoS 1 and 2 publishes to a client, even if the client's Receive Maximum is higher. Not
-        /// 0.
+        /// Most unacknowledged QoS 1 and 2 publishes to a client, even if its Receive Maximum is higher. Not 0.
         pub inflight_maximum: u16,
         /// Highest topic alias that a client may use (MQTT 5: Topic Alias Maximum). 0: none.
         pub topic_alias_maximum: u16,
@@ -91,49 +88,47 @@ by_name::limits! {
         pub keep_alive_max_s: u16,
         /// Longest Session Expiry Interval, seconds. CONNACK lowers a longer one.
         pub session_expiry_max_s: u32,
-        /// Packets that a client may send per second. More: DISCONNECT 0x96.
+        /// Packets that a client may send per second before it is disconnected. 0: no limit.
         pub packets_per_s: u32,
-        /// Bytes that a client may send per second. The socket is read no faster.
+        /// Bytes that a client may send per second. The socket is read no faster. 0: no limit.
         pub bytes_per_s: u32,
-        /// QoS 1 and 2 messages that may wait for one session. Further ones are dropped and counted. Not 0.
+        /// QoS 1 and 2 messages that may wait for one session. Not 0.
         pub queue_messages: u32,
-        /// Bytes of these messages. Not 0.
+        /// Bytes that may wait for one session. Not 0.
         pub queue_bytes: u64,
-        /// Subscriptions of one client. More: 0x97 in SUBACK.
+        /// Subscriptions of one client. 0: no limit.
         pub subscriptions_per_client: u32,
-        /// Subscribers that one topic filter may have in the whole cluster. More: 0x97 in SUBACK.
+        /// Subscribers of one topic filter in the whole cluster. 0: no limit.
         pub subscribers_per_filter: u32,
-        /// Connections that the broker may have on one node. More: CONNACK 0x97.
+        /// Connections that the broker may have on one node. 0: no limit.
         pub connections_per_node: u32,
-        /// Retained messages of the broker; never more than `limits::RETAINED_MESSAGES`. More: 0x97.
+        /// Retained messages of the broker. 0: as many as a node allows.
         pub retained_messages: u32,
-        /// Bytes of retained messages of the broker; never more than `limits::RETAINED_BYTES`. More: 0x97.
+        /// Bytes of the broker's retained messages. 0: as many as a node allows.
         pub retained_bytes: u64,
-        /// Messages that a client may publish per second. More: 0x97; at QoS 0 the message is dropped.
+        /// Messages that a client may publish per second. More are refused, or at QoS 0 dropped. 0: no limit.
         pub publishes_per_s: u32,
-        /// Highest QoS of publishes and subscriptions, 0 to 2. A publish with a higher one: DISCONNECT 0x9B.
+        /// The highest QoS of publishes and subscriptions, 0 to 2.
         pub max_qos: u8,
-        /// Whether clients may publish retained messages. If not: DISCONNECT 0x9A.
+        /// Whether clients may publish retained messages.
         pub retain: bool,
-        /// Whether filters may have wildcards. If not: DISCONNECT 0x90.
+        /// Whether filters may have wildcards.
         pub wildcards: bool,
-        /// Whether clients may use shared subscriptions. If not: DISCONNECT 0x9E.
+        /// Whether clients may use shared subscriptions.
         pub shared_subscriptions: bool,
-        /// Whether subscriptions may have identifiers. If not: DISCONNECT 0xA1.
+        /// Whether subscriptions may have identifiers.
         pub subscription_ids: bool,
         /// Whether user properties of publishes are forwarded.
         pub user_properties: bool,
         /// Whether wills are published. If not, they are ignored.
         pub wills: bool,
-        /// Whether the user name must be the client ID. If so, another one: CONNACK 0x86.
+        /// Whether the user name must be the client ID.
         pub username_is_client_id: bool,
         /// How a member of a shared subscription is chosen.
         pub shared_strategy: ShareStrategy,
-        /// Sessions of the broker that outlive their connections, in the whole cluster; never more than
-        /// `limits::SESSIONS`. Each shard enforces its share. More: CONNACK 0x97.
+        /// Persistent sessions in the whole cluster. Each shard enforces its share. 0: as many as the cluster allows.
         pub sessions: u32,
-        /// Bytes of the filters of these sessions, each with 32 more; never more than `limits::SESSION_FILTER_BYTES`.
-        /// Each shard enforces its share. More: 0x97 in SUBACK.
+        /// Bytes of the filters of persistent sessions, each with 32 more. 0: as many as the cluster allows.
         pub session_filter_bytes: u64,
         /// Whether the beginning and the end of each connection are published below `$events/`.
         pub client_events: bool,
@@ -143,7 +138,7 @@ by_name::limits! {
         pub queue_age_s: u32,
         /// Messages in all queues of the broker. 0: no limit.
         pub queued_messages: u64,
-        /// Bytes of these messages. 0: `limits::QUEUED_BYTES`.
+        /// Bytes in all queues of the broker. 0: 16 GiB.
         pub queued_bytes: u64,
     }
 }

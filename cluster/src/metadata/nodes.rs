@@ -42,7 +42,7 @@ pub struct Addresses {
     pub wss: String,
     /// The administration API, gRPC.
     pub grpc: String,
-    /// The administration API, REST and console.
+    /// Metrics and health checks.
     pub http: String,
 }
 

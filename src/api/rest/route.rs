@@ -14,6 +14,7 @@ use serde_json::{Map, Value};
 
 use super::body::{self, BODY_DEADLINE, MAX_BODY_BYTES};
 use super::codes::{CHANGED, Failure, INVALID, NO_METHOD, NO_TOKEN};
+use super::cors::preflight;
 use super::envelope::{self, PageInfo};
 use super::fields::{ACCOUNT, Field, Kind, query};
 use super::given::Given;
@@ -137,6 +138,9 @@ impl Route {
 
 /// The answer to a request for a path with these routes.
 pub(super) async fn respond(routes: Arc<[Route]>, request: Routed, body: Body) -> Response {
+    if request.parts.method == Method::OPTIONS && request.header("access-control-request-method").is_some() {
+        return preflight("GET, POST, PUT, PATCH, DELETE");
+    }
     answer(&routes, request, body).await.unwrap_or_else(|failure| envelope::failure(&failure))
 }
 

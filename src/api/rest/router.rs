@@ -20,6 +20,7 @@ use rookery_cluster::panics::catch_in;
 
 use super::body::MAX_BODY_BYTES;
 use super::codes::{Failure, NO_PATH};
+use super::cors::readable;
 use super::{BASE, Route, envelope, openapi, route};
 use crate::api::bearer::{ADDRESS, address, bearer};
 use crate::api::{ApiError, ApiResult, Call, Service};
@@ -57,7 +58,8 @@ pub fn router(service: &Service) -> Router {
     }
     let actions = by_path.into_iter().map(|(path, routes)| {
         let routes: Arc<[Route]> = routes.into();
-        Endpoint::new(&path, move |request, body| route::respond(routes.clone(), request, body))
+        Endpoint::new(&path, move |request, body| route::respond(routes.clone(), request, body).map(readable))
+            .refusing(|error| readable(envelope::refusal(error)))
     });
     let document = Endpoint::new(&format!("{BASE}/openapi.json"), |request, body| async move {
         match request.parts.method {
@@ -89,7 +91,8 @@ fn with_one_slash(mut request: Request) -> Request {
     request
 }
 
-async fn no_path(request: Routed, _: Body) -> Response {
+/// The answer to a request for a path that does not exist.
+pub async fn no_path(request: Routed, _: Body) -> Response {
     let path = request.parts.uri.path();
     let message = match path.strip_prefix(BASE).filter(|rest| rest.starts_with('/')) {
         Some(rest) => format!("there is no path {BASE}/{}", rest.trim_start_matches('/')),

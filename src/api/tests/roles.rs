@@ -9,8 +9,8 @@ use rookery_cluster::metadata::{Administer, Role, TokenGrant};
 
 use super::*;
 use crate::features::{
-    access, accounts, audit, brokers, changes, clients, cluster, credentials, hubs, keys, links, logins, messages,
-    namespaces, push, queues, tokens, traffic, users,
+    access, accounts, audit, brokers, changes, clients, cluster, console, credentials, hooks, hubs, keys, links,
+    logins, messages, namespaces, push, queues, tokens, traffic, users,
 };
 
 /// A call of an action.
@@ -115,6 +115,10 @@ fn one_of_each() -> Vec<Case> {
         Viewer "" messages::actions::retained::list_retained, a::ListRetainedRequest { namespace, broker };
         User "delete retained messages" messages::actions::retained::delete_retained,
             a::DeleteRetainedRequest { namespace, broker };
+        Viewer "" console::actions::create_link, a::CreateConsoleLinkRequest {};
+        Viewer "" hooks::actions::status, a::HookStatusRequest { namespace, broker };
+        Viewer "" tokens::actions::describe_own, a::DescribeOwnTokenRequest {};
+        Viewer "" traffic::actions::history, a::HistoryRequest {};
         Viewer "" traffic::actions::counters, a::CountersRequest {};
         Viewer "" traffic::actions::sample, a::SampleRequest { namespace, broker };
         Viewer "" clients::actions::list, a::ListClientsRequest { namespace, broker };

@@ -1,5 +1,7 @@
 //! Reads the audit log.
 
+use std::sync::Arc;
+
 use rookery_cluster::metadata::{AuditRecord, Created, Ended, Scope};
 use rookery_proto::admin;
 
@@ -16,6 +18,15 @@ pub async fn read(call: Call, r: admin::ReadAuditRequest) -> ApiResult<admin::Re
         return Err(ApiError::precondition(format!(
             "the audit log ends at record {newest}, before record {after}: was the cluster restored from a backup? Read on after {newest}"
         )));
+    }
+    if let Some(before) = r.before {
+        let wanted = |(number, record): &(u64, &Arc<AuditRecord>)| {
+            (before == 0 || *number < before) && may_read(&caller, record)
+        };
+        let all = Vec::from_iter(caller.state.audit_after(after).filter(wanted));
+        let records = Vec::from_iter(all.iter().rev().take(limit).map(|(number, record)| message(*number, record)));
+        let next = records.last().filter(|_| all.len() > limit).map_or(0, |record| record.number);
+        return Ok(admin::ReadAuditReply { records, next, dropped: 0 });
     }
     let (mut records, mut next, mut dropped) = (Vec::new(), after, 0);
     for (number, record) in caller.state.audit_after(after) {

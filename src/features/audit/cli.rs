@@ -74,7 +74,7 @@ pub fn run(command: &AuditCommand) -> Result<(), Failure> {
 
 /// Finds the server each time: with `--data-dir`, the token is valid only for some minutes.
 fn read(options: &ApiOptions, after: u64) -> Result<ReadAuditReply, Failure> {
-    let message = ReadAuditRequest { after, limit: 0 };
+    let message = ReadAuditRequest { after, limit: 0, before: None };
     call!(Api::find(options)?, AuditClient.read(message))
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rookery_cluster::metadata::BrokerLimits;
 use rookery_proto::admin;
 
 use super::actions::limits::preset_limits;
@@ -109,6 +110,32 @@ const CUT_OFF: Field =
 const CUT_OFF_LIMIT: Field =
     body("cut_off_limit", Kind::Seconds, "With `serve`: for how many seconds, from 10 to 30 days; default: one day.");
 
+struct Limit {
+    name: String,
+    value: String,
+    meaning: String,
+    choices: Vec<String>,
+}
+
+view!(Limit as "Limit", |it| {
+    name, value, meaning,
+    /// The values that it can have; empty for a number.
+    choices,
+});
+
+fn all_limits(mut broker: admin::Broker) -> Vec<Limit> {
+    let rows = BrokerLimits::default().entries().into_iter().filter_map(|entry| {
+        let (name, value) = broker.limits.remove_entry(entry.key)?;
+        Some(Limit {
+            name,
+            value,
+            meaning: entry.doc.to_owned(),
+            choices: entry.words.iter().map(ToString::to_string).collect(),
+        })
+    });
+    rows.collect()
+}
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::brokers_server::{Brokers, BrokersServer} {
         create(CreateBrokerRequest) -> Broker;
@@ -126,6 +153,9 @@ pub fn register(catalog: &mut Catalog) {
         public_keys(PublicKeysRequest) -> PublicKeysReply;
     });
     routes! { catalog, admin:
+        /// Lists all limits of a broker, also those that it has from its preset.
+        GET BROKER_PATH "/limits", listLimits:
+            describe(DescribeBrokerRequest { namespace: NAMESPACE, broker: BROKER }).map(all_limits);
         /// Lists the brokers of a namespace by name.
         GET NAMESPACE_PATH "/brokers", listBrokers: list(ListBrokersRequest { namespace: NAMESPACE });
         /// Creates a broker, which gets its own host name and signing keys.

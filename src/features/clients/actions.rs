@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::str::FromStr as _;
 
-use futures_util::future::join_all;
 use rookery_cluster::handle::{
     CLIENTS_PER_PAGE, ClientKey, ClientsAsked, ClientsWanted, KickedSession, RefusalsWanted, SeenClient, SeenRefusal,
     TraceWanted, TracedStep, cut,
@@ -81,15 +80,9 @@ pub async fn refusals(call: Call, r: admin::ListRefusalsRequest) -> ApiResult<ad
     let (owners, (_, most)) = (Owners::parse(&r.namespace, &r.broker)?, part("", r.limit)?);
     let caller = call.read(Access::VIEWER).await?;
     let wanted = RefusalsWanted { brokers: owners.brokers(&caller)?, client: cut(&r.client_id), most };
-    let nodes = Vec::from_iter(caller.state.nodes().map(|node| node.id));
-    let answers = join_all(nodes.iter().map(|node| caller.cluster.refusals(*node, wanted.clone()))).await;
-    let (mut found, mut absent) = (Vec::new(), Vec::new());
-    for (node, answer) in nodes.into_iter().zip(answers) {
-        match answer {
-            Some(refusals) => found.extend(refusals.into_iter().map(|it| (node, it))),
-            None => absent.push(caller.node_name(node)),
-        }
-    }
+    let (answers, absent) = caller.ask_each(|node| caller.cluster.refusals(node, wanted.clone())).await;
+    let mut found =
+        Vec::from_iter(answers.into_iter().flat_map(|(node, all)| all.into_iter().map(move |it| (node, it))));
     found.sort_by_key(|(_, it)| Reverse(it.last));
     let refusals = found.into_iter().take(most).map(|(node, it)| refusal(&caller, node, it)).collect();
     Ok(admin::ListRefusalsReply { refusals, absent })

@@ -5,7 +5,7 @@ use rookery_proto::admin;
 use super::actions::{describe, kick, list, refusals, trace};
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, path, query};
-use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, routes};
+use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, ROOT, routes};
 use crate::api::view::{OrNull, Time, view};
 use crate::api::{ApiError, ApiResult, Catalog};
 
@@ -160,6 +160,8 @@ pub fn register(catalog: &mut Catalog) {
             session: query("session", Kind::Word(&["true", "false"]), "Whether its session ends too, also if it is not connected.")
                 => |word: String| ApiResult::Ok(word == "true"),
         });
+        /// Lists all recent refusals that the API token covers. A token for the whole cluster also gets those without a broker.
+        GET ROOT "/refusals", listVisibleRefusals: refusals(ListRefusalsRequest { client_id: REFUSED, limit: LIMIT });
         /// Lists what the clients of all brokers were refused lately, and why.
         GET ACCOUNT_PATH "/refusals", listAllRefusals: refusals(ListRefusalsRequest { client_id: REFUSED, limit: LIMIT });
         /// Lists what the clients of a broker were refused lately, and why.

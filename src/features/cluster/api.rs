@@ -31,6 +31,7 @@ view!(admin::StatusReply as "ClusterStatus", |it| {
     leases,
     groups,
     round_trips,
+    broken_links,
     /// The nodes that are drained, or are being drained.
     drains,
     settings,
@@ -104,6 +105,13 @@ view!(admin::Group, |it| {
 });
 
 view!(admin::RoundTrip, |it| { from, to, round_trip_ms = it.milliseconds, lost_percent });
+
+view!(admin::BrokenLink, |it| {
+    from,
+    to,
+    /// `tcp`: no connection at all. `relayed`: only through a third node. `udp`: no answers to probes.
+    fault,
+});
 
 view!(admin::Member as "Member", |it| {
     id,

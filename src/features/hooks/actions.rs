@@ -1,20 +1,45 @@
-//! The settings of an on-publish hook. They are changed together with its broker.
+//! The status of an on-publish hook, and its settings, which are changed together with its broker.
 
 use rookery_cluster::ids::{BrokerId, LogIndex};
 use rookery_cluster::metadata::SecretHeaders;
 use rookery_cluster::metadata::{CommandBody, HookRules, Level, RulesChange, State};
+use rookery_proto::admin;
 
+use super::Callee;
 use crate::api::audit::About;
 use crate::api::filters::check_hooked;
 use crate::api::headers::{headers_after_move, headers_change};
-use crate::api::parse::{name_of, non_empty, word};
-use crate::api::{ApiError, ApiResult, Caller, Writer};
+use crate::api::parse::{BrokerRef, name_of, non_empty, word};
+use crate::api::{Access, ApiError, ApiResult, Call, Caller, Writer, rfc3339};
 
 /// What happens to messages when the hook fails, by the names that callers use: whether they are delivered.
 pub const ON_FAILURE: &[(&str, bool)] = &[("drop", false), ("deliver", true)];
 
 /// The filter that selects all messages.
 const ALL: &str = "#";
+
+pub async fn status(call: Call, r: admin::HookStatusRequest) -> ApiResult<admin::HookStatusReply> {
+    let target = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let caller = call.read(Access::VIEWER).await?;
+    let broker = caller.broker(&target)?.id;
+    let (answers, absent) = caller.ask_each(|node| caller.cluster.hook_activity(node, broker)).await;
+    let latest = |callee: Callee| {
+        let all = answers.iter().map(|(_, activity)| &activity[callee as usize]);
+        let ((ended, took), error) =
+            (all.clone().filter_map(|it| it.last).max()?, all.filter_map(|it| it.error.as_ref()).max());
+        Some(admin::HookActivity {
+            last_request_on: rfc3339(ended),
+            lag_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+            last_error: error.map(|(_, why)| if caller.is_viewer() { "a request failed" } else { why }.to_owned()),
+            last_error_on: error.map(|(at, _)| rfc3339(*at)),
+        })
+    };
+    Ok(admin::HookStatusReply {
+        on_publish: latest(Callee::OnPublish),
+        hub_handlers: latest(Callee::HubHandler),
+        absent,
+    })
+}
 
 /// The URL of a hook; an empty text stands for none.
 pub fn checked_url(caller: &Caller, text: &str) -> ApiResult<Option<String>> {

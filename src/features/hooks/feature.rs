@@ -29,6 +29,7 @@ impl HooksFeature {
             domain: context.config.node.domain.clone(),
             web: context.outbound.clone(),
             stats: Arc::default(),
+            activity: context.activity.clone(),
         };
         Self { parts, driver: OnceLock::new(), threads: Threads::on_demand("hooks", THREADS) }
     }

@@ -9,11 +9,11 @@ use rookery_cluster::metadata::{Level, State};
 use rookery_cluster::mutants::Mutant;
 use rookery_cluster::quota::{Limits, Quota};
 
-use super::Parts;
 use super::batch::{self, Decision};
 use super::queue::{BATCH_BYTES, Batch};
 use super::signed::{self, DEADLINE, NO_KEY};
 use super::stats::{Fate, HookStats, Outcome};
+use super::{Callee, Parts};
 use crate::auth::Headers;
 use crate::auth::SigningKey;
 use crate::outbound::{OutboundError, Request};
@@ -96,7 +96,9 @@ impl Hook {
             return End::Replaced(Batch { messages, late: Vec::new(), publishers });
         };
         let outcome = decided.as_ref().map_or_else(|(outcome, _)| *outcome, |_| Outcome::Answered);
-        stats.ended(outcome, parts.clock.now().since(began));
+        let (took, error) = (parts.clock.now().since(began), decided.as_ref().err().map(|(_, why)| why.as_str()));
+        stats.ended(outcome, took);
+        parts.activity.note(&parts.state.borrow(), (self.broker, Callee::OnPublish), (parts.clock.wall(), took), error);
         let verdicts = self.verdicts(stats, decided, messages.len());
         tell(stats, messages.into_iter().zip(verdicts));
         End::Answered { publishers, outcome: Some(outcome) }

@@ -5,6 +5,7 @@
 //! reads the answer. Both are pure. [`hook`] sends one request, and [`driver`] those of all brokers.
 
 pub(crate) mod actions;
+mod activity;
 pub(crate) mod api;
 pub(crate) mod batch;
 pub(crate) mod cli;
@@ -31,6 +32,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
+pub use self::activity::Activity;
+pub(crate) use self::activity::Callee;
 pub use self::batch::{Decision, body, decisions};
 pub use self::stats::{HookStats, Outcome};
 use crate::auth::Sealer;
@@ -63,6 +66,8 @@ pub struct Parts {
     pub web: Arc<dyn Web>,
     /// Counts them.
     pub stats: Arc<HookStats>,
+    /// Remembers how the last requests ended.
+    pub activity: Arc<Activity>,
 }
 
 /// Messages from one worker.

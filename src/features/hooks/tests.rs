@@ -72,6 +72,7 @@ impl World {
     pub(super) fn new() -> Self {
         let (state, web) = (watch::Sender::default(), Arc::<Echo>::default());
         let parts = Parts {
+            activity: Arc::default(),
             state: state.subscribe(),
             sealer: Sealer::new([7; 32], &[]),
             clock: Arc::new(SystemClock),

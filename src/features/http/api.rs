@@ -15,10 +15,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_MAX_AGE,
-};
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::Method;
 use axum::response::Response;
 use percent_encoding::percent_decode_str;
 use rookery_broker::budgets::Payer;
@@ -30,6 +27,7 @@ use crate::api::connections::Connection;
 use crate::api::rest::codes::{
     CREDENTIAL, Code, Failure, INVALID, MAYBE_PUBLISHED, NO_MESSAGE, NO_METHOD, TOO_FAST, TOO_LARGE, TOPIC, UNAVAILABLE,
 };
+use crate::api::rest::cors::{preflight, readable};
 use crate::api::rest::given::Given;
 use crate::api::rest::{BASE, BROKER_PATH, Endpoint, Routed, envelope};
 use crate::local::{Local, Refused};
@@ -58,31 +56,12 @@ pub fn register(catalog: &mut Catalog) {
 
 async fn respond(operation: Operation, request: Routed, body: Body) -> Response {
     readable(match request.parts.method {
-        Method::OPTIONS => preflight(),
+        Method::OPTIONS => preflight("GET, POST"),
         _ => answer(operation, &request, body).await.unwrap_or_else(|failure| match operation {
             Operation::Subscribe => subscribe::refusal(&request, &failure),
             Operation::Publish | Operation::Ask => envelope::failure(&failure),
         }),
     })
-}
-
-/// Scripts of any web page may read the answer: a browser sends no credential by itself.
-fn readable(mut response: Response) -> Response {
-    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
-    response
-}
-
-/// Tells a browser that it may send the request itself.
-fn preflight() -> Response {
-    let mut response = Response::new(Body::empty());
-    *response.status_mut() = StatusCode::NO_CONTENT;
-    let allowed = [
-        (ACCESS_CONTROL_ALLOW_METHODS, "GET, POST"),
-        (ACCESS_CONTROL_ALLOW_HEADERS, "authorization, content-type, last-event-id, cache-control"),
-        (ACCESS_CONTROL_MAX_AGE, "86400"),
-    ];
-    response.headers_mut().extend(allowed.map(|(name, value)| (name, HeaderValue::from_static(value))));
-    response
 }
 
 /// A request whose sender may publish or subscribe.

@@ -52,6 +52,7 @@ impl HubsFeature {
             peers: Box::new(context.handover.clone()),
             ask_hook,
             web: context.outbound.clone(),
+            activity: context.activity.clone(),
             sealer: context.sealer.clone(),
             clock: context.clock.clone(),
             rng: context.rng.clone(),

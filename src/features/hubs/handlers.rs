@@ -22,6 +22,7 @@ use tokio::time::{sleep, timeout};
 use super::members::{Member, Membership};
 use super::records::Counter;
 use super::{Hubs, endpoint};
+use crate::features::hooks::Callee;
 use crate::features::hooks::signed::DEADLINE;
 use crate::outbound::{Method, OutboundError, Request, Response};
 
@@ -162,7 +163,10 @@ impl Hubs {
             self.post(&limits, (&hub, template, origin), request(url, Method::POST, headers, event.body, ATTEMPT)).await
         };
         let late = |_| Err(Failure::Silent(format!("has not answered within {} s", IN_ALL.as_secs())));
+        let began = self.parts.clock.now();
         let answer = timeout(IN_ALL, deliver).await.unwrap_or_else(late);
+        let ended = (self.parts.clock.wall(), self.parts.clock.now().since(began));
+        self.parts.activity.note(&self.state(), (broker, Callee::HubHandler), ended, error_of(&answer).as_deref());
         self.records.count(Counter::Events, outcome(&answer));
         match &answer {
             Ok(response) if response.is_success() && (is_connect || event.is_user) => {
@@ -240,6 +244,14 @@ impl Hubs {
 
 fn request(url: String, method: Method, headers: Pairs, body: Bytes, timeout: Duration) -> Request {
     Request { url, method, headers, body, timeout, most: MAX_MESSAGE_BYTES, holder: None }
+}
+
+fn error_of(answer: &Answer) -> Option<String> {
+    match answer {
+        Ok(response) if response.is_success() => None,
+        Ok(response) => Some(format!("the event handler answered with the HTTP status {}", response.status)),
+        Err(failure) => Some(failure.to_string()),
+    }
 }
 
 fn outcome(answer: &Answer) -> &'static str {

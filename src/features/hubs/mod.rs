@@ -49,7 +49,7 @@ pub use self::admit::endpoint;
 pub(crate) use self::orders::report_of;
 pub use self::orders::{ask_for_refusals, empty_report, refusals_in};
 pub use self::records::{Counter, Refusal};
-use super::hooks::Web;
+use super::hooks::{Activity, Web};
 use crate::auth::Sealer;
 use crate::local::Local;
 
@@ -93,6 +93,8 @@ pub struct Parts {
     pub domain: String,
     /// The threads of all tasks. The tasks end with them.
     pub threads: LazyHandle,
+    /// Remembers how the last requests ended.
+    pub activity: Arc<Activity>,
 }
 
 /// The hubs on one node.

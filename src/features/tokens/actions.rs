@@ -58,6 +58,11 @@ pub async fn list(call: Call, r: admin::ListTokensRequest) -> ApiResult<Tokens> 
     Ok(Tokens { page: page.map(|token| message(state, token)), warning: warning_for(&caller) })
 }
 
+pub async fn describe_own(call: Call, _: admin::DescribeOwnTokenRequest) -> ApiResult<admin::ApiToken> {
+    let caller = call.read(Access::VIEWER.local()).await?;
+    Ok(message(&caller.state, caller.own_token()?.0))
+}
+
 pub async fn revoke(call: Call, r: admin::RevokeTokenRequest) -> ApiResult<admin::RevokeTokenReply> {
     let target = Target::parse("token", &r.token)?;
     let about = |it: &Caller| match find(it, &target) {

@@ -2,7 +2,7 @@
 
 use rookery_proto::admin;
 
-use super::actions::{Tokens, create, list, revoke};
+use super::actions::{Tokens, create, describe_own, list, revoke};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{ID, Kind, body, path, required};
@@ -46,8 +46,11 @@ pub fn register(catalog: &mut Catalog) {
         create(CreateTokenRequest) -> CreateTokenReply;
         list(ListTokensRequest) -> ListTokensReply;
         revoke(RevokeTokenRequest) -> RevokeTokenReply;
+        describe_own(DescribeOwnTokenRequest) -> ApiToken;
     });
     routes! { catalog, admin:
+        /// Describes the API token of this request. Needs no majority.
+        GET ROOT "/token", describeOwnToken: describe_own(DescribeOwnTokenRequest {});
         /// Lists the API tokens by name, without their secrets.
         GET ROOT "/tokens", listTokens: list(ListTokensRequest {}).map(|tokens| tokens.page);
         /// Creates an API token. Only the answer has its secret.

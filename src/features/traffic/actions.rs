@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{ClientsAsked, Counters, Flow, SAMPLERS_OF_BROKER, SampleWanted, TrafficAsked};
+use rookery_cluster::handle::{ClientsAsked, Counters, Flow, SAMPLERS_OF_BROKER, SampleWanted, Totals, TrafficAsked};
 use rookery_proto::admin;
 
+use super::history::INTERVAL_S;
 use crate::api::filters::{check_plain, check_upgraded};
 use crate::api::parse::{BrokerRef, non_empty};
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, Call, Caller, broker_by_id};
@@ -52,7 +53,7 @@ pub async fn sample(call: Call, r: admin::SampleRequest) -> ApiResult<admin::Sam
     let sample = found.traffic.sample;
     if sample.is_refused {
         let why = format!(
-            "this broker has {SAMPLERS_OF_BROKER} samplers: stop a `top` or `topics` command, and retry in 15 seconds"
+            "this broker has {SAMPLERS_OF_BROKER} samplers: close a console, or stop a `top` or `topics` command, and retry in 15 seconds"
         );
         return Err(ApiError::new(ApiErrorKind::LimitReached, why));
     }
@@ -66,9 +67,27 @@ pub async fn sample(call: Call, r: admin::SampleRequest) -> ApiResult<admin::Sam
     })
 }
 
+pub async fn history(call: Call, _: admin::HistoryRequest) -> ApiResult<admin::HistoryReply> {
+    let caller = call.read(Access::VIEWER.of_cluster().local()).await?;
+    let (answers, absent) = caller.ask_each(|node| caller.cluster.history(node)).await;
+    let nodes = answers.into_iter().map(|(node, totals)| {
+        let series = |value: fn(&Totals) -> u64| totals.iter().map(value).collect();
+        admin::NodeHistory {
+            node: caller.node_name(node),
+            connections: series(|it| it.connections),
+            queued: series(|it| it.queued),
+            received: series(|it| it.received),
+            sent: series(|it| it.sent),
+            dropped: series(|it| it.dropped),
+        }
+    });
+    Ok(admin::HistoryReply { interval_s: INTERVAL_S, nodes: nodes.collect(), absent })
+}
+
 fn busiest_first(caller: &Caller, flows: BTreeMap<String, Flow>) -> Vec<admin::Flow> {
-    let mut rows = Vec::from_iter(flows.into_iter().map(|(name, Flow { messages, bytes, last: (_, payload) })| {
-        admin::Flow { name, messages, bytes, payload: if caller.is_viewer() { Bytes::new() } else { payload } }
+    let mut rows = Vec::from_iter(flows.into_iter().map(|(name, Flow { messages, bytes, last })| {
+        let payload = if caller.is_viewer() { Bytes::new() } else { last.1 };
+        admin::Flow { name, messages, bytes, payload, payload_bytes: last.2 }
     }));
     rows.sort_by_key(|row| Reverse(row.messages));
     rows

@@ -2,11 +2,11 @@
 
 use rookery_proto::admin;
 
-use super::actions::{counters, sample};
+use super::actions::{counters, history, sample};
 use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::rest::fields::{BROKER, Kind, NAMESPACE, query};
-use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, routes};
+use crate::api::rest::{ACCOUNT_PATH, BROKER_PATH, ROOT, routes};
 use crate::api::view::{if_binary, if_text, view};
 
 view!(admin::BrokerCounters as "BrokerCounters", |it| {
@@ -27,10 +27,12 @@ view!(admin::Flow as "Flow", |it| {
     name,
     messages,
     bytes,
-    /// For a topic: the first 256 bytes of the last payload in the sample.
+    /// For a topic: the first 256 bytes of the last payload in the sample, or 16 KiB if the filter has no wildcard.
     payload = if_text(&it.payload),
     /// The same, if that is no text.
     payload_base64 = if_binary(&it.payload),
+    /// The size of that whole payload.
+    payload_bytes,
 });
 view!(admin::SampleReply, |it| {
     /// For the next call.
@@ -45,12 +47,34 @@ view!(admin::SampleReply, |it| {
     absent,
 });
 
+view!(admin::NodeHistory as "NodeHistory", |it| {
+    node,
+    /// A value for each interval since the node started, the oldest first. The last interval has just ended.
+    connections,
+    /// Messages in the queues of the shards that the node leads.
+    queued,
+    /// Messages from clients during each interval.
+    received,
+    sent, dropped,
+});
+
+view!(admin::HistoryReply, |it| {
+    /// Seconds between two values.
+    interval_s,
+    nodes,
+    /// The names of nodes that did not answer. What they know is missing.
+    absent,
+});
+
 pub fn register(catalog: &mut Catalog) {
     grpc!(catalog, admin::traffic_server::{Traffic, TrafficServer} {
         counters(CountersRequest) -> CountersReply;
         sample(SampleRequest) -> SampleReply;
+        history(HistoryRequest) -> HistoryReply;
     });
     routes! { catalog, admin:
+        /// Returns the totals of each node for the last hour. Needs no majority.
+        GET ROOT "/cluster/history", readHistory: history(HistoryRequest {});
         /// Returns the counters of all brokers, by node.
         GET ACCOUNT_PATH "/counters", listAllCounters: counters(CountersRequest {});
         /// Returns the counters of a broker, by node.

@@ -3,3 +3,4 @@
 pub(crate) mod actions;
 pub(crate) mod api;
 pub(crate) mod cli;
+pub(crate) mod history;

@@ -60,6 +60,8 @@ impl Answers for HomeAnswers {
                     )))
                 }
                 Question::Refusals(wanted) => Some(encode(&self.cells.cluster().admission.refusals.list(&wanted))),
+                Question::History => Some(encode(&self.cells.cluster().features.history.lock().totals())),
+                Question::HookActivity(broker) => Some(encode(&self.cells.cluster().features.activity.of(broker))),
                 Question::Retained(broker, after) => {
                     let services = serving().filter(|services| services.store.complete())?;
                     Some(encode(&backup::retained(&services.store, broker, after)))

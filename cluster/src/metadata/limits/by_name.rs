@@ -67,6 +67,8 @@ impl Value for WhenFull {
 pub struct LimitEntry {
     /// The name: a field of `BrokerLimits`.
     pub key: &'static str,
+    /// The comment of that field. Users read it in the console.
+    pub doc: &'static str,
     /// The value, as a number.
     pub value: u64,
     /// Words for the values 0, 1 and so on. Empty for plain numbers.
@@ -75,19 +77,19 @@ pub struct LimitEntry {
 
 /// Defines a struct of limits, with `entries` and `set`.
 macro_rules! limits {
-    ($(#[$meta:meta])* pub struct $limits:ident { $($(#[$doc:meta])* pub $name:ident: $ty:ty,)* }) => {
+    ($(#[$meta:meta])* pub struct $limits:ident { $($(#[doc = $doc:literal])* pub $name:ident: $ty:ty,)* }) => {
         $(#[$meta])*
         pub struct $limits {
-            $($(#[$doc])* pub $name: $ty,)*
+            $($(#[doc = $doc])* pub $name: $ty,)*
         }
 
         impl $limits {
             /// All limits with their names.
             pub fn entries(&self) -> Vec<LimitEntry> {
-                fn entry<V: by_name::Value>(key: &'static str, value: V) -> LimitEntry {
-                    LimitEntry { key, value: value.number(), words: V::WORDS }
+                fn entry<V: by_name::Value>(key: &'static str, doc: &'static str, value: V) -> LimitEntry {
+                    LimitEntry { key, doc: doc.trim(), value: value.number(), words: V::WORDS }
                 }
-                vec![$(entry(stringify!($name), self.$name),)*]
+                vec![$(entry(stringify!($name), concat!($($doc),*), self.$name),)*]
             }
 
             /// Sets the limit named `key`. Refuses an unknown limit, and a value that the limit cannot have.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
+use rookery_proto::admin;
 
 use crate::api::health::{Seen, shards_named};
 
@@ -46,6 +47,18 @@ impl Seen<'_> {
             }
         };
         self.reported(|report| report.links.clone()).into_iter().filter_map(worded).collect()
+    }
+
+    pub(super) fn broken_links(&self) -> Vec<admin::BrokenLink> {
+        let rows = |(link, from): (BrokenLink, Vec<NodeId>)| {
+            let fault = match link.fault {
+                Fault::Tcp(_) => "tcp",
+                Fault::Relayed(_) => "relayed",
+                Fault::Udp => "udp",
+            };
+            from.into_iter().map(move |from| admin::BrokenLink { from: from.0, to: link.to.0, fault: fault.to_owned() })
+        };
+        self.reported(|report| report.links.clone()).into_iter().flat_map(rows).collect()
     }
 
     /// Each finding once, with the nodes that report it.

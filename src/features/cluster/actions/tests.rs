@@ -102,6 +102,10 @@ fn the_reports_of_all_nodes_say_who_cannot_reach_whom() {
     assert_eq!(warnings[0], "node a cannot reach node c at c:1 by TCP; connections go through node b");
     assert!(warnings[1].starts_with("node b cannot reach node c at c:1 by UDP"), "{warnings:?}");
 
+    let reports = [(NodeId(1), refused()), (NodeId(2), to_c(Fault::Udp))].into();
+    let links = Seen { own: NodeId(1), state: &state, members: &[], groups: &groups, reports: &reports }.broken_links();
+    assert_eq!(Vec::from_iter(links.iter().map(|it| (it.from, it.to, &*it.fault))), [(1, 3, "tcp"), (2, 3, "udp")]);
+
     let lost = Some(Report { unserved: vec![GroupId(3), GroupId(7)], ..Report::default() });
     let (problems, _) = said(&[], [well(), lost, well()]);
     assert_eq!(problems, ["node b cannot serve the client IDs of session shards 3 and 7: no leader answers"]);

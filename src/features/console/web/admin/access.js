@@ -1,0 +1,181 @@
+// Credentials, users and API tokens.
+
+import { call } from "../api.js";
+import { h } from "../dom.js";
+import { time } from "../format.js";
+import { inBroker, inNamespace } from "../forms/command.js";
+import { action, secrets } from "../forms/dialog.js";
+import { live, refresh } from "../poll.js";
+import { me } from "../session.js";
+import { Pager, badge, card, mono, muted, notice, table } from "../widgets.js";
+import { EVERY_MS, durationField, listCard, named, secretField } from "./resource.js";
+
+/** @import {User} from "../operations" */
+/** @import {Scope, Visit} from "../session.js" */
+
+const PASSWORD = { ...secretField("password", "password-file"), required: true };
+const RIGHTS = /** @type {const} */ (["publish", "subscribe", "deny"]);
+
+/** @param {Scope} scope @param {"token" | "password"} kind */
+function issuing(scope, kind) {
+  return action(`New ${kind}`, "issueCredentials", {
+    title: `Issue a ${kind}`,
+    request: { ...scope, type: kind === "token" ? "TOKEN" : "PASSWORD" },
+    command: inNamespace(scope, "broker issue", [scope.broker], { type: kind }),
+    fields: [
+      {
+        name: "clientid",
+        label: "Client IDs",
+        flag: "client-id",
+        hint: "Each gets a credential. Empty: one for a new client ID.",
+      },
+      durationField("expiration", "Lifetime", "Empty: the broker's setting."),
+      "publish",
+      "subscribe",
+    ],
+    done: (issued) =>
+      secrets(Object.fromEntries(Object.entries(issued).map(([id, text]) => [`For the client ID ${id}`, text]))),
+  });
+}
+
+/** @param {Visit} visit */
+function passwords({ scope, signal }) {
+  const pager = new Pager(refresh);
+  return live(signal, EVERY_MS, async () => {
+    const { credentials, next } = await call("listCredentials", { ...scope, after: pager.position });
+    const rows = table(credentials, "No passwords yet.", ({ client_id, jti, expires_on, revoked }) => ({
+      "Client ID": [client_id, " ", revoked && badge("bad", "revoked")],
+      "Credential ID": mono(jti),
+      Expires: time(expires_on) || "never",
+      Actions: action("Delete", "deleteCredentials", {
+        title: `Delete the password of ${client_id}`,
+        warning: "The client is disconnected, and the password never works again.",
+        request: { ...scope, jti: [jti] },
+        command: inNamespace(scope, "broker delete-credentials", [scope.broker, jti]),
+      }),
+    }));
+    return [rows, pager.buttons(next)];
+  });
+}
+
+/** @param {Visit} visit */
+export function credentialsPage(visit) {
+  const { scope, signal } = visit;
+  const about = muted(
+    "A client sends either as its MQTT password. Tokens are signed and not stored, so only passwords are listed.",
+  );
+  const revocations = listCard(signal, {
+    title: "Revocations",
+    about: "A revoked credential is refused on every node, until you withdraw the revocation.",
+    tools: action("Revoke", "revokeCredentials", {
+      title: "Revoke credentials",
+      warning: "Their clients are disconnected.",
+      request: scope,
+      command: inNamespace(scope, "broker revoke", [scope.broker]),
+      fields: [{ name: "jti", label: "Credential IDs or client IDs", hint: "", required: true }],
+    }),
+    load: (page) => call("listRevocations", { ...scope, ...page }),
+    cells: ({ jti, revoked_on }) => ({
+      ID: mono(jti),
+      Revoked: time(revoked_on),
+      Actions: action("Withdraw", "unrevokeCredentials", {
+        title: `Withdraw the revocation of ${jti}`,
+        request: { ...scope, jti: [jti] },
+        command: inNamespace(scope, "broker unrevoke", [scope.broker, jti]),
+      }),
+    }),
+  });
+  return [
+    card("Tokens and passwords", [issuing(scope, "token"), issuing(scope, "password")], about, passwords(visit)),
+    revocations,
+  ];
+}
+
+/** @param {User["topics"]} topics */
+const rightFields = (topics) => RIGHTS.map((right) => ({ name: `topics.${right}`, initial: topics?.[right] }));
+
+/** @param {Visit} visit */
+export function usersPage({ scope, signal }) {
+  /** @param {User} user */
+  function cells({ name, topics }) {
+    const request = { ...scope, user: name };
+    const command = inBroker(scope, "user update", [name]);
+    const rights =
+      topics && RIGHTS.map((right) => topics[right].map((filter) => h("div", {}, `${right} `, mono(filter))));
+    return {
+      Name: named(name),
+      Topics: rights ?? "as the broker allows",
+      Actions: [
+        action("Password", "updateUser", {
+          title: `Change the password of ${name}`,
+          request,
+          command,
+          fields: [PASSWORD],
+        }),
+        action("Topics", "updateUser", {
+          title: `Change the topics of ${name}`,
+          request,
+          command,
+          fields: rightFields(topics),
+        }),
+        action("Delete", "deleteUser", {
+          title: `Delete the user ${name}`,
+          warning: "Its clients are disconnected, and its password is lost.",
+          request,
+          command: inBroker(scope, "user delete", [name]),
+        }),
+      ],
+    };
+  }
+  return listCard(signal, {
+    title: `Users of ${scope.broker}`,
+    about: "A user connects with a name and a password, under any client ID.",
+    tools: action("New user", "createUser", {
+      title: "Create a user",
+      request: scope,
+      command: inBroker(scope, "user create"),
+      fields: ["name", PASSWORD, ...rightFields(null)],
+    }),
+    load: (page) => call("listUsers", { ...scope, ...page }),
+    cells,
+  });
+}
+
+/** @param {Visit} visit */
+export function tokensPage({ signal }) {
+  const role = {
+    name: "role",
+    initial: "viewer",
+    hint: "A viewer sees no payloads or secrets. A user changes brokers. An admin may do everything.",
+  };
+  return listCard(signal, {
+    title: "Tokens for people and programs",
+    about: "They open this console, the command line, gRPC and REST. MQTT clients need credentials instead.",
+    tools: action("New API token", "createToken", {
+      title: "Create an API token",
+      request: {},
+      command: { verb: "token create" },
+      fields: ["name", role, "namespace", durationField("expiration", "Lifetime", "Empty: as long as your own token.")],
+      done: ({ token }) => secrets({ "API token": token }),
+    }),
+    load: (page) => call("listTokens", page),
+    cells: (token) => ({
+      Name: named(token.name, token.id === me?.id && "you are signed in with it"),
+      Role: token.role,
+      Covers: token.namespace
+        ? `the namespace ${token.namespace}`
+        : token.account
+          ? `the account ${token.account}`
+          : "the cluster",
+      Expires: time(token.expires_on) || "never",
+      "Last used": time(token.last_used_on),
+      Actions: action("Revoke", "revokeToken", {
+        title: `Revoke the API token ${token.name}`,
+        warning: `It never works again.${token.id === me?.id ? " You will be signed out." : ""}`,
+        request: { token: token.id },
+        command: { verb: "token revoke", names: [token.id] },
+        done: ({ warning }) => warning && notice("warn", warning),
+      }),
+    }),
+  });
+}

@@ -1,0 +1,215 @@
+// What takes messages out of a broker: queues, push subscriptions, links and ingests.
+
+import { call } from "../api.js";
+import { h } from "../dom.js";
+import { duration, size } from "../format.js";
+import { inBroker } from "../forms/command.js";
+import { action, secrets } from "../forms/dialog.js";
+import { mono } from "../widgets.js";
+import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
+
+/** @import {Ingest, Link, Operations, PushSubscription, Queue} from "../operations" */
+/** @import {Scope, Visit} from "../session.js" */
+
+const URL_FIELD = { name: "url", label: "URL", required: true };
+const HEADERS = { name: "headers", flag: "header" };
+
+/**
+ * For the verb of a command, gives what all changes of one item have.
+ * @param {Scope} scope @param {string} noun In commands. @param {string} parameter In paths. @param {string} name
+ */
+function changesOf(scope, noun, parameter, name) {
+  /** @param {string} verb */
+  return (verb) => ({
+    title: `${verb} the ${parameter} ${name}`,
+    request: { ...scope, [parameter]: name },
+    command: inBroker(scope, `${noun} ${verb.toLowerCase()}`, [name]),
+  });
+}
+
+/** @param {Visit} visit */
+export function queuesPage({ scope, signal }) {
+  /** @param {Queue} queue */
+  function cells(queue) {
+    const change = changesOf(scope, "queue", "queue", queue.name);
+    return {
+      Name: named(queue.name, mono(queue.filter)),
+      State: stateBadge(queue.state),
+      Messages: queue.messages,
+      Lag: queue.lag,
+      Workers: queue.workers,
+      Size: size(queue.bytes),
+      Oldest: queue.messages > 0 && duration(queue.oldest_age_ms),
+      Actions: [
+        action("Purge", "purgeQueue", {
+          ...change("Purge"),
+          warning: "All its messages are lost, also those kept for replays.",
+        }),
+        action("Delete", "deleteQueue", {
+          ...change("Delete"),
+          warning: "All its messages are lost, and its readers are disconnected.",
+        }),
+      ],
+    };
+  }
+  return listCard(signal, {
+    title: `Queues of ${scope.broker}`,
+    about:
+      "A queue keeps matching messages until a worker has finished them. The lag counts those that no worker has now.",
+    tools: action("New queue", "createQueue", {
+      title: "Create a queue",
+      request: scope,
+      command: inBroker(scope, "queue create"),
+      fields: [
+        "name",
+        "filter",
+        durationField("keep_s", "Keep for replays", "Empty: only until a worker has finished them."),
+        "partitions",
+      ],
+    }),
+    load: (page) => call("listQueues", { ...scope, ...page }),
+    cells,
+  });
+}
+
+/** @param {Visit} visit */
+export function pushPage({ scope, signal }) {
+  /** @param {PushSubscription} push */
+  function cells(push) {
+    const change = changesOf(scope, "push", "subscription", push.name);
+    return {
+      Name: named(push.name, mono(`${push.filter} → ${push.url}`)),
+      State: stateBadge(push.state),
+      Backlog: push.backlog,
+      Lag: duration(push.lag_ms),
+      "Last error": lastError(push),
+      Actions: [
+        push.state === "paused"
+          ? action("Resume", "resumePushSubscription", change("Resume"))
+          : action("Pause", "pausePushSubscription", change("Pause")),
+        action("Edit", "updatePushSubscription", {
+          ...change("Update"),
+          fields: [
+            { ...URL_FIELD, current: push.url },
+            { name: "dead_letter_topic", current: push.dead_letter_topic },
+            HEADERS,
+          ],
+        }),
+        action("Delete", "deletePushSubscription", {
+          ...change("Delete"),
+          warning: "The messages that it has not delivered are lost.",
+        }),
+      ],
+    };
+  }
+  return listCard(signal, {
+    title: `Push subscriptions of ${scope.broker}`,
+    about: "Each sends matching messages to your web server, and retries when that fails.",
+    tools: action("New push subscription", "createPushSubscription", {
+      title: "Create a push subscription",
+      request: scope,
+      command: inBroker(scope, "push create"),
+      fields: ["name", "filter", URL_FIELD, "dead_letter_topic", "attempts", HEADERS],
+    }),
+    load: (page) => call("listPushSubscriptions", { ...scope, ...page }),
+    cells,
+  });
+}
+
+/** @param {Visit} visit */
+export function linksPage({ scope, signal }) {
+  /** @param {Link} link */
+  function cells(link) {
+    const change = changesOf(scope, "link", "link", link.name);
+    return {
+      Name: named(link.name, mono(`${link.filter} ${{ out: "→", in: "←" }[link.direction] ?? "↔"} ${link.to}`)),
+      State: stateBadge(link.state),
+      Backlog: link.backlog,
+      Lag: duration(link.lag_ms),
+      "Last error": lastError(link),
+      Actions: [
+        link.state === "paused"
+          ? action("Resume", "resumeLink", change("Resume"))
+          : action("Pause", "pauseLink", change("Pause")),
+        action("Delete", "deleteLink", {
+          ...change("Delete"),
+          warning: "The messages that it has not carried are lost.",
+        }),
+      ],
+    };
+  }
+  return listCard(signal, {
+    title: `Links of ${scope.broker}`,
+    about: "A link carries messages to or from another MQTT broker, and buffers them through a cut.",
+    tools: action("New link", "createLink", {
+      title: "Create a link",
+      request: scope,
+      command: inBroker(scope, "link create"),
+      fields: [
+        "name",
+        "filter",
+        { ...URL_FIELD, flag: "to" },
+        "direction",
+        { name: "client_id", label: "Client ID" },
+        { name: "user_name", flag: "user" },
+        secretField("password", "password-file"),
+      ],
+    }),
+    load: (page) => call("listLinks", { ...scope, ...page }),
+    cells,
+  });
+}
+
+/** @param {Visit} visit */
+export function ingestsPage({ scope, signal }) {
+  /** @param {Ingest & Operations["describeIngestStatus"]["result"]} ingest */
+  function cells(ingest) {
+    const change = changesOf(scope, "ingest", "ingest", ingest.name);
+    return {
+      Name: named(ingest.name, mono(ingest.destination)),
+      State: stateBadge(ingest.state ?? "unknown"),
+      Backlog: [size(ingest.backlog_bytes ?? 0), h("small", {}, `${size(ingest.delivered_bytes ?? 0)} delivered`)],
+      Lag: duration(ingest.lag_ms ?? 0),
+      "Dead letters": ingest.dead_letters,
+      "Last error": lastError({ last_error: ingest.error ?? null }),
+      Actions: [
+        action("New key", "createIngestKey", {
+          ...change("key create"),
+          title: `Create a key for ${ingest.name}`,
+          fields: ["label", { name: "scopes", flag: "scope" }],
+          done: ({ api_key }) => secrets({ Key: api_key }),
+        }),
+        action("Delete", "deleteIngest", {
+          ...change("Delete"),
+          warning: "Its keys stop working, and what it has not delivered may be lost.",
+        }),
+      ],
+    };
+  }
+  return listCard(signal, {
+    title: `Ingests of ${scope.broker}`,
+    about: "An ingest delivers what devices send to S3 or a folder. `rookery ingest view` turns it into tables.",
+    tools: action("New ingest", "createIngest", {
+      title: "Create an ingest",
+      request: scope,
+      command: inBroker(scope, "ingest create"),
+      fields: [
+        "name",
+        "destination",
+        "replicated",
+        "s3_endpoint",
+        "s3_region",
+        { name: "s3_access_key_id", label: "S3 access key ID" },
+        secretField("s3_secret_access_key", "s3-secret-file"),
+      ],
+      done: ({ api_key }) => secrets({ "Its first key": api_key }),
+    }),
+    async load(page) {
+      const all = await call("listIngests", { ...scope, ...page });
+      return Promise.all(
+        all.map(async (it) => ({ ...it, ...(await call("describeIngestStatus", { ...scope, ingest: it.name })) })),
+      );
+    },
+    cells,
+  });
+}

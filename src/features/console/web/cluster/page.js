@@ -1,0 +1,106 @@
+// The health of the cluster, its nodes, and what moves between them.
+
+import { call } from "../api.js";
+import { h } from "../dom.js";
+import { count } from "../format.js";
+import { action } from "../forms/dialog.js";
+import { live } from "../poll.js";
+import { badge, card, facts, mono, notice, table } from "../widgets.js";
+import { historyPlots } from "./history.js";
+import { nodeMap, stateOf } from "./map.js";
+
+/** @import {ClusterStatus, Member} from "../operations" */
+/** @import {Visit} from "../session.js" */
+
+/** The most clients and groups that this page has seen at each node that is being drained. @type {Map<number, number>} */
+let drainSizes = new Map();
+
+/** @param {string} text @param {number | undefined} value Undefined: unknown. @param {number} max */
+const progress = (text, value, max) => h("label", { class: "field" }, text, h("progress", { value, max }));
+
+/** @param {ClusterStatus} status */
+function drains({ drains }) {
+  const before = drainSizes;
+  drainSizes = new Map();
+  return drains.map(({ node, name, clients, leads, done, obstacle }) => {
+    if (done) return progress(`${name} is drained`, 1, 1);
+    if (clients === null || leads === null) return progress(`Draining ${name}: no report from it`, undefined, 1);
+    const size = Math.max(before.get(node) ?? 1, clients + leads);
+    drainSizes.set(node, size);
+    const left = `${count(clients, "client")} and ${count(leads, "Raft group")} left`;
+    return progress(`Draining ${name}: ${left}${obstacle && `; ${obstacle}`}`, size - clients - leads, size);
+  });
+}
+
+/** @param {ClusterStatus} status */
+function moves({ groups }) {
+  const known = groups.filter((group) => group.voters.length > 0 && group.planned.length > 0);
+  const placed = known.filter(({ voters, planned }) => String(voters.toSorted()) === String(planned.toSorted())).length;
+  return (
+    placed < known.length &&
+    progress(`Replicas in place: ${placed} of ${known.length} Raft groups`, placed, known.length)
+  );
+}
+
+/** @param {ClusterStatus} status @param {Member[]} members */
+function health(status, members) {
+  const { problems, warnings, bears } = status;
+  const serving = members.filter((member) => stateOf(member)[0] === "good").length;
+  return card(
+    "Health",
+    problems.length > 0 ? badge("bad", count(problems.length, "problem")) : badge("good", "healthy"),
+    problems.map((text) => notice("bad", text)),
+    warnings.map((text) => notice("warn", text)),
+    drains(status),
+    moves(status),
+    facts({
+      "Nodes that serve": `${serving} of ${members.length}`,
+      "Survives the loss of": bears,
+      "As seen by": members.find((member) => member.id === status.node)?.name,
+    }),
+  );
+}
+
+/** @param {Member} member */
+function nodeActions({ name, drained }) {
+  /** @param {string} verb */
+  const change = (verb) => ({
+    title: `${verb} ${name}`,
+    role: /** @type {const} */ ("admin"),
+    request: { node: name },
+    command: { verb: `cluster ${verb.toLowerCase()}`, names: [name] },
+  });
+  const about = "The node sends its clients to other nodes, and hands over the Raft groups that it leads.";
+  return [
+    drained
+      ? action("Undrain", "undrainMember", change("Undrain"))
+      : action("Drain", "drainMember", { ...change("Drain"), about, fields: ["rate", "until_restart"] }),
+    action("Remove", "removeMember", {
+      ...change("Remove"),
+      warning: "The node leaves the cluster for good, and cannot return with its data.",
+    }),
+  ];
+}
+
+async function overview() {
+  const [status, members] = await Promise.all([call("describeCluster", {}), call("listMembers", {})]);
+  const nodes = table(members, "", (member) => ({
+    Node: h("b", {}, member.name),
+    State: badge(...stateOf(member)),
+    ...(members.some((it) => it.region || it.zone) && {
+      Region: [member.region, member.zone].filter(Boolean).join(" / "),
+    }),
+    Metadata: member.role,
+    Replicas: status.groups.filter((group) => group.planned.includes(member.id)).length,
+    Address: mono(member.address),
+    Version: member.version,
+    Actions: nodeActions(member),
+  }));
+  return [
+    h("div", { class: "columns even" }, health(status, members), card("Round trips", [], nodeMap(status, members))),
+    card("Nodes", [], nodes),
+  ];
+}
+
+/** @param {Visit} visit */
+export const clusterPage = ({ signal }) => [live(signal, 10_000, historyPlots), live(signal, 2000, overview)];

@@ -1,0 +1,116 @@
+// One topic: its last value, plots of its numbers, its retained message and its subscribers.
+
+import { call } from "../api.js";
+import { h } from "../dom.js";
+import { count, decoded, numbersIn, short, size, time, whole } from "../format.js";
+import { inBroker } from "../forms/command.js";
+import { action } from "../forms/dialog.js";
+import { plot } from "../plot.js";
+import { live } from "../poll.js";
+import { href, may } from "../session.js";
+import { absent, facts, muted, payloadBlock, row, table } from "../widgets.js";
+import { SAMPLE_EVERY_MS, sampler } from "./feed.js";
+
+/** @import {Encoded} from "../format.js" */
+/** @import {Series} from "../plot.js" */
+/** @import {Scope} from "../session.js" */
+/** @import {Entry, Tree} from "./tree.js" */
+
+const MAX_PLOTS = 4;
+const MAX_POINTS = 300;
+const MAX_SUBSCRIBERS = 50;
+const PAYLOAD_BYTES = 16_384;
+
+/** @param {Encoded} encoded */
+const payload = (encoded) => (may("user") ? payloadBlock(decoded(encoded)) : muted("A viewer sees no payloads."));
+
+/** What the tree knows already. @param {Tree} tree @param {Entry} entry @param {Encoded} [last] */
+export function summary(tree, entry, last = entry.last) {
+  const isBranch = entry.children.length > 0;
+  const rate = `${short(tree.rate(entry))} a second`;
+  return [
+    facts({
+      Topics: isBranch && whole(entry.topics),
+      [isBranch ? "Messages of all" : "Messages"]: rate,
+      Size: last && size(last.payload_bytes),
+    }),
+    last && [h("h3", {}, "Last value"), payload(last)],
+  ];
+}
+
+/** A sampler for one topic misses no last value, and keeps longer payloads. @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal */
+function values(scope, tree, entry, signal) {
+  /** @type {Map<string, Series["points"]>} */
+  let numbers = new Map();
+  /** @type {Encoded | undefined} */
+  let last;
+  /** @param {Encoded} encoded */
+  function addPoints(encoded) {
+    const found = numbersIn(decoded(encoded)).slice(0, MAX_PLOTS);
+    numbers = new Map(
+      found.map(([name, value]) => [name, [...(numbers.get(name) ?? []).slice(1 - MAX_POINTS), [Date.now(), value]]]),
+    );
+  }
+  if (entry.last) addPoints(entry.last);
+  const read = sampler(scope, entry.path, signal, ({ topics }) => topics.forEach((flow) => addPoints((last = flow))));
+  async function render() {
+    if (entry.isTopic && may("user")) await read();
+    const plots = [...numbers].map(([name, points]) => plot(name, [{ name: "", points }], false));
+    return [summary(tree, entry, last), h("div", { class: "tiles" }, plots)];
+  }
+  return live(signal, SAMPLE_EVERY_MS, render, summary(tree, entry));
+}
+
+/** @param {Scope} scope @param {string} text @param {string} filter */
+function deletion(scope, text, filter) {
+  return action(text, "deleteRetained", {
+    title: `Delete what is retained at ${filter}`,
+    warning: "This cannot be undone. Subscribers get an empty message for each deleted one.",
+    request: { ...scope, filter },
+    command: inBroker(scope, "retained delete", [filter]),
+    async send(request) {
+      for (let after = "", deleted = 0; ;) {
+        const part = await call("deleteRetained", { ...request, after });
+        deleted += part.deleted;
+        if (part.remaining > 0) throw new Error(`stopped after ${count(deleted, "message")}: ${part.reason}`);
+        if (!(after = part.next)) return part;
+      }
+    },
+  });
+}
+
+/** @param {Scope} scope @param {Entry} entry */
+async function retained(scope, entry) {
+  const { messages } = await call("listRetained", { ...scope, filter: entry.path, payload_bytes: PAYLOAD_BYTES });
+  return messages.map((message) => [
+    h("header", {}, h("h3", {}, "Retained message"), deletion(scope, "Delete", message.topic)),
+    facts({ Published: time(message.published_on), QoS: message.qos, "Content type": message.content_type }),
+    payload({ ...message, payload_bytes: message.bytes }),
+  ]);
+}
+
+/** @param {Scope} scope @param {Entry} entry */
+async function subscribers(scope, entry) {
+  const found = await call("traceMessages", { ...scope, publish: entry.path });
+  const more = Math.max(0, found.steps.length - MAX_SUBSCRIBERS) + found.missed;
+  const list = table(found.steps.slice(0, MAX_SUBSCRIBERS), "Nobody subscribes to this topic.", (it) => ({
+    Client: h("a", { href: href("clients", { client: it.client_id }) }, it.client_id),
+    State: `${it.node}: ${it.detail}`,
+  }));
+  return [h("h3", {}, "Subscribers"), absent(found.absent), list, more > 0 && muted(`And ${whole(more)} more.`)];
+}
+
+/** @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal */
+export function details(scope, tree, entry, signal) {
+  const isBranch = entry.children.length > 0;
+  const filter = isBranch ? `${entry.path}/#` : entry.path;
+  return [
+    values(scope, tree, entry, signal),
+    entry.isTopic && [retained, subscribers].map((part) => live(signal, 3000, () => part(scope, entry), [])),
+    row(
+      isBranch && h("a", { class: "button", href: href("topics", { filter }) }, "Show only these"),
+      may("user") && h("a", { class: "button", href: href("trace", { topic: filter }) }, "Trace"),
+      isBranch && deletion(scope, "Delete retained", filter),
+    ),
+  ];
+}

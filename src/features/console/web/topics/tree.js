@@ -1,0 +1,144 @@
+// The topics of a broker, added up from samples and from its retained messages. It knows nothing of the page.
+
+/** @import {Encoded} from "../format.js" */
+
+/** Most entries, with those for inner levels. */
+export const MAX_ENTRIES = 300_000;
+/** Deeper levels share one entry. */
+const MAX_DEPTH = 24;
+/** A rate is an average in which messages fade with this time constant. */
+const FADE_S = 10;
+/** The first entries appear unfolded. */
+const UNFOLDED = 30;
+
+/** One level of a topic. */
+export class Entry {
+  /** Sorted by `key`. @type {Entry[]} */
+  children = [];
+  depth = 0;
+  isOpen = false;
+  /** Whether a message had exactly this topic, and how many such topics there are here and below. */
+  isTopic = false;
+  topics = 0;
+  /** @type {Encoded | undefined} */
+  last;
+  /** The number of the scan that last found a retained message; 0 if there is none. */
+  retainedIn = 0;
+  /** The rate here and below, as of the tree's clock `rateAt`. */
+  rate = 0;
+  rateAt = 0;
+
+  /** @param {string} name @param {Entry} [parent] */
+  constructor(name, parent) {
+    this.name = name;
+    this.key = keyOf(name);
+    this.parent = parent;
+    if (parent) this.depth = parent.depth + 1;
+  }
+
+  /** @returns {string} */
+  get path() {
+    return this.parent?.parent ? `${this.parent.path}/${this.name}` : this.name;
+  }
+}
+
+/** Sorts "2" before "10", and is much faster to compare than with a collator. @param {string} name */
+const keyOf = (name) => name.replace(/\d+/g, (digits) => `\0${String.fromCharCode(digits.length)}${digits}`);
+
+/** @param {Entry[]} entries @param {string} key */
+function position(entries, key) {
+  let [low, high] = [0, entries.length];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (entries[middle].key < key) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+export class Tree {
+  root = new Entry("");
+  isFull = false;
+  #size = 0;
+  /** The seconds that all samples have covered. */
+  #clock = 0;
+  /** What each message of the current sample adds to a rate. */
+  #weight = 0;
+  #scan = 1;
+  /** @type {Set<Entry>} */
+  #retained = new Set();
+
+  /** Finds or adds a topic. Undefined if there is no room. @param {string} topic */
+  #entry(topic) {
+    const names = topic.split("/");
+    if (names.length > MAX_DEPTH) names.push(names.splice(MAX_DEPTH - 1).join("/"));
+    let entry = this.root;
+    for (const name of names) {
+      const at = position(entry.children, keyOf(name));
+      if (entry.children[at]?.name !== name) {
+        this.isFull ||= this.#size + names.length - entry.depth > MAX_ENTRIES;
+        if (this.isFull) return undefined;
+        entry.children.splice(at, 0, Object.assign(new Entry(name, entry), { isOpen: ++this.#size <= UNFOLDED }));
+      }
+      entry = entry.children[at];
+    }
+    if (!entry.isTopic) upwards(entry, (it) => it.topics++);
+    entry.isTopic = true;
+    return entry;
+  }
+
+  /** @param {number} seconds */
+  beginSample(seconds) {
+    this.#clock += seconds;
+    this.#weight = seconds > 0 ? (1 - Math.exp(-seconds / FADE_S)) / seconds : 0;
+  }
+
+  /** @param {Encoded & {name: string, messages: number}} flow */
+  addFlow(flow) {
+    const entry = this.#entry(flow.name);
+    if (entry) entry.last = flow;
+    upwards(entry ?? this.root, (it) => {
+      it.rate = this.#faded(it) + flow.messages * this.#weight;
+      it.rateAt = this.#clock;
+    });
+  }
+
+  /** @param {Entry} entry */
+  #faded = (entry) => entry.rate * Math.exp((entry.rateAt - this.#clock) / FADE_S);
+
+  /** Messages a second. The divisor makes up for the time before the first sample. @param {Entry} entry */
+  rate = (entry) => this.#faded(entry) / (1 - Math.exp(-this.#clock / FADE_S)) || 0;
+
+  /** @param {string} topic @param {Encoded} payload */
+  addRetained(topic, payload) {
+    const entry = this.#entry(topic);
+    if (!entry) return;
+    if (entry.rateAt === 0 || !entry.last) entry.last = payload;
+    entry.retainedIn = this.#scan;
+    this.#retained.add(entry);
+  }
+
+  /** Forgets the retained messages that were not added since the last call. */
+  endScan() {
+    for (const entry of this.#retained) {
+      if (entry.retainedIn === this.#scan) continue;
+      entry.retainedIn = 0;
+      this.#retained.delete(entry);
+    }
+    this.#scan++;
+  }
+
+  /** The entries whose parents are all unfolded, from top to bottom. @param {Entry} below @param {Entry[]} rows */
+  visible(below = this.root, rows = []) {
+    for (const entry of below.children) {
+      rows.push(entry);
+      if (entry.isOpen) this.visible(entry, rows);
+    }
+    return rows;
+  }
+}
+
+/** @param {Entry | undefined} entry @param {(entry: Entry) => unknown} visit */
+function upwards(entry, visit) {
+  for (; entry; entry = entry.parent) visit(entry);
+}
