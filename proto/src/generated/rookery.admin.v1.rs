@@ -908,6 +908,9 @@ pub struct StatusReply {
     /// The links that live nodes report as broken, wholly or in part.
     #[prost(message, repeated, tag = "15")]
     pub broken_links: ::prost::alloc::vec::Vec<BrokenLink>,
+    /// True if the answering node reaches no majority. Then `leases`, `groups` and `bears` are only its last knowledge.
+    #[prost(bool, tag = "16")]
+    pub in_minority: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Drain {

@@ -56,6 +56,7 @@ pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::Sta
         warnings: [seen.warnings(), cluster.warnings(), warning_of_expiry(caller.service()).into_iter().collect()]
             .concat(),
         bears: seen.bears(),
+        in_minority: seen.lost_majority(true).or_else(|| seen.lost_majority(false)).is_some(),
         broken_links: seen.broken_links(),
         drains: seen.drains(),
         settings: Some(maintenance::settings(&state)),

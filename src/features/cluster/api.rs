@@ -28,6 +28,8 @@ view!(admin::StatusReply as "ClusterStatus", |it| {
     warnings,
     /// The further losses after which the cluster still serves all clients.
     bears,
+    /// True if that node reaches no majority. Then `leases`, `groups` and `bears` are only its last knowledge.
+    in_minority,
     leases,
     groups,
     round_trips,

@@ -41,6 +41,13 @@ test("the link leads to a message, a dead node and the reason of a refusal", asy
   await go(page, "Refusals");
   await sees(row(page, "till-7").locator("b"), /password/i);
 
+  await go(page, "Cluster");
+  await shell("rookery dev kill 3 --data-dir .");
+  await sees(row(page, "node-2"), "no majority");
+  assert.doesNotMatch(await card(page, "Health").innerText(), /survives/);
+  await press(page, "Sign out");
+  await sees(page, "Welcome to Rookery");
+
   const hosts = info.nodes.map((node) => node.rest);
   assert.deepEqual(
     requested.filter((url) => url.includes(apiToken) || !hosts.includes(new URL(url).host)),

@@ -30,12 +30,14 @@ async function confirm(page, values = {}) {
   return secrets;
 }
 
+/** As when the user returns from a terminal, which saves the wait for the next reading. */
+const comeBack = (page) => page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
+
 async function runCommand(page, values = {}) {
   await fill(page.getByRole("dialog"), values);
   await shell(`echo ${values.Password} > FILE; ${await page.getByRole("dialog").locator("pre").innerText()}`);
   await press(page, "Cancel");
-  // As when the user returns from a terminal, which saves the wait for the next reading.
-  await page.evaluate(() => dispatchEvent(new Event("visibilitychange")));
+  await comeBack(page);
 }
 
 async function loaded(page) {
@@ -100,6 +102,32 @@ test("each form does what its command does, and deleting asks first", async () =
   await sees(page.getByRole("row").nth(1), "update broker");
 });
 
+test("the focus stays with its row, and settings can be taken back", async () => {
+  await shell(
+    "rookery user create zoe --password a --publish x --broker other; rookery ingest create lake --broker other; rookery broker update other --expiration 2d",
+  );
+  const page = await open();
+  await go(page, "Users");
+  await page.getByLabel("Broker", { exact: true }).selectOption("other");
+  await page.getByTitle("Clear the topics of zoe").focus();
+  await shell("rookery user create amy --password a --publish x --broker other");
+  await comeBack(page);
+  await sees(page, "amy");
+  await page.keyboard.press("Enter");
+  await confirm(page);
+  await sees(row(page, "zoe"), "as the broker allows");
+  await go(page, "Ingests");
+  await page.getByRole("link", { name: "Keys" }).click();
+  await press(card(page, "Keys of lake"), "Delete");
+  await runCommand(page);
+  await sees(page, "None yet");
+  await go(page, "Brokers");
+  await press(row(page, "after 2 d"), "Edit");
+  await page.getByLabel("Unit").selectOption("unlimited");
+  await confirm(page);
+  await sees(row(page, "other"), "never");
+});
+
 test("the tree has the topics of all nodes, as text, and works by keyboard", async () => {
   const [two, three] = [await device(2, "two"), await device(3, "three")];
   await two.publishAsync("a/bytes", Buffer.from([0, 255, 16]), { qos: 1, retain: true });
@@ -134,6 +162,9 @@ test("the tree has the topics of all nodes, as text, and works by keyboard", asy
   const stopped = page.waitForResponse((it) => /sample\?sampler=\d+&stop=true/.test(it.url()) && it.ok());
   await go(page, "Refusals");
   await stopped;
+  await two.publishAsync("c/d e?", "while nobody looked", { qos: 1, retain: true });
+  await go(page, "Topics");
+  await sees(page.getByRole("treeitem"), "while nobody looked");
 });
 
 test("a client is found, traced and kicked", async () => {
@@ -201,8 +232,8 @@ test("a hook and a hub show their last errors", async () => {
   await shell("rookery hub create lobby");
   await go(page, "Hubs");
   await page.getByRole("link", { name: "lobby" }).click();
-  await press(page, "Set a handler");
-  await confirm(page, { URL: failingUrl, "System events": "connect" });
+  await press(page, "New handler");
+  await confirm(page, { Name: "main", URL: failingUrl, "System events": "connect" });
   const { url } = JSON.parse(await shell("rookery hub token lobby --output json"));
   await page.evaluate((url) => new Promise((resolve) => (new WebSocket(url).onclose = resolve)), url);
   await go(page, "Hubs");
@@ -251,12 +282,13 @@ test("a viewer on a phone sees each page, but no payload and no secret, until th
   await sees(page, "Welcome to Rookery");
 });
 
-test("the cluster's page plots the queued message, and follows a drain", async () => {
-  const page = await open(await shell("rookery console"));
+test("the cluster's page plots the queued message, follows a drain, and leaves a node that is not ready", async () => {
+  const page = await open((await shell("rookery console")).replace(origin(3), origin(2)));
   await sees(page.getByRole("figure", { name: "Queued messages" }).locator("figcaption"), /^[1-9]/);
   await press(row(page, "node-2"), "Drain");
   await confirm(page);
   await page.getByRole("progressbar", { name: "node-2 is drained" }).waitFor();
+  await sees(page, "The console now uses");
   await press(row(page, "node-2"), "Undrain");
   await runCommand(page);
   await sees(card(page, "Health"), "3 of 3");

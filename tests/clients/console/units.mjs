@@ -66,3 +66,16 @@ test("a tree is bounded in size and depth", () => {
   deep.addRetained("/".repeat(60_000), {});
   assert.equal(deep.visible().at(-1).path.length, 60_000);
 });
+
+test("the filter of a branch matches nothing that the tree hides", () => {
+  for (const [filter, wanted] of Object.entries({
+    "": "s/1/#",
+    "s/#": "s/1/#",
+    "+/+/status": "s/1/status",
+    "s/+/+/#": "s/1/+/#",
+  })) {
+    const tree = Object.assign(new Tree(), { filter });
+    tree.addFlow({ name: "s/1/status", messages: 1 });
+    assert.equal(tree.filterOf(tree.visible()[1]), wanted);
+  }
+});

@@ -18,6 +18,8 @@ pub struct Directory {
     cluster: String,
     /// `node.domain`.
     domain: String,
+    /// Whether the answering node serves clients.
+    ready: bool,
     /// The answering node comes first.
     nodes: Vec<Node>,
 }
@@ -47,7 +49,12 @@ impl Directory {
             }
         });
         let cluster = state.cluster().map(|it| it.id.to_string()).unwrap_or_default();
-        Self { cluster, domain: tools.endpoint.domain.clone(), nodes: nodes.collect() }
+        Self {
+            cluster,
+            ready: tools.cluster.ready().is_ok(),
+            domain: tools.endpoint.domain.clone(),
+            nodes: nodes.collect(),
+        }
     }
 
     /// The content security policy of a page that was loaded from `host`.

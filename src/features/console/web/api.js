@@ -3,7 +3,7 @@
 /** @import {Operations} from "./operations" */
 /**
  * @typedef {{type?: string | string[], enum?: string[], description?: string, minimum?: number, maximum?: number,
- *   properties?: Record<string, Schema>, required?: string[]}} Schema
+ *   properties?: Record<string, Schema>, required?: string[], anyOf?: Schema[]}} Schema
  * @typedef {{name: string, in: string, required?: boolean, description: string, schema: Schema}} Parameter
  * @typedef {{method: string, path: string, parameters: Parameter[], body?: Schema}} Operation
  * @typedef {{name: string, console: string | null, ws: string | null, wss: string | null}} NodeAddresses
@@ -32,8 +32,8 @@ export const connection = { origin: location.origin, node: "", token: "" };
 export const directory = { cluster: "", domain: "", nodes: /** @type {NodeAddresses[]} */ ([]) };
 /** @type {Record<string, Operation>} */
 export const operations = {};
-/** @type {Promise<void> | undefined} */
-let moving;
+/** @type {ReturnType<typeof bestNode> | undefined} */
+let searching;
 
 /** @param {string} url @param {number} timeout @param {RequestInit} request */
 async function exchange(url, timeout, request = {}) {
@@ -67,21 +67,28 @@ export function isUsable(url) {
   return loopback.test(location.hostname) || !loopback.test(new URL(url).hostname);
 }
 
-/** Goes to the next node that answers. The current one is the last choice. */
-async function moveOn() {
+/** The next node that is ready. If none is: the current one if it answers, or else any that does. */
+async function bestNode() {
   const all = [location.origin, ...directory.nodes.slice(1).flatMap((node) => node.console ?? [])].filter(isUsable);
   const next = all.indexOf(connection.origin) + 1;
   const probes = [...all.slice(next), ...all.slice(0, next)].map((origin) => ({
     origin,
     answer: exchange(`${origin}/console/nodes`, PROBE_MS).catch(() => undefined),
   }));
+  let best;
   for (const { origin, answer } of probes) {
     const found = await answer;
     if (found?.cluster !== directory.cluster) continue;
-    Object.assign(connection, { origin, node: found.nodes[0].name });
-    dispatchEvent(new Event("moved"));
-    return;
+    best = { origin, node: found.nodes[0].name };
+    if (found.ready) break;
   }
+  return best;
+}
+
+/** Sends further requests to the best node. */
+export async function moveOn() {
+  Object.assign(connection, await (searching ??= bestNode().finally(() => (searching = undefined))));
+  dispatchEvent(new Event("moved"));
 }
 
 /** @param {Operation} operation @param {Record<string, unknown>} values */
@@ -114,14 +121,16 @@ export async function call(id, request, text) {
   const sent = text ?? (body && JSON.stringify(Object.fromEntries(fields)));
   const headers = { authorization: `Bearer ${connection.token}` };
   const isRead = method === "GET" && id !== "issueCredentials";
+  // The request that stops a sampler must outlive its page.
+  const keepalive = "stop" in request && request.stop;
   for (let attempt = 1; ; attempt++) {
     const { origin } = connection;
     try {
-      return await exchange(origin + path, isRead ? READ_MS : CHANGE_MS, { method, headers, body: sent });
+      return await exchange(origin + path, isRead ? READ_MS : CHANGE_MS, { method, headers, body: sent, keepalive });
     } catch (error) {
       if (error instanceof Refusal && (error.code !== NO_MAJORITY || attempt > 1)) throw error;
       if (attempt > 1) throw new Error("this browser reaches no node", { cause: error });
-      if (origin === connection.origin) await (moving ??= moveOn().finally(() => (moving = undefined)));
+      if (origin === connection.origin) await moveOn();
       if (isRead || error instanceof Refusal) continue;
       throw new Error("the node did not answer: check whether it was done before you try again", { cause: error });
     }

@@ -45,10 +45,26 @@ export function replace(parent, ...children) {
  * @param {Element} parent @param {Child[]} children
  */
 export function update(parent, ...children) {
-  const old = [...parent.childNodes];
-  const wanted = nodes(children);
-  wanted.forEach((node, index) => (old[index] ? adopt(old[index], node) : parent.append(node)));
-  old.slice(wanted.length).forEach((node) => node.remove());
+  const [old, wanted] = [byKey([...parent.childNodes]), byKey(nodes(children))];
+  for (const [key, node] of old) if (!wanted.has(key)) node.remove();
+  let next = parent.firstChild;
+  for (const [key, node] of wanted) {
+    const match = old.get(key);
+    if (match && match === next) next = next.nextSibling;
+    else parent.insertBefore(match ?? node, next);
+    if (match) adopt(match, node);
+  }
+}
+
+/** A node is known by its `data-key`, or else by its position. @template {Node} N @param {N[]} all */
+function byKey(all) {
+  /** @type {Map<string | number, N>} */
+  const found = new Map();
+  for (const node of all) {
+    const key = node instanceof HTMLElement && node.dataset.key;
+    found.set(key && !found.has(key) ? key : found.size, node);
+  }
+  return found;
 }
 
 /** @param {ChildNode} old @param {Node} wanted */

@@ -15,8 +15,8 @@ export const short = (value) => SHORT.format(Math.round(value * 100) / 100);
 /** @param {number} number @param {string} noun */
 export const count = (number, noun) => `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
 
-/** @param {string} text */
-export const capital = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+/** Leaves a name such as packet_bytes as it is. @param {string} text */
+export const capital = (text) => text.replace(/^[a-z](?!\S*[_/-])/, (letter) => letter.toUpperCase());
 
 /** @param {unknown} error */
 export const reason = (error) => (error instanceof Error ? error.message : String(error));

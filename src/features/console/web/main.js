@@ -114,8 +114,18 @@ function showPickers(id, needs, { scope, accounts, namespaces, brokers }) {
         accounts.map((it) => [it.id, it.name]),
         { namespace: "", broker: "" },
       ),
-    needs !== "account" && picker("namespace", namespaces, { broker: "" }),
-    needs === "broker" && picker("broker", brokers, {}),
+    needs !== "account" &&
+      picker(
+        "namespace",
+        namespaces.map((it) => it.name),
+        { broker: "" },
+      ),
+    needs === "broker" &&
+      picker(
+        "broker",
+        brokers.map((it) => it.name),
+        {},
+      ),
   );
   pickers
     .getElementsByTagName("select")
@@ -161,7 +171,8 @@ async function show() {
   keepScope(scope);
   showMenu(id);
   showPickers(id, needs, found);
-  if (scope[needs]) return replace(content, render({ scope, query, signal }));
+  if (scope[needs] || id === "try") return replace(content, render({ scope, query, signal }));
+  if (!scope.account) return replace(content, notice("plain", "Your API token covers no such account."));
   const missing = scope.namespace ? "broker" : "namespace";
   const text = query.has(missing)
     ? `There is no ${missing} \`${query.get(missing)}\`. `
@@ -174,7 +185,8 @@ function showMove() {
   const hasMoved = connection.origin !== location.origin;
   update(
     banner,
-    hasMoved && notice("plain", "The node that served this page stopped answering. The console now uses ", link, "."),
+    hasMoved &&
+      notice("plain", "The node that this page came from has stopped serving. The console now uses ", link, "."),
   );
 }
 
@@ -182,7 +194,7 @@ function showMove() {
 async function checkToken() {
   while (await pause(CHECK_EVERY_MS, new AbortController().signal)) {
     const answer = me && (await call("describeOwnToken", {}).catch((error) => error));
-    if (answer instanceof Refusal && answer.code === INVALID_TOKEN) location.reload();
+    if (answer instanceof Refusal && answer.code === INVALID_TOKEN) signOut();
   }
 }
 
@@ -202,6 +214,8 @@ try {
   update(banner, notice("bad", reason(error)));
 }
 addEventListener("hashchange", show);
+addEventListener("pagehide", () => leaving.abort());
+addEventListener("pageshow", (event) => event.persisted && show());
 addEventListener("moved", showMove);
 show();
 checkToken();

@@ -3,7 +3,7 @@
 import { call, connection, redeem } from "./api.js";
 
 /** @import {Token} from "./operations" */
-/** @typedef {{account: string, namespace: string, broker: string}} Scope */
+/** @typedef {{account: string, namespace: string, broker: string, brokerId?: string}} Scope */
 /** @typedef {{scope: Scope, query: URLSearchParams, signal: AbortSignal}} Visit `signal` fires when the user leaves. */
 
 const ROLES = ["viewer", "user", "admin"];
@@ -33,7 +33,8 @@ export async function resume(code) {
 
 export function signOut() {
   sessionStorage.clear();
-  location.reload();
+  if (connection.origin === location.origin) location.reload();
+  else location.replace(`${connection.origin}/console/`);
 }
 
 /** The link to a page, for the same broker. @param {string} page @param {Record<string, string>} query */
@@ -43,25 +44,31 @@ export function href(page, query = {}) {
 }
 
 /**
- * Finds the scope that a URL names, and the alternatives. What the URL leaves out is the first of its list. What it
+ * Finds the scope that a URL names, and the alternatives. What the URL leaves out is the oldest of its kind. What it
  * names but does not exist stays empty, so that nobody changes another broker by mistake.
  * @param {URLSearchParams} query
  */
 export async function chooseScope(query) {
-  /** @param {keyof Scope} part @param {string[]} all */
-  const pick = (part, all) => all.find((it) => it === (query.get(part) ?? it)) ?? "";
-  const accounts = (await call("listAccounts", {})).sort((a, b) => a.created_on.localeCompare(b.created_on));
-  const account = pick(
-    "account",
-    accounts.map((it) => it.id),
-  );
-  const namespaces = account ? (await call("listNamespaces", { account })).map((it) => it.name) : [];
-  const namespace = pick("namespace", namespaces);
-  const brokers = namespace ? (await call("listBrokers", { account, namespace })).map((it) => it.name) : [];
-  return { scope: { account, namespace, broker: pick("broker", brokers) }, accounts, namespaces, brokers };
+  /** @template {{id: string, name: string, created_on: string}} T @param {keyof Scope} part @param {T[]} all */
+  function pick(part, all) {
+    if (query.has(part)) return all.find((it) => (part === "account" ? it.id : it.name) === query.get(part));
+    return all.toSorted((a, b) => a.created_on.localeCompare(b.created_on)).at(0);
+  }
+  const accounts = await call("listAccounts", {});
+  const account = pick("account", accounts)?.id ?? "";
+  const namespaces = account ? await call("listNamespaces", { account }) : [];
+  const namespace = pick("namespace", namespaces)?.name ?? "";
+  const brokers = namespace ? await call("listBrokers", { account, namespace }) : [];
+  const broker = pick("broker", brokers);
+  return {
+    scope: { account, namespace, broker: broker?.name ?? "", brokerId: broker?.id },
+    accounts,
+    namespaces,
+    brokers,
+  };
 }
 
 /** Later links lead to this scope. @param {Scope} scope */
-export function keepScope(scope) {
-  chosen = scope;
+export function keepScope({ account, namespace, broker }) {
+  chosen = { account, namespace, broker };
 }

@@ -116,11 +116,9 @@ export function table(items, empty, cells) {
     const content = h("div", {}, typeof value === "number" ? whole(value) : value);
     return h("td", { "data-label": heading, class: kind(heading, value) }, content);
   }
-  const body = h(
-    "tbody",
-    {},
-    rows.map((it) => h("tr", {}, it.map(cell))),
-  );
+  // The key keeps the focus with its item when other rows come or go.
+  const lines = rows.map((it) => it.map(cell)).map((all) => h("tr", { "data-key": all[0].textContent }, all));
+  const body = h("tbody", {}, lines);
   return h("div", { class: "table" }, h("table", {}, h("thead", {}, h("tr", {}, head)), body));
 }
 
@@ -180,12 +178,15 @@ export class Pager {
   /** @param {string} next Empty after the last part. */
   buttons(next) {
     const trail = this.#trail;
-    /** @param {string[]} to */
-    const go = (to) => () => {
-      this.#trail = to;
-      this.#changed();
-    };
-    const previous = button("Previous", go(trail.slice(0, -1)), { disabled: trail.length === 0 });
-    return (next || trail.length > 0) && row(previous, button("Next", go([...trail, next]), { disabled: !next }));
+    /** A disabled button would lose the focus. @param {string} text @param {string[] | false} to */
+    const step = (text, to) => button(text, () => to && this.#go(to), { "aria-disabled": String(!to) });
+    const [back, on] = [trail.length > 0 && trail.slice(0, -1), next !== "" && [...trail, next]];
+    return (back || on) && row(step("Previous", back), step("Next", on));
+  }
+
+  /** @param {string[]} trail */
+  #go(trail) {
+    this.#trail = trail;
+    this.#changed();
   }
 }

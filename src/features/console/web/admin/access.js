@@ -29,9 +29,13 @@ function issuing(scope, kind) {
         flag: "client-id",
         hint: "Each gets a credential. Empty: one for a new client ID.",
       },
-      durationField("expiration", "Lifetime", "Empty: the broker's setting."),
-      "publish",
-      "subscribe",
+      durationField(
+        "expiration",
+        "Lifetime",
+        "Empty: the broker's lifetime of credentials, which also cuts a longer one.",
+      ),
+      { name: "publish", hint: "Filters of the topics that it may publish to." },
+      { name: "subscribe", hint: "The same for subscriptions. If both are empty, it may use all topics." },
     ],
     done: (issued) =>
       secrets(Object.fromEntries(Object.entries(issued).map(([id, text]) => [`For the client ID ${id}`, text]))),
@@ -73,13 +77,19 @@ export function credentialsPage(visit) {
       request: scope,
       command: inNamespace(scope, "broker revoke", [scope.broker]),
       fields: [{ name: "jti", label: "Credential IDs or client IDs", hint: "", required: true }],
+      done: ({ client_ids: ids }) =>
+        ids.length > 0 &&
+        notice(
+          "warn",
+          `Revoked as client IDs: ${ids.join(", ")}. Check the spelling, because the broker cannot know which IDs have tokens.`,
+        ),
     }),
     load: (page) => call("listRevocations", { ...scope, ...page }),
-    cells: ({ jti, revoked_on }) => ({
-      ID: mono(jti),
+    cells: ({ jti, client_id, revoked_on }) => ({
+      Credential: client_id ? ["all earlier ones of the client ", mono(client_id)] : mono(jti),
       Revoked: time(revoked_on),
       Actions: action("Withdraw", "unrevokeCredentials", {
-        title: `Withdraw the revocation of ${jti}`,
+        title: `Withdraw the revocation of ${client_id ?? jti}`,
         request: { ...scope, jti: [jti] },
         command: inNamespace(scope, "broker unrevoke", [scope.broker, jti]),
       }),
@@ -100,6 +110,7 @@ export function usersPage({ scope, signal }) {
   function cells({ name, topics }) {
     const request = { ...scope, user: name };
     const command = inBroker(scope, "user update", [name]);
+    const change = { request, command, about: "The user's connections are closed." };
     const rights =
       topics && RIGHTS.map((right) => topics[right].map((filter) => h("div", {}, `${right} `, mono(filter))));
     return {
@@ -108,16 +119,22 @@ export function usersPage({ scope, signal }) {
       Actions: [
         action("Password", "updateUser", {
           title: `Change the password of ${name}`,
-          request,
-          command,
+          ...change,
           fields: [PASSWORD],
         }),
         action("Topics", "updateUser", {
           title: `Change the topics of ${name}`,
-          request,
-          command,
+          ...change,
           fields: rightFields(topics),
         }),
+        topics &&
+          action("Clear topics", "updateUser", {
+            title: `Clear the topics of ${name}`,
+            warning:
+              "The user's connections are closed. Then it has the topics that the broker gives its users, by default all.",
+            request: { ...request, no_topics: true },
+            command: inBroker(scope, "user update", [name], { "no-filters": true }),
+          }),
         action("Delete", "deleteUser", {
           title: `Delete the user ${name}`,
           warning: "Its clients are disconnected, and its password is lost.",

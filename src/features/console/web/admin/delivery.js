@@ -5,13 +5,18 @@ import { h } from "../dom.js";
 import { duration, size } from "../format.js";
 import { inBroker } from "../forms/command.js";
 import { action, secrets } from "../forms/dialog.js";
-import { mono } from "../widgets.js";
+import { href, may } from "../session.js";
+import { mono, row } from "../widgets.js";
 import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
 
 /** @import {Ingest, Link, Operations, PushSubscription, Queue} from "../operations" */
 /** @import {Scope, Visit} from "../session.js" */
 
 const URL_FIELD = { name: "url", label: "URL", required: true };
+const DEAD_LETTERS = {
+  name: "dead_letter_topic",
+  hint: "For messages that the URL does not take. Empty: they are sent until it does.",
+};
 const HEADERS = { name: "headers", flag: "header" };
 
 /**
@@ -89,11 +94,7 @@ export function pushPage({ scope, signal }) {
           : action("Pause", "pausePushSubscription", change("Pause")),
         action("Edit", "updatePushSubscription", {
           ...change("Update"),
-          fields: [
-            { ...URL_FIELD, current: push.url },
-            { name: "dead_letter_topic", current: push.dead_letter_topic },
-            HEADERS,
-          ],
+          fields: [{ ...URL_FIELD, current: push.url }, { ...DEAD_LETTERS, current: push.dead_letter_topic }, HEADERS],
         }),
         action("Delete", "deletePushSubscription", {
           ...change("Delete"),
@@ -109,7 +110,7 @@ export function pushPage({ scope, signal }) {
       title: "Create a push subscription",
       request: scope,
       command: inBroker(scope, "push create"),
-      fields: ["name", "filter", URL_FIELD, "dead_letter_topic", "attempts", HEADERS],
+      fields: ["name", "filter", URL_FIELD, DEAD_LETTERS, "attempts", { ...HEADERS, hint: "Each as `Name: value`." }],
     }),
     load: (page) => call("listPushSubscriptions", { ...scope, ...page }),
     cells,
@@ -147,10 +148,10 @@ export function linksPage({ scope, signal }) {
       command: inBroker(scope, "link create"),
       fields: [
         "name",
-        "filter",
+        { name: "filter", hint: "The topic filter of its messages." },
         { ...URL_FIELD, flag: "to" },
         "direction",
-        { name: "client_id", label: "Client ID" },
+        { name: "client_id", label: "Client ID", hint: "At the other broker." },
         { name: "user_name", flag: "user" },
         secretField("password", "password-file"),
       ],
@@ -161,7 +162,9 @@ export function linksPage({ scope, signal }) {
 }
 
 /** @param {Visit} visit */
-export function ingestsPage({ scope, signal }) {
+export function ingestsPage({ scope, query, signal }) {
+  const chosen = query.get("ingest");
+  if (chosen) return [row(h("a", { href: href("ingests") }, "← All ingests")), ingestKeys(scope, chosen, signal)];
   /** @param {Ingest & Operations["describeIngestStatus"]["result"]} ingest */
   function cells(ingest) {
     const change = changesOf(scope, "ingest", "ingest", ingest.name);
@@ -173,12 +176,7 @@ export function ingestsPage({ scope, signal }) {
       "Dead letters": ingest.dead_letters,
       "Last error": lastError({ last_error: ingest.error ?? null }),
       Actions: [
-        action("New key", "createIngestKey", {
-          ...change("key create"),
-          title: `Create a key for ${ingest.name}`,
-          fields: ["label", { name: "scopes", flag: "scope" }],
-          done: ({ api_key }) => secrets({ Key: api_key }),
-        }),
+        may("user") && h("a", { class: "button", href: href("ingests", { ingest: ingest.name }) }, "Keys"),
         action("Delete", "deleteIngest", {
           ...change("Delete"),
           warning: "Its keys stop working, and what it has not delivered may be lost.",
@@ -195,7 +193,10 @@ export function ingestsPage({ scope, signal }) {
       command: inBroker(scope, "ingest create"),
       fields: [
         "name",
-        "destination",
+        {
+          name: "destination",
+          hint: "`s3://BUCKET/PREFIX`, or the absolute path of a folder in the nodes' `ingest.folder`.",
+        },
         "replicated",
         "s3_endpoint",
         "s3_region",
@@ -211,5 +212,32 @@ export function ingestsPage({ scope, signal }) {
       );
     },
     cells,
+  });
+}
+
+/** @param {Scope} scope @param {string} ingest @param {AbortSignal} signal */
+function ingestKeys(scope, ingest, signal) {
+  const request = { ...scope, ingest };
+  return listCard(signal, {
+    title: `Keys of ${ingest}`,
+    about: "Devices and programs send to the ingest with one of these.",
+    tools: action("New key", "createIngestKey", {
+      title: `Create a key for ${ingest}`,
+      request,
+      command: inBroker(scope, "ingest key create", [ingest]),
+      fields: ["label", { name: "scopes", flag: "scope" }],
+      done: ({ api_key }) => secrets({ Key: api_key }),
+    }),
+    load: (page) => call("listIngestKeys", { ...request, ...page }),
+    cells: ({ id, label, scopes, revoked }) => ({
+      Key: named(label, mono(id)),
+      Scopes: revoked ? "revoked" : scopes.join(", "),
+      Actions: action("Delete", "deleteIngestKey", {
+        title: `Delete the key ${label || id}`,
+        warning: "It never works again.",
+        request: { ...request, key: id },
+        command: inBroker(scope, "ingest key delete", [ingest, id]),
+      }),
+    }),
   });
 }

@@ -73,27 +73,34 @@ const connectionStrings = (hub) =>
 async function describeHub(scope, name) {
   const request = { ...scope, hub: name };
   const [hub, refused] = await Promise.all([call("describeHub", request), call("listHubRefusals", request)]);
-  const setHandler = action("Set a handler", "setHubHandler", {
-    title: "Set an event handler",
-    request,
-    command: inNamespace(scope, "hub handler set", [name]),
-    fields: [
-      { name: "handler", label: "Name", flag: "name", initial: "default" },
-      { name: "url", label: "URL" },
-      { name: "user_events", initial: ["*"] },
-      "system_events",
-    ],
-  });
+  /** @param {Hub["handlers"][number]} [old] */
+  const setHandler = (old) =>
+    action(old ? "Edit" : "New handler", "setHubHandler", {
+      title: old ? `Change the handler ${old.name}` : "Add an event handler",
+      request: { ...request, handler: old?.name },
+      command: inNamespace(scope, "hub handler set", [name], { name: old?.name }),
+      fields: [
+        ...(old
+          ? []
+          : [{ name: "handler", label: "Name", flag: "name", hint: "It replaces a handler with the same name." }]),
+        { name: "url", label: "URL", initial: old?.url },
+        { name: "user_events", initial: old?.user_events ?? ["*"] },
+        { name: "system_events", initial: old?.system_events },
+      ],
+    });
   const handlers = table(hub.handlers, "None yet.", (handler) => ({
     Name: handler.name,
     URL: mono(handler.url),
     Events: [...handler.system_events, ...handler.user_events].join(", "),
-    Actions: action("Remove", "removeHubHandler", {
-      title: `Remove the handler ${handler.name}`,
-      warning: "It gets no more events, and can no longer refuse clients.",
-      request: { ...request, handler: handler.name },
-      command: inNamespace(scope, "hub handler remove", [name], { name: handler.name }),
-    }),
+    Actions: [
+      setHandler(handler),
+      action("Remove", "removeHubHandler", {
+        title: `Remove the handler ${handler.name}`,
+        warning: "It gets no more events, and can no longer refuse clients.",
+        request: { ...request, handler: handler.name },
+        command: inNamespace(scope, "hub handler remove", [name], { name: handler.name }),
+      }),
+    ],
   }));
   const refusals = table(refused.refusals, "Nobody was refused lately.", (it) => ({
     Time: time(it.refused_on),
@@ -102,7 +109,7 @@ async function describeHub(scope, name) {
     Reason: it.reason,
   }));
   return [
-    card(`Event handlers of ${name}`, setHandler, handlers),
+    card(`Event handlers of ${name}`, setHandler(), handlers),
     card("Refused connections", [], absent(refused.absent), refusals),
   ];
 }

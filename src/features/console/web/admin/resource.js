@@ -61,7 +61,7 @@ export function durationField(name, label, hint) {
       "s",
       1,
     ];
-    return `${seconds / length}${unit}`;
+    return seconds < 0 ? seconds : `${seconds / length}${unit}`;
   }
   return {
     name,

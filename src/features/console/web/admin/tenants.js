@@ -60,9 +60,17 @@ export function brokersPage({ scope, signal }) {
         "cut_off",
       ],
     }),
-    load: (page) => call("listBrokers", { ...scope, ...page }),
-    cells: ({ name, description, endpoint, home, expiration }) => ({
-      Name: [h("a", { href: href("topics", { broker: name }) }, name), h("small", {}, description)],
+    async load(page) {
+      const [brokers, hubs] = await Promise.all([call("listBrokers", { ...scope, ...page }), call("listHubs", scope)]);
+      return brokers.map((it) => ({ ...it, hub: hubs.find((hub) => hub.broker === it.name) }));
+    },
+    cells: ({ name, description, endpoint, home, expiration, hub }) => ({
+      Name: [
+        h("a", { href: href("topics", { broker: name }) }, name),
+        " ",
+        hub && badge("plain", `hub ${hub.name}`),
+        h("small", {}, description),
+      ],
       Endpoint: mono(endpoint),
       Home: home ?? "none",
       "Credentials expire": expiration ? `after ${duration(expiration * 1000)}` : "never",
@@ -76,13 +84,15 @@ export function brokersPage({ scope, signal }) {
             durationField("expiration", "Lifetime of credentials", "Empty: as it is."),
           ],
         }),
-        action("Delete", "deleteBroker", {
-          title: `Delete the broker ${name}`,
-          warning:
-            "Its clients are disconnected. Its credentials, sessions, queues and retained messages are lost for good.",
-          request: { ...scope, broker: name },
-          command: inNamespace(scope, "broker delete", [name]),
-        }),
+        !hub &&
+          action("Delete", "deleteBroker", {
+            title: `Delete the broker ${name}`,
+            warning:
+              "Its clients are disconnected. All that it has is lost for good: messages, sessions, credentials, users, queues, " +
+              "push subscriptions, links and ingests.",
+            request: { ...scope, broker: name },
+            command: inNamespace(scope, "broker delete", [name]),
+          }),
       ],
     }),
   });

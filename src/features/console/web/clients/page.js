@@ -14,10 +14,17 @@ import { refusalTable } from "./refusals.js";
 /** @import {Scope, Visit} from "../session.js" */
 
 const EVERY_MS = 3000;
+const OWN_PAGES = Object.entries({ "$queue/": "queues", "$push/": "push", "$link/": "links" });
 const NEVER_EXPIRES = 2 ** 32 - 1;
 
 /** @param {Client} client */
 const state = ({ state }) => badge(state === "connected" ? "good" : "plain", state);
+
+/** Queues, push subscriptions and links have client IDs too, but pages of their own. @param {string} id */
+export function clientLink(id) {
+  const page = OWN_PAGES.find(([prefix]) => id.startsWith(prefix))?.[1];
+  return h("a", { href: page ? href(page) : href("clients", { client: id }) }, id);
+}
 
 /** @param {Visit} visit */
 function list({ scope, signal }) {
@@ -33,11 +40,11 @@ function list({ scope, signal }) {
       ? "No client ID begins with this."
       : "No client is connected, and no session waits for one.";
     const clients = table(found.clients, empty, (client) => ({
-      "Client ID": h("a", { href: href("clients", { client: client.client_id }) }, client.client_id),
+      "Client ID": clientLink(client.client_id),
       State: state(client),
       Since: time(client.since),
       Node: client.node,
-      Address: mono(client.address),
+      Address: client.address === "0.0.0.0:0" ? "inside the node" : mono(client.address),
       Subscriptions: client.subscription_count,
       Queued: client.queued,
     }));

@@ -20,14 +20,15 @@ const SYMBOLS = { good: "✓", warn: "!", bad: "✕", plain: "–" };
 /** @type {Record<string, string>} */
 const FAULTS = { tcp: "broken", relayed: "relayed", udp: "no UDP" };
 
-/** @param {Member} member @returns {[Tone, string]} */
-export function stateOf({ state, leased, dead, leaving, drained }) {
+/** @param {ClusterStatus} status @param {Member} member @returns {[Tone, string]} */
+export function stateOf(status, { id, state, leased, dead, leaving, drained }) {
+  if (status.in_minority) return state === "alive" ? ["warn", "no majority"] : ["bad", "unreachable"];
   if (dead) return ["bad", "dead"];
   if (state === "down" || (state === "unknown" && !leased)) return ["bad", "down"];
   if (!leased) return ["bad", "no lease"];
   if (state !== "alive") return ["warn", state];
   if (leaving || drained) return ["plain", leaving ? "leaving" : "drained"];
-  return ["good", "up"];
+  return id === status.node && !status.ready ? ["warn", "not ready"] : ["good", "up"];
 }
 
 /** @param {number} count @param {number} spacing */
@@ -62,11 +63,11 @@ function layOut(members) {
 }
 
 /** The median between the nodes that are up. @param {ClusterStatus} status @param {Place} a @param {Place} b */
-function roundTrip({ round_trips }, a, b) {
+function roundTrip(status, a, b) {
   const [here, there] = [a, b].map(
-    ({ members }) => new Set(members.filter((it) => stateOf(it)[0] !== "bad").map((it) => it.id)),
+    ({ members }) => new Set(members.filter((it) => stateOf(status, it)[0] !== "bad").map((it) => it.id)),
   );
-  const trips = round_trips.filter(
+  const trips = status.round_trips.filter(
     ({ from, to }) => (here.has(from) && there.has(to)) || (here.has(to) && there.has(from)),
   );
   const median = trips.sort((x, y) => x.round_trip_ms - y.round_trip_ms).at(trips.length / 2);
@@ -80,9 +81,9 @@ function link(a, b, tone, text, along = 0.5) {
   return svg("g", { class: `link ${tone}` }, svg("line", { x1: a.x, y1: a.y, x2: b.x, y2: b.y }), label);
 }
 
-/** @param {Place} place */
-function node({ x, y, members: [member] }) {
-  const [tone, state] = stateOf(member);
+/** @param {ClusterStatus} status @param {Place} place */
+function node(status, { x, y, members: [member] }) {
+  const [tone, state] = stateOf(status, member);
   const { name } = member;
   return svg(
     "g",
@@ -140,6 +141,12 @@ export function nodeMap(status, members) {
   return h(
     "div",
     { class: "map" },
-    svg("svg", frame, places === nodes ? [boxes, trips] : [trips, boxes], broken, nodes.map(node)),
+    svg(
+      "svg",
+      frame,
+      places === nodes ? [boxes, trips] : [trips, boxes],
+      broken,
+      nodes.map((it) => node(status, it)),
+    ),
   );
 }

@@ -1,6 +1,6 @@
 // The health of the cluster, its nodes, and what moves between them.
 
-import { call } from "../api.js";
+import { call, connection, moveOn } from "../api.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 import { action } from "../forms/dialog.js";
@@ -45,7 +45,7 @@ function moves({ groups }) {
 /** @param {ClusterStatus} status @param {Member[]} members */
 function health(status, members) {
   const { problems, warnings, bears } = status;
-  const serving = members.filter((member) => stateOf(member)[0] === "good").length;
+  const serving = members.filter((member) => stateOf(status, member)[0] === "good").length;
   return card(
     "Health",
     problems.length > 0 ? badge("bad", count(problems.length, "problem")) : badge("good", "healthy"),
@@ -53,9 +53,11 @@ function health(status, members) {
     warnings.map((text) => notice("warn", text)),
     drains(status),
     moves(status),
+    status.in_minority &&
+      notice("warn", "This is the view of a node without a majority. Nodes that it cannot reach may be serving."),
     facts({
-      "Nodes that serve": `${serving} of ${members.length}`,
-      "Survives the loss of": bears,
+      "Nodes that serve": !status.in_minority && `${serving} of ${members.length}`,
+      "Losses that it survives": !status.in_minority && bears,
       "As seen by": members.find((member) => member.id === status.node)?.name,
     }),
   );
@@ -82,15 +84,22 @@ function nodeActions({ name, drained }) {
   ];
 }
 
-async function overview() {
+/** @returns {Promise<import("../dom.js").Child>} */
+async function overview(mayMove = true) {
+  const { origin } = connection;
   const [status, members] = await Promise.all([call("describeCluster", {}), call("listMembers", {})]);
+  // A node that is cut off answers, but takes all the others for dead.
+  if (!status.ready && mayMove) {
+    await moveOn();
+    if (connection.origin !== origin) return overview(false);
+  }
   const nodes = table(members, "", (member) => ({
     Node: h("b", {}, member.name),
-    State: badge(...stateOf(member)),
+    State: badge(...stateOf(status, member)),
     ...(members.some((it) => it.region || it.zone) && {
       Region: [member.region, member.zone].filter(Boolean).join(" / "),
     }),
-    Metadata: member.role,
+    Metadata: status.in_minority ? "unknown" : member.role,
     Replicas: status.groups.filter((group) => group.planned.includes(member.id)).length,
     Address: mono(member.address),
     Version: member.version,

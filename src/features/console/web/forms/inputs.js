@@ -20,6 +20,7 @@ import { VERBATIM, input, labelled, select } from "../widgets.js";
  * @property {boolean} [required]
  */
 
+const UNLIMITED = ["-1", "unlimited"];
 const UNITS = [
   ["86400", "days"],
   ["3600", "hours"],
@@ -39,9 +40,15 @@ function documented({ parameters, body }, name) {
 function control({ kind, current, initial }, schema, required) {
   const value = current ?? initial ?? "";
   if (kind === "duration") {
-    const [amount, unit] = [input({ type: "number", min: 1, required }), select(UNITS)];
+    const [amount, unit] = [
+      input({ type: "number", min: 1, required }),
+      select(schema.anyOf ? [...UNITS, UNLIMITED] : UNITS),
+    ];
     unit.ariaLabel = "Unit";
-    return [h("div", { class: "pair" }, amount, unit), () => amount.value && amount.valueAsNumber * Number(unit.value)];
+    unit.oninput = () =>
+      Object.assign(amount, unit.value === "-1" ? { disabled: true, value: "" } : { disabled: false });
+    const read = () => (amount.disabled ? -1 : amount.value && amount.valueAsNumber * Number(unit.value));
+    return [h("div", { class: "pair" }, amount, unit), read];
   }
   if (schema.enum) {
     const list = select(value || required ? schema.enum : [["", "default"], ...schema.enum], String(value));

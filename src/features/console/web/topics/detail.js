@@ -1,6 +1,7 @@
 // One topic: its last value, plots of its numbers, its retained message and its subscribers.
 
 import { call } from "../api.js";
+import { clientLink } from "../clients/page.js";
 import { h } from "../dom.js";
 import { count, decoded, numbersIn, short, size, time, whole } from "../format.js";
 import { inBroker } from "../forms/command.js";
@@ -24,8 +25,8 @@ const PAYLOAD_BYTES = 16_384;
 /** @param {Encoded} encoded */
 const payload = (encoded) => (may("user") ? payloadBlock(decoded(encoded)) : muted("A viewer sees no payloads."));
 
-/** What the tree knows already. @param {Tree} tree @param {Entry} entry @param {Encoded} [last] */
-export function summary(tree, entry, last = entry.last) {
+/** What the tree knows already. @param {Tree} tree @param {Entry} entry @param {Encoded} [last] A value from `lastAt`. */
+export function summary(tree, entry, last = entry.last, lastAt = entry.lastAt) {
   const isBranch = entry.children.length > 0;
   const rate = `${short(tree.rate(entry))} a second`;
   return [
@@ -33,6 +34,7 @@ export function summary(tree, entry, last = entry.last) {
       Topics: isBranch && whole(entry.topics),
       [isBranch ? "Messages of all" : "Messages"]: rate,
       Size: last && size(last.payload_bytes),
+      "Last seen": time(lastAt),
     }),
     last && [h("h3", {}, "Last value"), payload(last)],
   ];
@@ -41,22 +43,27 @@ export function summary(tree, entry, last = entry.last) {
 /** A sampler for one topic misses no last value, and keeps longer payloads. @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal */
 function values(scope, tree, entry, signal) {
   /** @type {Map<string, Series["points"]>} */
-  let numbers = new Map();
-  /** @type {Encoded | undefined} */
-  let last;
+  const numbers = new Map();
+  /** @type {[last?: Encoded, at?: number]} */
+  let latest = [];
   /** @param {Encoded} encoded */
   function addPoints(encoded) {
-    const found = numbersIn(decoded(encoded)).slice(0, MAX_PLOTS);
-    numbers = new Map(
-      found.map(([name, value]) => [name, [...(numbers.get(name) ?? []).slice(1 - MAX_POINTS), [Date.now(), value]]]),
-    );
+    for (const [name, value] of numbersIn(decoded(encoded))) {
+      const points = numbers.get(name) ?? (numbers.size < MAX_PLOTS && []);
+      if (points) numbers.set(name, [...points.slice(1 - MAX_POINTS), [Date.now(), value]]);
+    }
   }
   if (entry.last) addPoints(entry.last);
-  const read = sampler(scope, entry.path, signal, ({ topics }) => topics.forEach((flow) => addPoints((last = flow))));
+  const read = sampler(scope, entry.path, signal, ({ topics }) => {
+    for (const flow of topics) {
+      latest = [flow, Date.now()];
+      addPoints(flow);
+    }
+  });
   async function render() {
     if (entry.isTopic && may("user")) await read();
     const plots = [...numbers].map(([name, points]) => plot(name, [{ name: "", points }], false));
-    return [summary(tree, entry, last), h("div", { class: "tiles" }, plots)];
+    return [summary(tree, entry, ...latest), h("div", { class: "tiles" }, plots)];
   }
   return live(signal, SAMPLE_EVERY_MS, render, summary(tree, entry));
 }
@@ -94,7 +101,7 @@ async function subscribers(scope, entry) {
   const found = await call("traceMessages", { ...scope, publish: entry.path });
   const more = Math.max(0, found.steps.length - MAX_SUBSCRIBERS) + found.missed;
   const list = table(found.steps.slice(0, MAX_SUBSCRIBERS), "Nobody subscribes to this topic.", (it) => ({
-    Client: h("a", { href: href("clients", { client: it.client_id }) }, it.client_id),
+    Client: clientLink(it.client_id),
     State: `${it.node}: ${it.detail}`,
   }));
   return [h("h3", {}, "Subscribers"), absent(found.absent), list, more > 0 && muted(`And ${whole(more)} more.`)];
@@ -103,7 +110,7 @@ async function subscribers(scope, entry) {
 /** @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal */
 export function details(scope, tree, entry, signal) {
   const isBranch = entry.children.length > 0;
-  const filter = isBranch ? `${entry.path}/#` : entry.path;
+  const filter = isBranch ? tree.filterOf(entry) : entry.path;
   return [
     values(scope, tree, entry, signal),
     entry.isTopic && [retained, subscribers].map((part) => live(signal, 3000, () => part(scope, entry), [])),

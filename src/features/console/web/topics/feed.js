@@ -17,7 +17,7 @@ let kept = { key: "", tree: new Tree() };
 /** The last tree is kept while the user is on other pages. @param {Scope} scope @param {string} filter */
 export function treeFor(scope, filter) {
   const key = JSON.stringify([scope, filter]);
-  if (kept.key !== key) kept = { key, tree: new Tree() };
+  if (kept.key !== key) kept = { key, tree: Object.assign(new Tree(), { filter }) };
   return kept.tree;
 }
 
@@ -60,6 +60,7 @@ export function sampler(scope, filter, signal, take) {
 /** @param {Scope} scope @param {string} filter @param {AbortSignal} signal */
 export function treeSampler(scope, filter, signal) {
   const tree = treeFor(scope, filter);
+  tree.sampledSince = Date.now();
   return sampler(scope, filter, signal, ({ seconds, topics }) => {
     tree.beginSample(seconds);
     return inChunks(topics, (flow) => tree.addFlow(flow));
@@ -84,8 +85,8 @@ export function retainedScanner(scope, filter, signal) {
         payload_bytes: 256,
       });
       spent += performance.now() - began;
-      await inChunks(messages, ({ topic, payload, payload_base64, bytes }) =>
-        tree.addRetained(topic, { payload, payload_base64, payload_bytes: bytes }),
+      await inChunks(messages, ({ topic, payload, payload_base64, bytes, published_on }) =>
+        tree.addRetained(topic, { payload, payload_base64, payload_bytes: bytes }, published_on),
       );
       after = next;
     } while (after && (await pause(100, signal)));

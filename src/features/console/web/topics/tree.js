@@ -24,6 +24,9 @@ export class Entry {
   last;
   /** The number of the scan that last found a retained message; 0 if there is none. */
   retainedIn = 0;
+  retainedOn = "";
+  /** When `last` was seen, or published as a retained message. */
+  lastAt = 0;
   /** The rate here and below, as of the tree's clock `rateAt`. */
   rate = 0;
   rateAt = 0;
@@ -57,8 +60,12 @@ function position(entries, key) {
 }
 
 export class Tree {
+  /** The topic filter that its topics match; empty for all. */
+  filter = "";
   root = new Entry("");
   isFull = false;
+  /** When the current sampler started. Messages before that may have been missed. */
+  sampledSince = 0;
   #size = 0;
   /** The seconds that all samples have covered. */
   #clock = 0;
@@ -87,6 +94,12 @@ export class Tree {
     return entry;
   }
 
+  /** The filter for a branch. It matches no topic that the tree's own filter hides. @param {Entry} branch */
+  filterOf(branch) {
+    const below = this.filter.split("/").slice(branch.depth);
+    return `${branch.path}/${below.length > 0 ? below.join("/") : "#"}`;
+  }
+
   /** @param {number} seconds */
   beginSample(seconds) {
     this.#clock += seconds;
@@ -96,7 +109,7 @@ export class Tree {
   /** @param {Encoded & {name: string, messages: number}} flow */
   addFlow(flow) {
     const entry = this.#entry(flow.name);
-    if (entry) entry.last = flow;
+    if (entry) [entry.last, entry.lastAt] = [flow, Date.now()];
     upwards(entry ?? this.root, (it) => {
       it.rate = this.#faded(it) + flow.messages * this.#weight;
       it.rateAt = this.#clock;
@@ -109,11 +122,13 @@ export class Tree {
   /** Messages a second. The divisor makes up for the time before the first sample. @param {Entry} entry */
   rate = (entry) => this.#faded(entry) / (1 - Math.exp(-this.#clock / FADE_S)) || 0;
 
-  /** @param {string} topic @param {Encoded} payload */
-  addRetained(topic, payload) {
+  /** @param {string} topic @param {Encoded} payload @param {string} publishedOn */
+  addRetained(topic, payload, publishedOn) {
     const entry = this.#entry(topic);
     if (!entry) return;
-    if (entry.rateAt === 0 || !entry.last) entry.last = payload;
+    const isSampled = entry.rateAt > 0 && entry.lastAt >= this.sampledSince;
+    if (publishedOn !== entry.retainedOn && !isSampled) [entry.last, entry.lastAt] = [payload, Date.parse(publishedOn)];
+    entry.retainedOn = publishedOn;
     entry.retainedIn = this.#scan;
     this.#retained.add(entry);
   }

@@ -57,6 +57,8 @@ let messages = [];
 let [received, redraw] = [0, 0];
 /** @type {Client | undefined} */
 let client;
+/** The namespace and broker for which the page was last shown. */
+let shownFor = "";
 /** Fires when the user disconnects. */
 let wanted = new AbortController();
 
@@ -199,9 +201,12 @@ function loginForm(scope) {
     row(submit("Connect with a new credential")),
     muted("It allows all topics for an hour. Or use your own:"),
   );
+  const host = `${scope.broker || "BROKER"}.${scope.namespace || "NAMESPACE"}.${directory.domain}`;
+  const hint = `A credential finds its own broker. A user needs the host \`${host}\`, except on the default broker.`;
+  const mayIssue = may("user") && scope.broker !== "";
   const own = form(
     start,
-    labelled("Address", fields.address),
+    labelled("Address", fields.address, hint),
     h(
       "datalist",
       { id: "addresses" },
@@ -209,9 +214,9 @@ function loginForm(scope) {
     ),
     labelled("Credential or password", fields.password),
     row(labelled("User name", fields.user), labelled("Client ID", fields.clientId)),
-    row(h("button", { class: !may("user") && "primary" }, "Connect")),
+    row(h("button", { class: !mayIssue && "primary" }, "Connect")),
   );
-  return h("div", { class: "stack" }, may("user") && quick, own);
+  return h("div", { class: "stack" }, mayIssue && quick, own);
 }
 
 function connected() {
@@ -240,10 +245,21 @@ async function publish() {
 
 /** @param {Visit} visit */
 export function tryPage({ scope, signal }) {
-  fields.address.value ||= addresses()[0] ?? "";
+  const broker = `${scope.namespace}/${scope.broker}`;
+  // Otherwise messages would go to another broker than the one that the page names.
+  if (shownFor !== broker) {
+    disconnect();
+    [shownFor, messages, received, fields.password.value, fields.address.value] = [
+      broker,
+      [],
+      0,
+      "",
+      addresses()[0] ?? "",
+    ];
+  }
   loginPart.replaceChildren(loginForm(scope));
   showInbox();
-  if (me) {
+  if (scope.broker) {
     // What the user publishes here is in the tree afterwards. The page of the topics reports a sampler's errors.
     const read = treeSampler(scope, "", signal);
     live(signal, SAMPLE_EVERY_MS, async () => void (await read()));
