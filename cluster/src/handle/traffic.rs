@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -147,7 +148,7 @@ impl Flow {
 }
 
 impl SeenTraffic {
-    /// Adds up several answers, and keeps the busiest rows.
+    /// Adds up several answers, within the limits on rows.
     pub fn join(all: Vec<Self>) -> Self {
         let mut sum = Self::default();
         for Self { counters, sample, retained } in all {
@@ -168,19 +169,63 @@ impl SeenTraffic {
             sum.sample.is_refused |= sample.is_refused;
             sum.retained = sum.retained.or(retained);
         }
-        keep_largest(&mut sum.counters, COUNTERS, |it| it.connections);
+        if sum.counters.len() > COUNTERS {
+            let mut rows = Vec::from_iter(sum.counters);
+            rows.sort_by_key(|(_, row)| Reverse(row.connections));
+            sum.counters = rows.into_iter().take(COUNTERS).collect();
+        }
         for flows in [&mut sum.sample.topics, &mut sum.sample.clients] {
             sum.sample.is_estimate |= flows.len() > SAMPLED_ROWS;
-            keep_largest(flows, SAMPLED_ROWS, |it| it.messages);
+            thin_out(flows, sum.sample.span);
         }
         sum
     }
 }
 
-fn keep_largest<K: Ord, V>(map: &mut BTreeMap<K, V>, most: usize, size: fn(&V) -> u64) {
-    if map.len() > most {
-        let mut rows = Vec::from_iter(std::mem::take(map));
-        rows.sort_by_key(|(_, row)| Reverse(size(row)));
-        *map = rows.into_iter().take(most).collect();
+/// Keeps [`SAMPLED_ROWS`] by priority sampling. Busy rows stay as they are. Quiet ones stay by chance, and also count for
+/// those that go. So sums stay right, and a reader who adds up samples sees every topic in the end.
+fn thin_out(flows: &mut BTreeMap<String, Flow>, span: Duration) {
+    if flows.len() <= SAMPLED_ROWS {
+        return;
+    }
+    // It differs between samples, and between the sum of a node and that of the cluster.
+    let salt = (span, flows.len());
+    let chance = |name: &str, draw: u8| {
+        (BuildHasherDefault::<DefaultHasher>::default().hash_one((salt, name, draw)) as f64 + 1.0) / u64::MAX as f64
+    };
+    let ranked = |(name, flow): (String, Flow)| (flow.messages as f64 / chance(&name, 0), name, flow);
+    let mut rows = Vec::from_iter(std::mem::take(flows).into_iter().map(ranked));
+    let mut priorities = Vec::from_iter(rows.iter().map(|row| row.0));
+    let threshold = *priorities.select_nth_unstable_by(SAMPLED_ROWS, |a, b| b.total_cmp(a)).1;
+    rows.retain(|row| row.0 > threshold);
+    *flows = BTreeMap::from_iter(rows.into_iter().map(|(_, name, flow)| {
+        // Rounding by chance keeps the sum of small counts.
+        let messages = flow.messages.max((threshold + chance(&name, 1)) as u64);
+        let bytes = (flow.bytes as f64 * (messages as f64 / flow.messages as f64)) as u64;
+        (name, Flow { messages, bytes, ..flow })
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn a_sample_with_too_many_rows_keeps_its_sum_and_its_busy_rows_and_hides_none_for_good() {
+        let mut seen = BTreeSet::new();
+        for round in 0..20 {
+            let quiet = (0..5000).map(|topic| (topic.to_string(), 1));
+            let flows = quiet
+                .chain([("busy".to_owned(), 100)])
+                .map(|(name, messages)| (name, Flow { messages, ..Flow::default() }));
+            let sample = Sample { span: Duration::from_millis(round), topics: flows.collect(), ..Sample::default() };
+            let kept = SeenTraffic::join(vec![SeenTraffic { sample, ..SeenTraffic::default() }]).sample.topics;
+            assert_eq!((kept.len(), kept["busy"].messages), (SAMPLED_ROWS, 100));
+            assert!(kept.values().map(|it| it.messages).sum::<u64>().abs_diff(5100) < 250);
+            seen.extend(kept.into_keys());
+        }
+        assert_eq!(seen.len(), 5001);
     }
 }

@@ -79,3 +79,10 @@ test("the filter of a branch matches nothing that the tree hides", () => {
     assert.equal(tree.filterOf(tree.visible()[1]), wanted);
   }
 });
+
+test("an estimate gives a rate to a branch, but not to a topic that it has met once", () => {
+  const tree = new Tree();
+  tree.beginSample(1, false);
+  for (const level of "abcde") tree.addFlow({ name: `s/${level}`, messages: 128 });
+  assert.deepEqual(tree.visible().slice(0, 2).map(tree.knowsRate), [true, false]);
+});

@@ -25,14 +25,18 @@ const PAYLOAD_BYTES = 16_384;
 /** @param {Encoded} encoded */
 const payload = (encoded) => (may("user") ? payloadBlock(decoded(encoded)) : muted("A viewer sees no payloads."));
 
-/** What the tree knows already. @param {Tree} tree @param {Entry} entry @param {Encoded} [last] A value from `lastAt`. */
-export function summary(tree, entry, last = entry.last, lastAt = entry.lastAt) {
+/**
+ * @param {Tree} tree @param {Entry} entry
+ * @param {{last?: Encoded, lastAt: number, ownRate?: number}} known From the topic's own sampler, once it has a message.
+ */
+export function summary(tree, entry, { last, lastAt, ownRate } = entry) {
   const isBranch = entry.children.length > 0;
-  const rate = `${short(tree.rate(entry))} a second`;
+  const rate = tree.knowsRate(entry) ? tree.rate(entry) : isBranch ? undefined : ownRate;
   return [
     facts({
       Topics: isBranch && whole(entry.topics),
-      [isBranch ? "Messages of all" : "Messages"]: rate,
+      [isBranch ? "Messages of all" : "Messages"]:
+        rate === undefined ? "too few in the sample" : `${short(rate)} a second`,
       Size: last && size(last.payload_bytes),
       "Last seen": time(lastAt),
     }),
@@ -44,8 +48,9 @@ export function summary(tree, entry, last = entry.last, lastAt = entry.lastAt) {
 function values(scope, tree, entry, signal) {
   /** @type {Map<string, Series["points"]>} */
   const numbers = new Map();
-  /** @type {[last?: Encoded, at?: number]} */
-  let latest = [];
+  /** @type {{last: Encoded, lastAt: number} | undefined} */
+  let latest;
+  const total = { messages: 0, seconds: 0 };
   /** @param {Encoded} encoded */
   function addPoints(encoded) {
     for (const [name, value] of numbersIn(decoded(encoded))) {
@@ -54,16 +59,21 @@ function values(scope, tree, entry, signal) {
     }
   }
   if (entry.last) addPoints(entry.last);
-  const read = sampler(scope, entry.path, signal, ({ topics }) => {
+  const read = sampler(scope, entry.path, signal, ({ topics, seconds }) => {
+    total.seconds += seconds;
     for (const flow of topics) {
-      latest = [flow, Date.now()];
+      latest = { last: flow, lastAt: Date.now() };
+      total.messages += flow.messages;
       addPoints(flow);
     }
   });
   async function render() {
-    if (entry.isTopic && may("user")) await read();
+    if (entry.isTopic) await read();
     const plots = [...numbers].map(([name, points]) => plot(name, [{ name: "", points }], false));
-    return [summary(tree, entry, ...latest), h("div", { class: "tiles" }, plots)];
+    return [
+      summary(tree, entry, latest && { ...latest, ownRate: total.messages / total.seconds }),
+      h("div", { class: "tiles" }, plots),
+    ];
   }
   return live(signal, SAMPLE_EVERY_MS, render, summary(tree, entry));
 }

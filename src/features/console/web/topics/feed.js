@@ -61,8 +61,8 @@ export function sampler(scope, filter, signal, take) {
 export function treeSampler(scope, filter, signal) {
   const tree = treeFor(scope, filter);
   tree.sampledSince = Date.now();
-  return sampler(scope, filter, signal, ({ seconds, topics }) => {
-    tree.beginSample(seconds);
+  return sampler(scope, filter, signal, ({ seconds, topics, exact }) => {
+    tree.beginSample(seconds, exact);
     return inChunks(topics, (flow) => tree.addFlow(flow));
   });
 }

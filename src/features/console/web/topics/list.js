@@ -72,7 +72,7 @@ export class TreeList {
       isBranch && h("small", {}, count(entry.topics, "topic")),
       h("code", {}, entry.last && oneLine(decoded(entry.last))),
       entry.retainedIn > 0 && badge("plain", "retained"),
-      h("small", { class: "rate" }, rate >= 0.01 && `${short(rate)}/s`),
+      h("small", { class: "rate" }, rate >= 0.01 && this.#tree.knowsRate(entry) && `${short(rate)}/s`),
     );
     row.style.setProperty("--depth", String(entry.depth - 1));
     return row;

@@ -8,6 +8,8 @@ export const MAX_ENTRIES = 300_000;
 const MAX_DEPTH = 24;
 /** A rate is an average in which messages fade with this time constant. */
 const FADE_S = 10;
+/** An estimate from fewer rows can be wrong by a large factor, and is not shown. */
+const MIN_EVIDENCE = 4;
 /** The first entries appear unfolded. */
 const UNFOLDED = 30;
 
@@ -30,6 +32,8 @@ export class Entry {
   /** The rate here and below, as of the tree's clock `rateAt`. */
   rate = 0;
   rateAt = 0;
+  /** How many rows of samples the rate rests on. They fade as messages do. */
+  evidence = 0;
 
   /** @param {string} name @param {Entry} [parent] */
   constructor(name, parent) {
@@ -71,6 +75,7 @@ export class Tree {
   #clock = 0;
   /** What each message of the current sample adds to a rate. */
   #weight = 0;
+  #isExact = true;
   #scan = 1;
   /** @type {Set<Entry>} */
   #retained = new Set();
@@ -100,8 +105,9 @@ export class Tree {
     return `${branch.path}/${below.length > 0 ? below.join("/") : "#"}`;
   }
 
-  /** @param {number} seconds */
-  beginSample(seconds) {
+  /** @param {number} seconds @param {boolean} isExact */
+  beginSample(seconds, isExact = true) {
+    this.#isExact = isExact;
     this.#clock += seconds;
     this.#weight = seconds > 0 ? (1 - Math.exp(-seconds / FADE_S)) / seconds : 0;
   }
@@ -111,16 +117,20 @@ export class Tree {
     const entry = this.#entry(flow.name);
     if (entry) [entry.last, entry.lastAt] = [flow, Date.now()];
     upwards(entry ?? this.root, (it) => {
-      it.rate = this.#faded(it) + flow.messages * this.#weight;
+      it.evidence = it.evidence * this.#fading(it) + 1;
+      it.rate = it.rate * this.#fading(it) + flow.messages * this.#weight;
       it.rateAt = this.#clock;
     });
   }
 
   /** @param {Entry} entry */
-  #faded = (entry) => entry.rate * Math.exp((entry.rateAt - this.#clock) / FADE_S);
+  #fading = (entry) => Math.exp((entry.rateAt - this.#clock) / FADE_S);
 
   /** Messages a second. The divisor makes up for the time before the first sample. @param {Entry} entry */
-  rate = (entry) => this.#faded(entry) / (1 - Math.exp(-this.#clock / FADE_S)) || 0;
+  rate = (entry) => (entry.rate * this.#fading(entry)) / (1 - Math.exp(-this.#clock / FADE_S)) || 0;
+
+  /** @param {Entry} entry */
+  knowsRate = (entry) => this.#isExact || entry.evidence * this.#fading(entry) >= MIN_EVIDENCE;
 
   /** @param {string} topic @param {Encoded} payload @param {string} publishedOn */
   addRetained(topic, payload, publishedOn) {
