@@ -6,10 +6,14 @@ import { connect } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { CONNECT, PUBLISH, SUBSCRIBE, packet, string } from "../../../src/features/console/web/try/packets.js";
-import { apiToken, go, info, open, origin } from "./support.mjs";
+import { apiToken, go, info, open, origin, sees } from "./support.mjs";
 
 const [PAIRS, TOPICS, ROUNDS, ROUND_MS] = [4, 100_000, Number(process.argv[2]), 4000];
 const [node] = info.nodes;
+/** All topics are in one branch, which is the worst case for the page. */
+const messages = Array.from({ length: TOPICS }, (_, device) =>
+  packet(PUBLISH, 0, string(`fleet/device-${device}/${device % PAIRS}`), Buffer.from(`{"level":${device}}`.padEnd(64))),
+);
 const median = (values) => values.toSorted((a, b) => a - b)[values.length >> 1];
 
 async function client(id, signal) {
@@ -20,18 +24,11 @@ async function client(id, signal) {
   return socket.resume();
 }
 
-/** A subscriber, and a publisher that sends as fast as the node reads. All topics are in one branch, the worst case. */
+/** A subscriber, and a publisher that sends as fast as the node reads. */
 async function pair(number, signal) {
   const [from, to] = [await client(`from-${number}`, signal), await client(`to-${number}`, signal)];
   to.write(packet(SUBSCRIBE, 2, [0, 1], string(`fleet/+/${number}`), [0]));
-  const message = (_, at) =>
-    packet(
-      PUBLISH,
-      0,
-      string(`fleet/device-${at * PAIRS + number}/${number}`),
-      Buffer.from(`{"level":${at}}`.padEnd(64)),
-    );
-  const all = Buffer.concat(Array.from({ length: TOPICS / PAIRS }, message));
+  const all = Buffer.concat(messages.filter((_, device) => device % PAIRS === number));
   const send = (error) => error || from.write(all, (failed) => setImmediate(send, failed));
   send();
 }
@@ -63,12 +60,16 @@ async function clickMs(page, index) {
 }
 
 test("the tree at full load", async ({ signal }) => {
-  for (let number = 0; number < PAIRS; number++) await pair(number, signal);
   const page = await open();
   await go(page, "Topics");
-  const began = performance.now();
-  await page.getByText(/^(99,\d+|100,000) topics,/).waitFor({ timeout: 600_000 });
-  console.log(`the tree has 99% of the topics after ${Math.round((performance.now() - began) / 1000)} s`);
+  await sees(page, "Waiting for messages");
+  // A sample misses none of so few messages, so the tree is complete before the load begins.
+  const filler = await client("filler", signal);
+  for (let sent = 2500; sent <= TOPICS; sent += 2500) {
+    filler.write(Buffer.concat(messages.slice(sent - 2500, sent)));
+    await sees(page, `${sent.toLocaleString("en")} topics,`);
+  }
+  for (let number = 0; number < PAIRS; number++) await pair(number, signal);
 
   const [closed, tree, selected, clicks] = [[], [], [], []];
   for (let round = 0; round < ROUNDS; round++) {

@@ -102,7 +102,7 @@ export function brokersPage({ scope, signal }) {
 function readable(name, value) {
   const number = Number(value);
   if (!number) return value;
-  if (name.includes("bytes")) return size(number);
+  if (name.includes("bytes")) return number % 1024 ? `${whole(number)} B` : size(number);
   return /(?<!_per)_s$/.test(name) ? duration(number * 1000) : whole(number);
 }
 

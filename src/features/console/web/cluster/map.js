@@ -108,8 +108,10 @@ export function nodeMap(status, members) {
       [`${to} ${from}`, fault],
     ]),
   );
-  /** @param {Place} a @param {Place} b */
-  const faultOf = (a, b) => faults.get(`${a.members[0].id} ${b.members[0].id}`);
+  /** All links of a node that is down are broken, and would only hide the rest. @param {Place} a @param {Place} b */
+  const faultOf = (a, b) =>
+    [a, b].every((it) => stateOf(status, it.members[0])[0] !== "bad") &&
+    faults.get(`${a.members[0].id} ${b.members[0].id}`);
   const places = regions.length > 1 ? regions : nodes;
   const trips = pairs(places.length > MAX_LINKED ? [] : places).map(([a, b]) => {
     const { text, isDown } = roundTrip(status, a, b);

@@ -49,17 +49,17 @@ function health(status, members) {
   return card(
     "Health",
     problems.length > 0 ? badge("bad", count(problems.length, "problem")) : badge("good", "healthy"),
+    facts({
+      "Nodes that serve": !status.in_minority && `${serving} of ${members.length}`,
+      "Losses that it survives": !status.in_minority && bears,
+      "As seen by": members.find((member) => member.id === status.node)?.name,
+    }),
     problems.map((text) => notice("bad", text)),
     warnings.map((text) => notice("warn", text)),
     drains(status),
     moves(status),
     status.in_minority &&
       notice("warn", "This is the view of a node without a majority. Nodes that it cannot reach may be serving."),
-    facts({
-      "Nodes that serve": !status.in_minority && `${serving} of ${members.length}`,
-      "Losses that it survives": !status.in_minority && bears,
-      "As seen by": members.find((member) => member.id === status.node)?.name,
-    }),
   );
 }
 
@@ -106,7 +106,7 @@ async function overview(mayMove = true) {
     Actions: nodeActions(member),
   }));
   return [
-    h("div", { class: "columns even" }, health(status, members), card("Round trips", [], nodeMap(status, members))),
+    h("div", { class: "columns overview" }, health(status, members), card("Round trips", [], nodeMap(status, members))),
     card("Nodes", [], nodes),
   ];
 }
