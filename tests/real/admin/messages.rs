@@ -112,7 +112,7 @@ async fn traffic_is_shown(cluster: &Cluster, viewer: &str) {
         let count = sample["topics"][0]["messages"].as_u64().expect("a number");
         assert_eq!(
             sample["topics"],
-            json!([{"name": "room/1", "messages": count, "bytes": 4 * count, "payload": payload}])
+            json!([{"name": "room/1", "messages": count, "bytes": 4 * count, "payload": payload, "payload_bytes": 4}])
         );
     }
     assert!(top["clients"].to_string().contains(&credential.0), "{top}");
