@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = embed![
     "icon.svg",
     "index.html",
     "main.js",
+    "narrow.css",
     "plot.js",
     "poll.js",
     "session.js",

@@ -56,12 +56,18 @@ export async function discover() {
   }
 }
 
-/** The API token behind the code of a link. @param {string} code @returns {Promise<string>} */
+/**
+ * The API token behind the code of a link.
+ * @param {string} code @returns {Promise<string>}
+ */
 export async function redeem(code) {
   return (await exchange("login", READ_MS, { method: "POST", headers: { authorization: `Bearer ${code}` } })).token;
 }
 
-/** False for the loopback address of another machine, which would lead to the user's own. @param {string} url */
+/**
+ * False for the loopback address of another machine, which would lead to the user's own.
+ * @param {string} url
+ */
 export function isUsable(url) {
   const loopback = /^(127\.[\d.]+|\[::1\]|(.+\.)?localhost)$/;
   return loopback.test(location.hostname) || !loopback.test(new URL(url).hostname);

@@ -56,7 +56,10 @@ export function update(parent, ...children) {
   }
 }
 
-/** A node is known by its `data-key`, or else by its position. @template {Node} N @param {N[]} all */
+/**
+ * A node is known by its `data-key`, or else by its position.
+ * @template {Node} N @param {N[]} all
+ */
 function byKey(all) {
   /** @type {Map<string | number, N>} */
   const found = new Map();

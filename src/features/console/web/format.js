@@ -15,7 +15,10 @@ export const short = (value) => SHORT.format(Math.round(value * 100) / 100);
 /** @param {number} number @param {string} noun */
 export const count = (number, noun) => `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
 
-/** Leaves a name such as packet_bytes as it is. @param {string} text */
+/**
+ * Leaves a name such as packet_bytes as it is.
+ * @param {string} text
+ */
 export const capital = (text) => text.replace(/^[a-z](?!\S*[_/-])/, (letter) => letter.toUpperCase());
 
 /** @param {unknown} error */
@@ -34,7 +37,10 @@ export function duration(ms) {
   return `${Number((ms / length).toFixed(ms < 10 * length ? 1 : 0))} ${unit}`;
 }
 
-/** In the browser's time zone, and without the date if that is today. @param {string | number | null} moment */
+/**
+ * In the browser's time zone, and without the date if that is today.
+ * @param {string | number | null} moment
+ */
 export function time(moment) {
   if (!moment) return "";
   const date = new Date(moment);
@@ -75,7 +81,10 @@ export function oneLine({ content }) {
   return typeof content === "string" ? content.slice(0, 120).replace(/\s+/g, " ") : hex(content.subarray(0, 40));
 }
 
-/** JSON with indentation, other text as it is, and bytes as hexadecimal digits. @param {Payload} payload */
+/**
+ * JSON with indentation, other text as it is, and bytes as hexadecimal digits.
+ * @param {Payload} payload
+ */
 export function laidOut({ content }) {
   if (typeof content !== "string") return hex(content).replace(/(.{47}) /g, "$1\n");
   if (parsed(content) === undefined) return content;

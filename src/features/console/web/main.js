@@ -133,7 +133,10 @@ function showPickers(id, needs, { scope, accounts, namespaces, brokers }) {
     ?.focus();
 }
 
-/** Tries until the cluster answers, or the user leaves. @param {URLSearchParams} query @param {AbortSignal} signal */
+/**
+ * Tries until the cluster answers, or the user leaves.
+ * @param {URLSearchParams} query @param {AbortSignal} signal
+ */
 async function awaitScope(query, signal) {
   do {
     try {

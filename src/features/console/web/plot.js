@@ -7,7 +7,10 @@ import { duration, short, time } from "./format.js";
 
 const SPANS_MS = [1, 2, 5, 10, 20, 30, 60].map((minutes) => minutes * 60_000);
 
-/** Round numbers below and above the values. @param {number[]} values @param {boolean} isCount */
+/**
+ * Round numbers below and above the values.
+ * @param {number[]} values @param {boolean} isCount
+ */
 function scale(values, isCount) {
   const [least, most] = isCount ? [0, Math.max(1, ...values)] : [Math.min(...values), Math.max(...values)];
   if (least === most) return [least - (Math.abs(least) || 1), most + (Math.abs(most) || 1)];

@@ -13,7 +13,10 @@ export let me;
 /** @type {Scope} */
 let chosen = { account: "", namespace: "", broker: "" };
 
-/** Only decides what the pages offer. The API checks each request. @param {"viewer" | "user" | "admin"} role */
+/**
+ * Only decides what the pages offer. The API checks each request.
+ * @param {"viewer" | "user" | "admin"} role
+ */
 export const may = (role) => ROLES.indexOf(me?.role ?? "") >= ROLES.indexOf(role);
 export const coversCluster = () => me?.account === null && me.namespace === null;
 
@@ -25,7 +28,10 @@ export async function signIn(token) {
   sessionStorage.setItem("token", token);
 }
 
-/** Signs in with the code of a link, or else as before the page was reloaded. @param {string | undefined} code */
+/**
+ * Signs in with the code of a link, or else as before the page was reloaded.
+ * @param {string | undefined} code
+ */
 export async function resume(code) {
   const token = code ? await redeem(code) : sessionStorage.getItem("token");
   if (token) await signIn(token);
@@ -37,7 +43,10 @@ export function signOut() {
   else location.replace(`${connection.origin}/console/`);
 }
 
-/** The link to a page, for the same broker. @param {string} page @param {Record<string, string>} query */
+/**
+ * The link to a page, for the same broker.
+ * @param {string} page @param {Record<string, string>} query
+ */
 export function href(page, query = {}) {
   const pairs = Object.entries({ ...chosen, ...query }).filter(([, value]) => value);
   return `#/${page}${pairs.length > 0 ? "?" : ""}${new URLSearchParams(pairs)}`;
@@ -68,7 +77,10 @@ export async function chooseScope(query) {
   };
 }
 
-/** Later links lead to this scope. @param {Scope} scope */
+/**
+ * Later links lead to this scope.
+ * @param {Scope} scope
+ */
 export function keepScope({ account, namespace, broker }) {
   chosen = { account, namespace, broker };
 }

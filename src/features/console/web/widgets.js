@@ -21,7 +21,10 @@ export const row = (...items) => h("div", { class: "row" }, items);
 /** @param {Tone} tone @param {string} text */
 export const badge = (tone, text) => h("span", { class: `badge ${tone}` }, text);
 
-/** A sentence with code between backticks, as the API writes them. @param {string} text */
+/**
+ * A sentence with code between backticks, as the API writes them.
+ * @param {string} text
+ */
 export const prose = (text) =>
   capital(text)
     .split(/`([^`]+)`/)
@@ -30,7 +33,10 @@ export const prose = (text) =>
 /** @param {Tone} tone @param {string} text @param {Child[]} more */
 export const notice = (tone, text, ...more) => h("p", { class: `notice ${tone}` }, prose(text), more);
 
-/** Has an element even if all nodes answered, so that `update` keeps what follows it. @param {string[]} nodes */
+/**
+ * Has an element even if all nodes answered, so that `update` keeps what follows it.
+ * @param {string[]} nodes
+ */
 export function absent(nodes) {
   return h(
     "div",
@@ -122,7 +128,10 @@ export function table(items, empty, cells) {
   return h("div", { class: "table" }, h("table", {}, h("thead", {}, h("tr", {}, head)), body));
 }
 
-/** Leaves out those without a value. @param {Record<string, Child>} all */
+/**
+ * Leaves out those without a value.
+ * @param {Record<string, Child>} all
+ */
 export function facts(all) {
   const known = Object.entries(all).filter(([, value]) => value || value === 0);
   return h(
@@ -141,7 +150,10 @@ export function payloadBlock(payload) {
   ];
 }
 
-/** Browsers offer the clipboard only over HTTPS and on loopback. Elsewhere, the button selects. @param {string} text */
+/**
+ * Browsers offer the clipboard only over HTTPS and on loopback. Elsewhere, the button selects.
+ * @param {string} text
+ */
 export function copyable(text) {
   // A line must not break inside a flag.
   const block = h(
@@ -178,7 +190,10 @@ export class Pager {
   /** @param {string} next Empty after the last part. */
   buttons(next) {
     const trail = this.#trail;
-    /** A disabled button would lose the focus. @param {string} text @param {string[] | false} to */
+    /**
+     * A disabled button would lose the focus.
+     * @param {string} text @param {string[] | false} to
+     */
     const step = (text, to) => button(text, () => to && this.#go(to), { "aria-disabled": String(!to) });
     const [back, on] = [trail.length > 0 && trail.slice(0, -1), next !== "" && [...trail, next]];
     return (back || on) && row(step("Previous", back), step("Next", on));

@@ -50,7 +50,10 @@ export function lastError(status) {
   );
 }
 
-/** A command gets a secret from a file, so that it is not in the shell's history. @param {string} name @param {string} flag @returns {Field} */
+/**
+ * A command gets a secret from a file, so that it is not in the shell's history.
+ * @param {string} name @param {string} flag @returns {Field}
+ */
 export const secretField = (name, flag) => ({ name, kind: "secret", flag: () => ({ [flag]: "FILE" }) });
 
 /** @param {string} name @param {string} label @param {string} hint @returns {Field} */

@@ -20,7 +20,10 @@ const NEVER_EXPIRES = 2 ** 32 - 1;
 /** @param {Client} client */
 const state = ({ state }) => badge(state === "connected" ? "good" : "plain", state);
 
-/** Queues, push subscriptions and links have client IDs too, but pages of their own. @param {string} id */
+/**
+ * Queues, push subscriptions and links have client IDs too, but pages of their own.
+ * @param {string} id
+ */
 export function clientLink(id) {
   const page = OWN_PAGES.find(([prefix]) => id.startsWith(prefix))?.[1];
   return h("a", { href: page ? href(page) : href("clients", { client: id }) }, id);

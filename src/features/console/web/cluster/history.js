@@ -14,7 +14,10 @@ const FIGURES = /** @type {const} */ (["connections", "received", "sent", "dropp
 /** A node's history dies with it, so the page keeps what it has read. @type {Map<string, NodeHistory & {at: number}>} */
 const known = new Map();
 
-/** The last `length` values, after `missed` intervals without any. @param {number[]} values @param {number} missed @param {number} length */
+/**
+ * The last `length` values, after `missed` intervals without any.
+ * @param {number[]} values @param {number} missed @param {number} length
+ */
 const aged = (values, missed, length) => [...values, ...Array(Math.min(missed, length)).fill(0)].slice(-length);
 
 export async function historyPlots() {

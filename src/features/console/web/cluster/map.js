@@ -62,7 +62,10 @@ function layOut(members) {
   });
 }
 
-/** The median between the nodes that are up. @param {ClusterStatus} status @param {Place} a @param {Place} b */
+/**
+ * The median between the nodes that are up.
+ * @param {ClusterStatus} status @param {Place} a @param {Place} b
+ */
 function roundTrip(status, a, b) {
   const [here, there] = [a, b].map(
     ({ members }) => new Set(members.filter((it) => stateOf(status, it)[0] !== "bad").map((it) => it.id)),
@@ -108,7 +111,10 @@ export function nodeMap(status, members) {
       [`${to} ${from}`, fault],
     ]),
   );
-  /** All links of a node that is down are broken, and would only hide the rest. @param {Place} a @param {Place} b */
+  /**
+   * All links of a node that is down are broken, and would only hide the rest.
+   * @param {Place} a @param {Place} b
+   */
   const faultOf = (a, b) =>
     [a, b].every((it) => stateOf(status, it.members[0])[0] !== "bad") &&
     faults.get(`${a.members[0].id} ${b.members[0].id}`);

@@ -48,7 +48,10 @@ function entered(inputs) {
   return values;
 }
 
-/** A change that was made must not be offered again. @param {unknown} error */
+/**
+ * A change that was made must not be offered again.
+ * @param {unknown} error
+ */
 function warningOf(error) {
   if (error instanceof Refusal && error.code === DONE_WITH_WARNING) return notice("warn", error.message);
   throw error;

@@ -44,7 +44,10 @@ export function summary(tree, entry, { last, lastAt, ownRate } = entry) {
   ];
 }
 
-/** A sampler for one topic misses no last value, and keeps longer payloads. @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal */
+/**
+ * A sampler for one topic misses no last value, and keeps longer payloads.
+ * @param {Scope} scope @param {Tree} tree @param {Entry} entry @param {AbortSignal} signal
+ */
 function values(scope, tree, entry, signal) {
   /** @type {Map<string, Series["points"]>} */
   const numbers = new Map();

@@ -14,7 +14,10 @@ const SCAN_SHARE = 30;
 
 let kept = { key: "", tree: new Tree() };
 
-/** The last tree is kept while the user is on other pages. @param {Scope} scope @param {string} filter */
+/**
+ * The last tree is kept while the user is on other pages.
+ * @param {Scope} scope @param {string} filter
+ */
 export function treeFor(scope, filter) {
   const key = JSON.stringify([scope, filter]);
   if (kept.key !== key) kept = { key, tree: Object.assign(new Tree(), { filter }) };
@@ -67,7 +70,10 @@ export function treeSampler(scope, filter, signal) {
   });
 }
 
-/** Returns a function that reads all retained messages, if that is due. @param {Scope} scope @param {string} filter @param {AbortSignal} signal */
+/**
+ * Returns a function that reads all retained messages, if that is due.
+ * @param {Scope} scope @param {string} filter @param {AbortSignal} signal
+ */
 export function retainedScanner(scope, filter, signal) {
   const tree = treeFor(scope, filter);
   let due = 0;

@@ -49,7 +49,10 @@ export class Entry {
   }
 }
 
-/** Sorts "2" before "10", and is much faster to compare than with a collator. @param {string} name */
+/**
+ * Sorts "2" before "10", and is much faster to compare than with a collator.
+ * @param {string} name
+ */
 const keyOf = (name) => name.replace(/\d+/g, (digits) => `\0${String.fromCharCode(digits.length)}${digits}`);
 
 /** @param {Entry[]} entries @param {string} key */
@@ -80,7 +83,10 @@ export class Tree {
   /** @type {Set<Entry>} */
   #retained = new Set();
 
-  /** Finds or adds a topic. Undefined if there is no room. @param {string} topic */
+  /**
+   * Finds or adds a topic. Undefined if there is no room.
+   * @param {string} topic
+   */
   #entry(topic) {
     const names = topic.split("/");
     if (names.length > MAX_DEPTH) names.push(names.splice(MAX_DEPTH - 1).join("/"));
@@ -99,7 +105,10 @@ export class Tree {
     return entry;
   }
 
-  /** The filter for a branch. It matches no topic that the tree's own filter hides. @param {Entry} branch */
+  /**
+   * The filter for a branch. It matches no topic that the tree's own filter hides.
+   * @param {Entry} branch
+   */
   filterOf(branch) {
     const below = this.filter.split("/").slice(branch.depth);
     return `${branch.path}/${below.length > 0 ? below.join("/") : "#"}`;
@@ -126,7 +135,10 @@ export class Tree {
   /** @param {Entry} entry */
   #fading = (entry) => Math.exp((entry.rateAt - this.#clock) / FADE_S);
 
-  /** Messages a second. The divisor makes up for the time before the first sample. @param {Entry} entry */
+  /**
+   * Messages a second. The divisor makes up for the time before the first sample.
+   * @param {Entry} entry
+   */
   rate = (entry) => (entry.rate * this.#fading(entry)) / (1 - Math.exp(-this.#clock / FADE_S)) || 0;
 
   /** @param {Entry} entry */
@@ -153,7 +165,10 @@ export class Tree {
     this.#scan++;
   }
 
-  /** The entries whose parents are all unfolded, from top to bottom. @param {Entry} below @param {Entry[]} rows */
+  /**
+   * The entries whose parents are all unfolded, from top to bottom.
+   * @param {Entry} below @param {Entry[]} rows
+   */
   visible(below = this.root, rows = []) {
     for (const entry of below.children) {
       rows.push(entry);

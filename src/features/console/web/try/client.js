@@ -80,7 +80,10 @@ export class Client {
     this.connected = this.#answer(CONNECTING);
   }
 
-  /** Resolves to the granted QoS. @param {string} filter @param {number} qos */
+  /**
+   * Resolves to the granted QoS.
+   * @param {string} filter @param {number} qos
+   */
   subscribe(filter, qos) {
     this.#send(mqtt.SUBSCRIBE, 2, this.#nextId(), mqtt.NO_PROPERTIES, mqtt.string(filter), [qos]);
     return this.#answer(this.#lastId);
@@ -92,7 +95,10 @@ export class Client {
     return this.#answer(this.#lastId);
   }
 
-  /** Resolves to the broker's reason code; with QoS 0 at once, to nothing. @param {Message} message */
+  /**
+   * Resolves to the broker's reason code; with QoS 0 at once, to nothing.
+   * @param {Message} message
+   */
   async publish({ topic, payload, qos, retain }) {
     this.#send(
       mqtt.PUBLISH,

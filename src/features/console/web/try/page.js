@@ -133,10 +133,16 @@ function disconnect(why) {
   show(why !== undefined && notice("bad", `${reason(why)}. `, link), false);
 }
 
-/** Whether another node may do better. @param {unknown} why */
+/**
+ * Whether another node may do better.
+ * @param {unknown} why
+ */
 const isTemporary = (why) => !(why instanceof Rejection) || why.isAboutNode;
 
-/** An address that the user has typed has no alternative. @param {string} address */
+/**
+ * An address that the user has typed has no alternative.
+ * @param {string} address
+ */
 function nextAddress(address) {
   const all = addresses();
   return all.includes(address) ? all[(all.indexOf(address) + 1) % all.length] : address;
