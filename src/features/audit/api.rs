@@ -46,7 +46,7 @@ pub fn register(catalog: &mut Catalog) {
     routes! { catalog, admin:
         /// Returns records of the audit log, oldest first.
         GET ROOT "/audit", readAuditLog: read(ReadAuditRequest {
-            before: query("before", Kind::Number { min: 0, max: i64::MAX as u64 },
+            before: query("before", Kind::Number { min: 0, max: 1 << 53 },
                 "Read backwards from this record, or with 0 from the end. Then `next` is the next `before`, or 0 at the last part."),
             after: query("after", Kind::Number { min: 0, max: MAX_NUMBER },
                 "Begin after the record with this number: `next` of the last answer."),
