@@ -1,5 +1,7 @@
 //! The requests to event handlers, which are CloudEvents 1.0 in binary mode, and their answers.
 
+mod verdict;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,18 +10,19 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+pub use self::verdict::{MqttVerdict, Verdict};
 use crate::data::{Data, Kind, METADATA_HEADER, is_header_name};
 use crate::profile::Profile;
-use crate::token::{Claims, Identity, Key};
+use crate::token::{Claims, Key};
 use crate::url::{self, Query};
+use crate::{ids, roles};
 
 /// The events that are not a client's own.
-pub const SYSTEM_EVENTS: [&str; 3] = ["connect", "connected", "disconnected"];
+pub const SYSTEM_EVENTS: [&str; 5] = ["connect", "connected", "disconnected", "joined", "left"];
 /// The pauses before an event is sent again.
 pub const RETRIES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(5)];
 /// The header in which an answer replaces the state of the connection.
@@ -164,6 +167,20 @@ impl Event {
         Self::system("disconnected", &body)
     }
 
+    /// The connection has joined a group.
+    pub fn joined(group: &str) -> Self {
+        Self::system("joined", &json!({ "group": group }))
+    }
+
+    /// The connection has left a group.
+    pub fn left(group: &str) -> Self {
+        Self::system("left", &json!({ "group": group }))
+    }
+
+    fn is_of_group(&self) -> bool {
+        !self.is_user && matches!(&*self.name, "joined" | "left")
+    }
+
     /// An event of a JSON client or a simple one.
     pub fn user(name: String, data: Data) -> Self {
         let metadata = data.metadata.into_iter().map(|(name, value)| (format!("{METADATA_HEADER}{name}"), value));
@@ -184,27 +201,43 @@ impl Event {
         }
     }
 
-    /// Whether a handler with these lists wants it.
+    /// Whether a handler with these lists wants it. User events may have the patterns of roles, in any letter case.
+    /// A lone `*` selects all events of its list, except those of groups.
     pub fn is_among(&self, user_events: &[String], system_events: &[String]) -> bool {
         let wanted = if self.is_user { user_events } else { system_events };
-        wanted.iter().any(|name| name == "*" || name.eq_ignore_ascii_case(&self.name))
+        wanted.iter().any(|name| match name.as_str() {
+            "*" => !self.is_of_group(),
+            pattern if self.is_user && pattern.contains(['*', '?']) => {
+                roles::matches(&pattern.to_ascii_lowercase(), &self.name.to_ascii_lowercase())
+            }
+            name => name.eq_ignore_ascii_case(&self.name),
+        })
     }
 
     /// All headers of its request. `origin` is the hub's host, `now` is in seconds.
     pub fn all_headers(&self, source: &Source, profile: &Profile, keys: &[Key], origin: &str, now: u64) -> Pairs {
         let Source { hub, connection, subprotocol, physical } = source;
+        // Handlers check the signature against the header, so the signature covers this form too.
+        let connection = &ids::for_header(connection);
+        let family = if self.is_user {
+            "user"
+        } else if self.is_of_group() {
+            "gp"
+        } else {
+            "sys"
+        };
         let time = OffsetDateTime::from_unix_timestamp(now as i64).ok().and_then(|time| time.format(&Rfc3339).ok());
         let path = physical.iter().fold(format!("/hubs/{hub}/client/{connection}"), |path, id| format!("{path}/{id}"));
         let own = [
             ("ce-specversion", Some("1.0".to_owned())),
-            ("ce-type", Some(format!("azure.webpubsub.{}.{}", if self.is_user { "user" } else { "sys" }, self.name))),
+            ("ce-type", Some(format!("azure.webpubsub.{family}.{}", self.name))),
             ("ce-source", Some(path)),
             ("ce-id", Some(profile.events.to_string())),
             ("ce-time", time),
             ("ce-hub", Some(hub.clone())),
             ("ce-eventName", Some(self.name.clone())),
             ("ce-connectionId", Some(connection.clone())),
-            ("ce-userId", profile.user.clone()),
+            ("ce-userId", profile.user.as_deref().map(ids::for_header)),
             ("ce-subprotocol", subprotocol.clone()),
             (STATE_HEADER, profile.state.clone().filter(|state| !state.is_empty())),
             ("ce-physicalConnectionId", physical.clone()),
@@ -240,65 +273,4 @@ pub fn allows(headers: &[(String, String)], origin: &str) -> bool {
 /// The URL of a handler for an event.
 pub fn handler_url(template: &str, hub: &str, event: &str) -> String {
     template.replace("{hub}", &url::encoded(hub)).replace("{event}", &url::encoded(event))
-}
-
-/// What a connect handler answers. Each part replaces what the token says.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Verdict {
-    user_id: Option<String>,
-    groups: Option<Vec<String>>,
-    roles: Option<Vec<String>>,
-    /// The subprotocol that it chose.
-    #[serde(alias = "subProtocol")]
-    pub subprotocol: Option<String>,
-    /// What the CONNACK has.
-    pub mqtt: Option<MqttVerdict>,
-}
-
-/// The part of a [`Verdict`] for MQTT.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct MqttVerdict {
-    /// The code of a refusal, in the client's version of MQTT.
-    pub code: Option<i64>,
-    /// The reason of a refusal.
-    pub reason: Option<String>,
-    user_properties: Option<Vec<Property>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-struct Property {
-    name: String,
-    value: String,
-}
-
-impl MqttVerdict {
-    /// The user properties of the CONNACK.
-    pub fn user_properties(&self) -> Pairs {
-        self.user_properties.iter().flatten().map(|it| (it.name.clone(), it.value.clone())).collect()
-    }
-}
-
-impl Verdict {
-    /// Reads the body of an answer, which may be empty.
-    ///
-    /// # Errors
-    /// What is wrong with it.
-    pub fn read(body: &[u8]) -> Result<Self, String> {
-        if body.trim_ascii().is_empty() {
-            return Ok(Self::default());
-        }
-        let read = serde_json::from_slice::<Option<Self>>(body);
-        read.map(Option::unwrap_or_default).map_err(|why| format!("the connect handler's answer is not valid: {why}"))
-    }
-
-    /// The client as the token and the handler describe it.
-    pub fn over(&self, token: Identity) -> Identity {
-        Identity {
-            user: self.user_id.clone().or(token.user).filter(|user| !user.is_empty()),
-            roles: self.roles.clone().unwrap_or(token.roles),
-            groups: self.groups.clone().filter(|groups| !groups.is_empty()).unwrap_or(token.groups),
-        }
-    }
 }

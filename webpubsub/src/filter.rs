@@ -166,7 +166,9 @@ impl Function {
         use Value::{Flag, Number, Text};
         let count = |text: &str| text.chars().count() as i64;
         let part = |text: &str, from: i64, most: i64| match (usize::try_from(from), usize::try_from(most)) {
-            (Ok(from), Ok(most)) => Text(text.chars().skip(from).take(most).collect()),
+            (Ok(from), Ok(most)) if from.saturating_add(most) <= text.chars().count() => {
+                Text(text.chars().skip(from).take(most).collect())
+            }
             _ => Value::Null,
         };
         match (self, arguments) {
@@ -178,12 +180,16 @@ impl Function {
             }
             (Self::Length, [Text(text)]) => Number(count(text)),
             (Self::Length, [Value::Groups(groups)]) => Number(*groups as i64),
-            (Self::Substring, [Text(text), Number(from)]) => part(text, *from, count(text)),
+            (Self::Substring, [Text(text), Number(from)]) => part(text, *from, count(text).saturating_sub(*from)),
             (Self::Substring, [Text(text), Number(from), Number(most)]) => part(text, *from, *most),
             (Self::ToLower, [Text(text)]) => Text(text.to_lowercase().into()),
             (Self::ToUpper, [Text(text)]) => Text(text.to_uppercase().into()),
             (Self::Trim, [Text(text)]) => Text(text.trim().to_owned().into()),
             (Self::Concat, [Text(text), Text(other)]) => Text(format!("{text}{other}").into()),
+            // OData would give null for a missing user. Azure gives these values.
+            (Self::Concat, [Text(text), _] | [_, Text(text)]) => Text(text.to_string().into()),
+            (Self::StartsWith | Self::EndsWith | Self::Contains, _) => Flag(false),
+            (Self::IndexOf, _) => Number(-1),
             _ => Value::Null,
         }
     }

@@ -4,6 +4,7 @@
 pub mod data;
 pub mod events;
 pub mod filter;
+pub mod ids;
 pub mod json;
 pub mod names;
 pub mod profile;

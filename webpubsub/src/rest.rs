@@ -6,6 +6,7 @@ use serde_json::json;
 
 use crate::data::{Checked, Data, Kind, MAX_TTL, Metadata, check_metadata};
 use crate::filter::Filter;
+use crate::ids::resolve;
 use crate::names::{GROUP_RULE, is_group};
 use crate::profile::{Scope, Selection};
 use crate::roles::Permission;
@@ -110,11 +111,11 @@ impl Request<'_> {
         let parts: Vec<&str> = parts.iter().map(AsRef::as_ref).collect();
         let (scope, rest) = match parts[..] {
             ["groups", name, ref rest @ ..] => (Scope::Group(group(name)?), rest),
-            ["users", name, ref rest @ ..] => (Scope::User(name.to_owned()), rest),
-            ["connections", id, ref rest @ ..] => (Scope::Connection(id.to_owned()), rest),
+            ["users", name, ref rest @ ..] => (Scope::User(resolve(name)), rest),
+            ["connections", id, ref rest @ ..] => (Scope::Connection(resolve(id)), rest),
             ref rest => (Scope::Hub, rest),
         };
-        let one = |id: &str| Selection::of(Scope::Connection(id.to_owned()));
+        let one = |id: &str| Selection::of(Scope::Connection(resolve(id)));
         let leave = |which, groups| Call::Leave { which, groups, status: 204 };
         Ok(match (self.method, scope, rest) {
             ("POST", scope, [":send"]) => {
@@ -145,7 +146,7 @@ impl Request<'_> {
                 self.groups().map(|(which, groups)| Call::Leave { which, groups: Some(groups), status: 200 })?
             }
             ("PUT" | "DELETE" | "HEAD", Scope::Hub, ["permissions", name, "connections", id]) => Call::Permit {
-                connection: (*id).to_owned(),
+                connection: resolve(id),
                 permission: Permission::named(name)
                     .ok_or_else(|| bad("a permission is sendToGroup or joinLeaveGroup"))?,
                 // An empty name must not stand for all groups.
@@ -164,7 +165,7 @@ impl Request<'_> {
     }
 
     fn selection(&self, scope: Scope) -> Result<Selection, Problem> {
-        let excluded = self.query.all("excluded").map(str::to_owned).collect();
+        let excluded = self.query.all("excluded").map(resolve).collect();
         Ok(Selection { scope, excluded, filter: filter(self.query.get("filter"))? })
     }
 

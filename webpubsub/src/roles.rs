@@ -120,6 +120,11 @@ impl Grants {
     }
 }
 
+/// Whether `name` fits the pattern `text`.
+pub(crate) fn matches(text: &str, name: &str) -> bool {
+    pattern(text).is_some_and(|pattern| fits(&pattern, name))
+}
+
 fn pattern(text: &str) -> Option<Vec<Piece>> {
     let (mut letters, mut pieces) = (text.chars().peekable(), Vec::new());
     while let Some(letter) = letters.next() {

@@ -231,7 +231,8 @@ pub fn answer(input: &[u8]) -> Accepted {
     // A member that nobody reads may have what a `Value` cannot hold.
     let Ok(answer) = serde_json::from_slice::<Value>(input) else { return Ok(false) };
     let got = verdict.over(Identity { user: Some("u".into()), roles: vec!["r".into()], groups: vec!["g".into()] });
-    let named = |name: &str, or: Value| answer.get(name).filter(|value| !value.is_null()).cloned().unwrap_or(or);
+    let member = |name: &str| Some(answer.as_object()?.iter().find(|(known, _)| known.eq_ignore_ascii_case(name))?.1);
+    let named = |name: &str, or: Value| member(name).filter(|value| !value.is_null()).cloned().unwrap_or(or);
     let groups = Some(named("groups", json!([]))).filter(|groups| *groups != json!([])).unwrap_or(json!(["g"]));
     let wanted = json!([named("userId", json!("u")), named("roles", json!(["r"])), groups]);
     let same = json!([got.user.as_deref().unwrap_or_default(), got.roles, got.groups]) == wanted;
@@ -242,6 +243,6 @@ pub fn answer(input: &[u8]) -> Accepted {
 pub fn answer_seeds() -> Vec<Vec<u8>> {
     texts(&[
         &[r#"{"userId":"ann","groups":["a","b"],"roles":["webpubsub.sendToGroup"],"subprotocol":"chat"}"#],
-        &[r#"{"roles":[],"mqtt":{"code":135,"reason":"no","userProperties":[{"name":"a","value":"b"}]}}"#],
+        &[r#"{"Roles":[],"mqtt":{"code":135,"reason":"no","userProperties":[{"name":"a","value":"b"}]}}"#],
     ])
 }

@@ -17,6 +17,7 @@ use rookery_broker::{ClientsAnswer, Mail};
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
 use rookery_cluster::limits::{CONNECT_DEADLINE, USUAL_PACKET_BYTES};
 use rookery_webpubsub::events::{MqttConnect, Source};
+use rookery_webpubsub::ids::is_alias;
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
 use rookery_webpubsub::token::is_unsigned_token;
@@ -143,7 +144,7 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
         connack
     };
     let (version, is_old) = (connect.version, connect.version == Version::V311);
-    let is_reserved = id.starts_with('$') || is_connection_id(&id) || is_unsigned_token(&id);
+    let is_reserved = id.starts_with('$') || is_connection_id(&id) || is_unsigned_token(&id) || is_alias(&id);
     if is_reserved || is_old && connect.client_id.is_empty() && !connect.clean_start {
         let why = "the client ID is reserved, or is empty without Clean Session";
         return Err(refuse("request", Refused::with(ReasonCode::CLIENT_ID_INVALID, why)));

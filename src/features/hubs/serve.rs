@@ -19,6 +19,7 @@ use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::Transport;
 use rookery_cluster::net::BoxStream;
 use rookery_webpubsub::events::{Event, Handshake, MqttConnect, Source, Verdict};
+use rookery_webpubsub::ids::{ALIAS_RULE, is_alias};
 use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, is_group, is_hub};
 use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
@@ -278,6 +279,8 @@ impl Arrival {
         let (identity, mut profile) = (verdict.over(token), profile.into_inner());
         let mistake = if identity.user.as_ref().is_some_and(|user| user.len() > USER_BYTES || user.contains('\0')) {
             format!("a user ID has at most {USER_BYTES} bytes, and no null character")
+        } else if identity.user.as_deref().is_some_and(is_alias) {
+            ALIAS_RULE.to_owned()
         } else if identity.groups.len() > FIRST_GROUPS || !identity.groups.iter().all(|group| is_group(group)) {
             format!("a connection begins with at most {FIRST_GROUPS} groups, and {GROUP_RULE}")
         } else {

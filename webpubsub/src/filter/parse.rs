@@ -1,6 +1,7 @@
 //! Reads a filter, and checks the types of its terms.
 
 use super::{Comparison, Function, Term};
+use crate::ids;
 
 /// Most values, names and calls in a filter. Each connection of the request's scope is compared with all of them.
 const MAX_TERMS: usize = 1000;
@@ -60,6 +61,17 @@ fn flag((term, kind): (Term, Type)) -> Result<Term, String> {
     kind.fits(Type::Flag).then_some(term).ok_or_else(|| "this is not a condition".to_owned())
 }
 
+fn single((term, kind): (Term, Type)) -> Result<Term, String> {
+    (kind != Type::Groups).then_some(term).ok_or_else(|| "`groups` cannot be compared".to_owned())
+}
+
+/// A text that is compared with an ID may be the alias that an event handler got.
+fn resolve_alias(compared_with: &Term, term: &mut Term) {
+    if let (Term::User | Term::Connection, Term::Text(text)) = (compared_with, term) {
+        *text = ids::resolve(text);
+    }
+}
+
 impl Type {
     fn fits(self, other: Self) -> bool {
         self == other || self == Self::Null || other == Self::Null
@@ -76,7 +88,7 @@ impl<'a> Parser<'a> {
     /// The letters and digits that come next.
     fn word(&mut self) -> &'a str {
         self.rest = self.rest.trim_start();
-        let end = self.rest.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
+        let end = self.rest.find(|letter: char| !letter.is_ascii_alphanumeric() && !matches!(letter, '-' | '+'));
         &self.rest[..end.unwrap_or(self.rest.len())]
     }
 
@@ -107,24 +119,49 @@ impl<'a> Parser<'a> {
     }
 
     fn comparison(&mut self) -> Typed {
-        let (left, kind) = self.operand()?;
-        let comparable = |(term, other): (Term, Type)| match kind.fits(other) && ![kind, other].contains(&Type::Groups)
-        {
-            true => Ok(term),
-            false => Err("these values cannot be compared".to_owned()),
-        };
-        let term = if let Some((_, how)) = COMPARISONS.into_iter().find(|(word, _)| self.takes_word(word)) {
-            Term::Compare(how, Box::new([left, comparable(self.operand()?)?]))
-        } else if !self.takes_word("in") {
+        let (left, kind) = self.negation()?;
+        let Some((_, how)) = COMPARISONS.into_iter().find(|(word, _)| self.takes_word(word)) else {
             return Ok((left, kind));
-        } else if self.takes('(') {
-            Term::InList(Box::new(left), self.list()?.into_iter().map(comparable).collect::<Result<_, _>>()?)
-        } else if kind.fits(Type::Text) && self.takes_word("groups") {
-            Term::InGroups(Box::new(left))
-        } else {
-            return Err("`in` needs a list in brackets, or a text and `groups`".to_owned());
         };
-        Ok((term, Type::Flag))
+        let (right, other) = self.negation()?;
+        let (mut left, mut right) = (single((left, kind))?, single((right, other))?);
+        if matches!(how, Comparison::Eq | Comparison::Ne) {
+            resolve_alias(&left, &mut right);
+            resolve_alias(&right, &mut left);
+        } else if !kind.fits(other) {
+            return Err("these values cannot be compared".to_owned());
+        }
+        Ok((Term::Compare(how, Box::new([left, right])), Type::Flag))
+    }
+
+    /// As in OData, `not` binds more tightly than a comparison, and less tightly than `in`.
+    fn negation(&mut self) -> Typed {
+        if !self.takes_word("not") {
+            return self.membership();
+        }
+        self.terms += 1;
+        Ok((Term::Not(Box::new(flag(self.deeper(Self::negation)?)?)), Type::Flag))
+    }
+
+    fn membership(&mut self) -> Typed {
+        let left = self.operand()?;
+        if !self.takes_word("in") {
+            return Ok(left);
+        }
+        let left = Box::new(single(left)?);
+        if self.takes_word("groups") {
+            return Ok((Term::InGroups(left), Type::Flag));
+        }
+        if !self.takes('(') {
+            return Err("`in` needs a list in brackets, or `groups`".to_owned());
+        }
+        let list = if self.takes(')') { Vec::new() } else { self.list()? };
+        if let [(Term::Groups, _)] = list[..] {
+            return Ok((Term::InGroups(left), Type::Flag));
+        }
+        let mut list = list.into_iter().map(single).collect::<Result<Vec<_>, _>>()?;
+        list.iter_mut().for_each(|item| resolve_alias(&left, item));
+        Ok((Term::InList(left, list), Type::Flag))
     }
 
     /// Terms with commas between them, up to the closing bracket.
@@ -150,9 +187,6 @@ impl<'a> Parser<'a> {
         self.terms += 1;
         if self.terms > MAX_TERMS {
             return Err(format!("it has more than {MAX_TERMS} terms"));
-        }
-        if self.takes_word("not") {
-            return Ok((Term::Not(Box::new(flag(self.deeper(Self::operand)?)?)), Type::Flag));
         }
         if self.takes('\'') {
             return self.text();
