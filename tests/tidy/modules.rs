@@ -633,7 +633,7 @@ pub const MODULES: &[Module] = &[
     ),
     // Azure Web PubSub.
     pure(JWT, &["base64", "serde_json"], &[]),
-    pure(WEBPUBSUB, &["base64", "percent_encoding", "ring", "serde_json", "time"], &[JWT]),
+    pure(WEBPUBSUB, &["base64", "percent_encoding", "prost", "ring", "serde_json", "time"], &[JWT]),
     pure("src/features/hubs/properties", &["serde_json"], &[CODEC, WEBPUBSUB]),
     // Of tungstenite and `outbound`, it uses only the types of frames and of answers.
     pure(

@@ -95,6 +95,11 @@ pub struct Data {
     pub metadata: Metadata,
 }
 
+impl Data {
+    /// An empty text.
+    pub const EMPTY: Self = Self { kind: Kind::Text, bytes: Bytes::new(), metadata: Metadata::new() };
+}
+
 /// Whether a header may have this name.
 pub fn is_header_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte))

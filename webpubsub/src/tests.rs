@@ -1,4 +1,5 @@
 mod filters;
+mod frames;
 mod handlers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -225,8 +226,8 @@ proptest! {
     #[test]
     fn a_frame_is_json_whatever_a_publisher_sends(text in "[\"\\\\{}1,a\\n]{0,6}", kind in 0..3_usize) {
         let data = Checked::new(Some([Kind::Json, Kind::Text, Kind::Binary][kind].content_type()), text.as_bytes());
-        let frame = Message { from: Some((&text, Some(&text))), data, metadata: Some(&text) }.write(Some(1));
-        let frame: Value = serde_json::from_str(&frame).unwrap();
+        let frame = Message { from: Some((&text, Some(&text))), data, metadata: Some(&text), stream: Some(&text) };
+        let frame: Value = serde_json::from_str(&frame.write(Some(1))).unwrap();
         prop_assert_eq!((&frame["group"], &frame["fromUserId"], &frame["sequenceId"]), (&json!(text), &json!(text), &json!(1)));
     }
 

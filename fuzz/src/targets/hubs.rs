@@ -1,4 +1,4 @@
-//! What a hub reads: frames of JSON clients, filters, access tokens, REST requests, and answers of connect handlers.
+//! What a hub reads: frames of clients, filters, access tokens, REST requests, and answers of connect handlers.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,14 @@ use rookery_cluster::topics::validate_topic;
 use rookery_webpubsub::data::{Checked, Data, MAX_TTL, Metadata};
 use rookery_webpubsub::events::{Event, Source, Verdict};
 use rookery_webpubsub::filter::{Filter, Subject};
+use rookery_webpubsub::frames::MAX_ID_BYTES;
 use rookery_webpubsub::json::{self, Message, Request};
 use rookery_webpubsub::names::{ESCAPED_GROUPS, MAX_GROUP_CHARS, group_of, topic_of};
 use rookery_webpubsub::profile::{Profile, Scope};
+use rookery_webpubsub::protobuf;
 use rookery_webpubsub::rest::{self, Call, MAX_PAGE};
 use rookery_webpubsub::roles::{Grants, Permission, Roles};
+use rookery_webpubsub::streams::{Action, Position};
 use rookery_webpubsub::token::{self, BadToken, Identity, Key, Signed};
 use rookery_webpubsub::url::{Query, encoded};
 use serde_json::{Value, json};
@@ -29,6 +32,36 @@ const PATH: &str = "/client/hubs/chat";
 /// headers.
 pub fn frame(input: &[u8]) -> Accepted {
     let Ok((request, _)) = json::read(&String::from_utf8_lossy(input)) else { return Ok(false) };
+    check_request(request)
+}
+
+/// A frame of a protobuf client. The same holds as for a JSON client.
+pub fn protobuf_frame(input: &[u8]) -> Accepted {
+    let Ok((request, _)) = protobuf::read(input) else { return Ok(false) };
+    check_request(request)
+}
+
+/// A frame of most types.
+pub fn protobuf_seeds() -> Vec<Vec<u8>> {
+    let field = |number: u8, content: &[u8]| [&[number << 3 | 2, content.len() as u8], content].concat();
+    let frame = |number, rest: &[&[u8]]| field(number, &[field(1, b"kitchen.lights"), rest.concat()].concat());
+    let (pair, text) = ([field(1, b"trace"), field(2, b"t1")].concat(), field(1, b"say \"hi\" to all who are there"));
+    vec![
+        frame(1, &[&field(3, &text), &[0x28, 60], &field(6, &pair)]),
+        frame(1, &[&field(3, &field(4, br#"{"on":[1,"x"]}"#))]),
+        frame(1, &[&field(7, &text)]),
+        frame(5, &[&field(2, &field(3, &pair)), &field(4, &pair)]),
+        frame(6, &[&[0x10, 1]]),
+        frame(10, &[&field(2, b"1"), &field(3, &field(2, &[0; 64]))]),
+        frame(13, &[&[0x10, 1], &field(3, &field(2, &[0; 64]))]),
+        frame(14, &[&field(2, &pair)]),
+    ]
+}
+
+fn check_request(request: Request) -> Accepted {
+    if let Request::Invoke { id, .. } | Request::Stream(id, _) = &request {
+        ensure((1..=MAX_ID_BYTES).contains(&id.len()), || format!("the ID is {id:?}"))?;
+    }
     match request {
         Request::JoinGroup(group) | Request::LeaveGroup(group) => check_group(&group)?,
         Request::SendToGroup { group, data, ttl, .. } => {
@@ -36,7 +69,7 @@ pub fn frame(input: &[u8]) -> Accepted {
             check_ttl(ttl)?;
             check_data(&group, &data)?;
         }
-        Request::Event { name, data } => {
+        Request::Event { name, data } | Request::Invoke { name, data, .. } => {
             let event = Event::user(name, data);
             let headers = event.all_headers(&Source::default(), &Profile::default(), &[], HOST, NOW);
             let is_header = |(name, value): &(String, String)| {
@@ -45,6 +78,15 @@ pub fn frame(input: &[u8]) -> Accepted {
             };
             ensure(headers.iter().all(is_header), || format!("these are not headers: {headers:?}"))?;
         }
+        Request::Stream(_, Action::Start(terms)) => check_group(&terms.group).and(check_ttl(terms.ttl))?,
+        Request::Stream(_, Action::Data(_, data)) => check_data("g", &data)?,
+        Request::Stream(stream_id, Action::End(error)) => {
+            let last = Position { stream_id, stream_sequence_id: 1, end_of_stream: true, error };
+            let text = last.write();
+            let is_property = text.len() <= u16::MAX.into() && !text.contains('\0');
+            ensure(is_property && Position::read(&text) == Some(last), || format!("a stream ends with {text}"))?;
+        }
+        Request::Stream(_, Action::KeepAlive) | Request::CancelInvocation(_) | Request::Unsupported { .. } => {}
         Request::SequenceAck(_) | Request::Ping => {}
     }
     Ok(true)
@@ -60,6 +102,10 @@ pub fn frame_seeds() -> Vec<Vec<u8>> {
         &[r#"{"type":"sendToGroup","group":"g","dataType":"binary","data":"AAEC"}"#],
         &[r#"{"type":"event","event":"order","dataType":"protobuf","data":"CAE=","metadata":{"shop":"north"}}"#],
         &[r#"{"type":"sequenceAck","sequenceId":7}"#],
+        &[r#"{"type":"invoke","invocationId":"1","target":"event","event":"order","data":[1,"x"]}"#],
+        &[r#"{"type":"sendToGroup","group":"g","stream":{"streamId":"s","idleTimeoutMs":1000}}"#],
+        &[r#"{"type":"streamData","streamId":"s","streamSequenceId":1,"data":"a word"}"#],
+        &[r#"{"type":"streamEnd","streamId":"s","error":{"message":"given up","userErrorCode":"E1"}}"#],
     ])
 }
 
@@ -78,7 +124,8 @@ fn check_ttl(ttl: Option<u32>) -> Result<(), String> {
 fn check_data(group: &str, data: &Data) -> Result<(), String> {
     let (checked, metadata) =
         (Checked::new(Some(data.kind.content_type()), &data.bytes), json!(data.metadata).to_string());
-    let frame = Message { from: Some((group, Some(group))), data: checked, metadata: Some(&metadata) }.write(Some(1));
+    let frame = Message { from: Some((group, Some(group))), data: checked, metadata: Some(&metadata), stream: None }
+        .write(Some(1));
     let Ok((Request::SendToGroup { group: named, data: got, .. }, _)) =
         json::read(&frame.replacen("message", "sendToGroup", 1))
     else {

@@ -91,6 +91,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "login_answer", run: Parser(logins::answer), seeds: logins::answer_seeds },
     Target { name: "hook_answer", run: Parser(hooks::run), seeds: hooks::seeds },
     Target { name: "hub_frame", run: Parser(hubs::frame), seeds: hubs::frame_seeds },
+    Target { name: "hub_protobuf", run: Parser(hubs::protobuf_frame), seeds: hubs::protobuf_seeds },
     Target { name: "hub_filter", run: Parser(hubs::filter), seeds: hubs::filter_seeds },
     Target { name: "hub_token", run: Parser(hubs::token), seeds: hubs::token_seeds },
     Target { name: "hub_request", run: Parser(hubs::request), seeds: hubs::request_seeds },

@@ -8,7 +8,7 @@ use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_cluster::ids::is_generated_client_id;
 use rookery_webpubsub::events::{Event, Source};
-use rookery_webpubsub::json::{PLAIN, RELIABLE};
+use rookery_webpubsub::frames::Encoding;
 use rookery_webpubsub::names::{GROUP_RULE, is_group};
 use rookery_webpubsub::reliable::RECOVERY;
 use rookery_webpubsub::rest::Problem;
@@ -67,13 +67,15 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
             let why = "the connect handler has chosen a subprotocol that the client does not offer";
             return Err(refuse("handler", Problem::new(500, why)));
         }
-        None => offered.iter().find(|name| [PLAIN, RELIABLE].contains(&name.as_str())).cloned(),
+        None => offered.iter().find(|name| Encoding::of(name).is_some()).cloned(),
     };
-    let dialect = match source.subprotocol.as_deref() {
-        Some(PLAIN) => Dialect::Json,
-        Some(RELIABLE) => {
+    let dialect = match source.subprotocol.as_deref().and_then(Encoding::of) {
+        Some((_, false)) => Dialect::Json,
+        Some((encoding, true)) => {
             let key = hubs.keys(hub).find(|(id, _)| arrival.pass.key.is_none_or(|own| own == *id));
-            Dialect::Reliable(key.map(|(_, key)| recovery_token(&key, &id)).unwrap_or_default())
+            Dialect::Reliable(
+                key.map(|(_, key)| recovery_token(&key, &encoding.recovery_name(&id))).unwrap_or_default(),
+            )
         }
         _ => simple,
     };
@@ -125,11 +127,12 @@ fn start(
     socket: Option<WebSocket>,
 ) -> Arc<Member> {
     let (worker, qos) = (client.worker.clone(), dialect.qos() as u8);
+    let (encoding, _) = source.subprotocol.as_deref().and_then(Encoding::of).unwrap_or_default();
     let mut link =
         Link::new(Membership::add(hubs, (by.broker, by.client.clone()), worker, qos, profile), client, source);
     let moved = socket.is_some().then_some((unacknowledged, done));
     socket.into_iter().for_each(|socket| link.socket.attach(socket));
-    let session = link.step(|step| JsonSession::start(step, (by.client, dialect, by.settings), moved));
+    let session = link.step(|step| JsonSession::start(step, (by.client, dialect, encoding, by.settings), moved));
     let member = link.member.shared.clone();
     hubs.spawn(run(Box::new((link, session)), key));
     member
@@ -201,10 +204,20 @@ pub(super) fn recover(
     offered: &[String],
     upgrade: OnUpgrade,
 ) -> Option<String> {
-    let subprotocol = [RELIABLE, PLAIN].into_iter().find(|known| offered.iter().any(|name| name == known));
     let [id, token] = ["awps_connection_id", "awps_reconnection_token"].map(|it| by.query.get(it).unwrap_or_default());
-    let is_good = |key: &_| subprotocol == Some(RELIABLE) && is_recovery_token(key, id, token);
-    let pass = hubs.find_by_key(name, &by.host, |key| is_good(key).then(Claims::default).ok_or(BadToken::Signature));
+    let is_good = |key: &_, encoding: Encoding| {
+        offered.iter().any(|name| name == encoding.reliable())
+            && is_recovery_token(key, &encoding.recovery_name(id), token)
+    };
+    let find = |encoding| {
+        hubs.find_by_key(name, &by.host, |key| is_good(key, encoding).then(Claims::default).ok_or(BadToken::Signature))
+    };
+    let (pass, chosen) = match find(Encoding::Json) {
+        Ok(pass) => (Ok(pass), Encoding::Json.reliable()),
+        Err(_) => (find(Encoding::Protobuf), Encoding::Protobuf.reliable()),
+    };
+    let subprotocol =
+        offered.iter().find(|name| if pass.is_ok() { *name == chosen } else { Encoding::of(name).is_some() });
     if let Ok(pass) = &pass {
         by.admitted(pass);
     }
@@ -214,7 +227,9 @@ pub(super) fn recover(
         let Ok(upgraded) = upgrade.await else { return };
         let socket = websocket(upgraded, false, &charge).await;
         let (broker, refused) = match pass {
-            Ok(pass) => (Some(pass.hub.broker), resume(&hubs, pass, (&id, token), (from, transport), socket).await),
+            Ok(pass) => {
+                (Some(pass.hub.broker), resume(&hubs, pass, (&id, token, chosen), (from, transport), socket).await)
+            }
             Err(barred) => (barred.broker, Some((socket, code::POLICY, "the reconnection token is not valid".into()))),
         };
         if let Some((socket, code, why)) = refused {
@@ -222,14 +237,14 @@ pub(super) fn recover(
             Socket::new(socket).close(code, &why).await;
         }
     });
-    subprotocol.map(str::to_owned)
+    subprotocol.cloned()
 }
 
 /// Gives the socket to its connection, which may have to move here. Otherwise returns it with a close code and a reason.
 async fn resume(
     hubs: &Arc<Hubs>,
     pass: Pass,
-    (id, token): (&str, String),
+    (id, token, subprotocol): (&str, String, &str),
     from: (SocketAddr, Transport),
     socket: WebSocket,
 ) -> Option<(WebSocket, u16, String)> {
@@ -251,7 +266,7 @@ async fn resume(
     };
     let roles = std::mem::take(&mut state.profile.role_names);
     state.profile.set_roles(roles);
-    let (hub, subprotocol, dialect) = (pass.hub.name.clone(), Some(RELIABLE.to_owned()), Dialect::Reliable(token));
+    let (hub, subprotocol, dialect) = (pass.hub.name.clone(), Some(subprotocol.to_owned()), Dialect::Reliable(token));
     let source = Source { hub, connection: id.to_owned(), subprotocol, physical: None };
     let why = match open(hubs, &Pass { key: state.key, ..pass }, id, from, &dialect, false).await {
         Ok(opened @ (_, _, true)) => {

@@ -19,6 +19,8 @@ pub const TO: &str = "$wps-to";
 pub const NOT_TO: &str = "$wps-not-to";
 /// Its metadata, as a JSON object.
 pub const METADATA: &str = "$wps-metadata";
+/// Its position in a group stream, as a JSON object.
+pub const STREAM: &str = "$wps-stream";
 
 /// These properties of one message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +29,7 @@ pub struct HubProperties<'a> {
     pub to: Option<&'a str>,
     pub not_to: Option<&'a str>,
     pub metadata: Option<&'a str>,
+    pub stream: Option<&'a str>,
 }
 
 impl<'a> HubProperties<'a> {
@@ -39,6 +42,7 @@ impl<'a> HubProperties<'a> {
                 TO => own.to = Some(value),
                 NOT_TO => own.not_to = Some(value),
                 METADATA => own.metadata = Some(value),
+                STREAM => own.stream = Some(value),
                 _ => {}
             }
         }
@@ -48,7 +52,8 @@ impl<'a> HubProperties<'a> {
     /// Replaces those among `properties`.
     pub fn put(self, properties: &mut UserProperties) {
         properties.retain(|(name, _)| !name.starts_with(PREFIX));
-        let all = [(FROM, self.from), (TO, self.to), (NOT_TO, self.not_to), (METADATA, self.metadata)];
+        let all =
+            [(FROM, self.from), (TO, self.to), (NOT_TO, self.not_to), (METADATA, self.metadata), (STREAM, self.stream)];
         properties.extend(all.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))));
     }
 }

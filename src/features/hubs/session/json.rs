@@ -1,7 +1,10 @@
 //! The session of a JSON client or a simple one: its sockets, its deadlines, and the messages for it. `requests` handles
 //! what the client sends.
 
+mod encoding;
+mod invocations;
 mod requests;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -15,12 +18,16 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::ClientId;
 use rookery_webpubsub::data::Checked;
 use rookery_webpubsub::events::Event;
+use rookery_webpubsub::frames::{Encoding, Reply};
 use rookery_webpubsub::json;
 use rookery_webpubsub::names::{SERVER_MESSAGES, group_of};
 use rookery_webpubsub::reliable::{Done, RECOVERY, Unacknowledged};
-use tokio_tungstenite::tungstenite::{Message, Utf8Bytes};
+use rookery_webpubsub::streams::Position;
+use tokio_tungstenite::tungstenite::Message;
 
+use self::invocations::Waiter;
 use self::requests::outcome;
+use self::streams::Streams;
 use super::groups::{Asker, Groups};
 use super::{Broken, Effect, End, Input, KEPT_EFFECTS, Step, Throttle, Wants, code, end, publishes};
 use crate::features::hubs::properties::HubProperties;
@@ -39,7 +46,7 @@ const PUBLISHES: usize = 1024;
 /// Most bytes of requests that are held to find a `sequenceAck` behind them; the last one may exceed it.
 const HELD_BYTES: usize = 16 << 20;
 
-/// How a client that is no MQTT client speaks.
+/// How a client that is no MQTT client speaks. `Json` and `Reliable` exist in each [`Encoding`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
     #[default]
@@ -71,6 +78,7 @@ pub enum Exit {
 pub struct JsonSession {
     id: ClientId,
     dialect: Dialect,
+    encoding: Encoding,
     settings: Arc<Settings>,
     groups: Groups,
     throttle: Throttle,
@@ -92,8 +100,9 @@ pub struct JsonSession {
     /// The `ackId`s of publishes, by packet identifier.
     publishes: BTreeMap<PacketId, Option<u64>>,
     last_publish: u16,
-    /// The `ackId`s of user events, the oldest first.
-    events: VecDeque<Option<u64>>,
+    /// What waits for the answers to user events, the oldest first.
+    events: VecDeque<Waiter>,
+    streams: Streams,
 }
 
 impl JsonSession {
@@ -101,12 +110,13 @@ impl JsonSession {
     /// socket.
     pub fn start(
         step: &mut Step<'_>,
-        (id, dialect, settings): (ClientId, Dialect, Arc<Settings>),
+        (id, dialect, encoding, settings): (ClientId, Dialect, Encoding, Arc<Settings>),
         moved: Option<(Unacknowledged, Done)>,
     ) -> Self {
         let (groups, has_begun) = (Groups::new(dialect.qos()), moved.is_some());
         let (unacknowledged, done) = moved.unwrap_or_default();
-        let mut session = Self { id, dialect, settings, groups, has_begun, unacknowledged, done, ..Self::default() };
+        let mut session =
+            Self { id, dialect, encoding, settings, groups, has_begun, unacknowledged, done, ..Self::default() };
         if has_begun {
             session.count_memory(step);
             session.on_attached(step);
@@ -118,8 +128,7 @@ impl JsonSession {
     }
 
     pub fn wants(&self) -> Wants {
-        let has_room = self.publishes.len() < PUBLISHES.min(self.settings.receive_maximum.into());
-        let takes_requests = has_room && self.groups.takes_requests() && !self.is_moving;
+        let takes_requests = self.may_publish() && self.groups.takes_requests() && !self.is_moving;
         let (reads, is_full) = (!self.throttle.is_paused(), self.is_full());
         Wants {
             frames: reads && takes_requests,
@@ -129,7 +138,7 @@ impl JsonSession {
             packets: if self.is_reliable() || is_full { usize::from(!is_full) } else { KEPT_EFFECTS },
             orders: self.groups.takes_orders(),
             corked: false,
-            deadline: self.deadline.into_iter().chain(self.throttle.paused_until).min(),
+            deadline: self.deadline.into_iter().chain(self.throttle.paused_until).chain(self.streams.deadline).min(),
         }
     }
 
@@ -148,6 +157,7 @@ impl JsonSession {
             self.set_deadline(step);
         }
         (self.is_moving && self.doing.is_empty()).then(|| {
+            self.cancel_streams(step);
             let _ = step.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
             Exit::Moved(take(&mut self.unacknowledged), take(&mut self.done))
         })
@@ -202,7 +212,7 @@ impl JsonSession {
     }
 
     fn count_memory(&self, step: &mut Step<'_>) {
-        step.effects.push(Effect::Keep(self.unacknowledged.bytes() + self.held_bytes));
+        step.effects.push(Effect::Keep(self.unacknowledged.bytes() + self.held_bytes + self.streams.bytes));
     }
 
     fn set_deadline(&mut self, step: &Step<'_>) {
@@ -212,7 +222,8 @@ impl JsonSession {
         }
     }
 
-    fn on_timeout(&mut self, step: &Step<'_>) -> Result<(), End> {
+    fn on_timeout(&mut self, step: &mut Step<'_>) -> Result<(), End> {
+        self.expire_streams(step);
         let is_unread = self.is_attached && self.throttle.is_paused();
         self.throttle.check(step);
         if self.deadline.is_none_or(|deadline| step.now < deadline) {
@@ -230,17 +241,17 @@ impl JsonSession {
         }
     }
 
-    /// Sends a frame of JSON. A client that is away misses it.
-    fn say(&self, step: &mut Step<'_>, frame: impl Into<Utf8Bytes>) {
+    /// Sends a frame. A client that is away misses it.
+    fn say(&self, step: &mut Step<'_>, frame: impl Into<Message>) {
         if self.is_attached || !self.has_begun {
-            step.effects.push(Effect::Send(Message::Text(frame.into())));
+            step.effects.push(Effect::Send(frame.into()));
         }
     }
 
     fn greet(&self, step: &mut Step<'_>) {
         let token = if let Dialect::Reliable(token) = &self.dialect { Some(token.as_str()) } else { None };
         if self.is_json() {
-            self.say(step, json::connected(&self.id, step.profile.user.as_deref(), token));
+            self.reply(step, Reply::Connected { connection: &self.id, user: step.profile.user.as_deref(), token });
         }
     }
 
@@ -248,7 +259,7 @@ impl JsonSession {
         self.is_attached = true;
         if std::mem::replace(&mut self.has_begun, true) {
             self.greet(step);
-            let frames = self.unacknowledged.frames().filter_map(|frame| Utf8Bytes::try_from(frame.clone()).ok());
+            let frames = self.unacknowledged.frames().filter_map(|frame| self.kept_frame(frame.clone()));
             frames.for_each(|frame| self.say(step, frame));
         } else {
             step.effects.push(Effect::Event(Event::connected()));
@@ -256,9 +267,10 @@ impl JsonSession {
         self.set_deadline(step);
     }
 
-    fn close(&self, step: &mut Step<'_>, end: &End) {
+    fn close(&mut self, step: &mut Step<'_>, end: &End) {
+        self.cancel_streams(step);
         if self.is_json() && end.cause != "client" {
-            self.say(step, json::disconnected(&end.reason));
+            self.reply(step, Reply::Disconnected(&end.reason));
         }
         let mut goodbye = Disconnect::new(ReasonCode::NORMAL_DISCONNECTION);
         goodbye.properties.session_expiry = Some(0);
@@ -278,6 +290,7 @@ impl JsonSession {
             Packet::Puback(answer) => {
                 let ack = self.publishes.remove(&answer.packet_id).flatten();
                 self.finish(step, ack, outcome(Some(answer.reason)));
+                self.on_stream_puback(step, &answer);
             }
             Packet::Disconnect(packet) => {
                 let stops = [ReasonCode::SERVER_SHUTTING_DOWN, ReasonCode::USE_ANOTHER_SERVER].contains(&packet.reason);
@@ -298,19 +311,20 @@ impl JsonSession {
         if own.not_to != Some(&self.id) {
             let from = (publish.topic != SERVER_MESSAGES).then_some((&*group, own.from));
             let data = Checked::new(publish.properties.content_type, publish.payload);
-            self.deliver(step, json::Message { from, data, metadata: own.metadata });
+            self.deliver(step, json::Message { from, data, metadata: own.metadata, stream: own.stream });
         }
     }
 
     fn deliver(&mut self, step: &mut Step<'_>, message: json::Message<'_>) {
         match (&self.dialect, message.data) {
-            (Dialect::Json, _) => self.say(step, message.write(None)),
+            (Dialect::Json, _) => self.say(step, self.frame(&message, None)),
             (Dialect::Reliable(_), _) => {
-                let frame = Utf8Bytes::from(message.write(Some(self.unacknowledged.next_sequence())));
-                self.unacknowledged.push(frame.clone().into());
+                let frame = self.frame(&message, Some(self.unacknowledged.next_sequence()));
+                self.unacknowledged.push(frame.clone().into_data());
                 self.say(step, frame);
                 self.count_memory(step);
             }
+            _ if message.stream.and_then(Position::read).is_some_and(|it| it.end_of_stream) => {}
             (_, Checked::Json(text) | Checked::Text(text)) => self.say(step, text),
             (_, Checked::Binary(bytes) | Checked::Protobuf(bytes)) => {
                 step.effects.push(Effect::Send(Message::Binary(Bytes::copy_from_slice(bytes))));

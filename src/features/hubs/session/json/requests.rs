@@ -1,15 +1,17 @@
 //! Carries out the requests of a JSON client, and the frames of a simple one.
 
 use bytes::Bytes;
-use rookery_broker::mqtt::codec::{Packet, QoS, ReasonCode};
-use rookery_webpubsub::data::{Checked, Data, Kind, Metadata, metadata_of};
+use rookery_broker::mqtt::codec::{Packet, PacketId, QoS, ReasonCode};
+use rookery_webpubsub::data::{Data, Kind, Metadata};
 use rookery_webpubsub::events::Event;
-use rookery_webpubsub::json::{self, Failure, PONG, Request};
+use rookery_webpubsub::frames::{Failure, Reply, Request};
+use rookery_webpubsub::json;
 use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::roles::Permission;
 use tokio_tungstenite::tungstenite::Message;
 
-use super::{Dialect, JsonSession};
+use super::invocations::{Waiter, content, metadata};
+use super::{Dialect, JsonSession, PUBLISHES};
 use crate::features::hubs::properties::{self, HubProperties};
 use crate::features::hubs::session::groups::Asker;
 use crate::features::hubs::session::{Effect, End, FRAME_BYTES, Step, code, end, next_id};
@@ -18,7 +20,7 @@ use crate::outbound::Response;
 impl JsonSession {
     /// Keeps a frame for later, unless it is an acknowledgement.
     pub(super) fn hold(&mut self, step: &mut Step<'_>, frame: Message) -> Result<(), End> {
-        if frame.to_text().is_ok_and(|text| matches!(json::read(text), Ok((Request::SequenceAck(_), _)))) {
+        if matches!(self.read(&frame), Ok((Request::SequenceAck(_), _))) {
             return self.on_frame(step, frame);
         }
         self.held_bytes += frame.len() + FRAME_BYTES;
@@ -44,23 +46,35 @@ impl JsonSession {
             let kind = if frame.is_text() { Kind::Text } else { Kind::Binary };
             return self.on_simple(step, Data { kind, bytes: frame.into_data(), metadata: Metadata::new() });
         }
-        let text = frame.into_text().map_err(|_| end(code::UNSUPPORTED, "offence", "the frame is not UTF-8"))?;
-        let (request, ack) = json::read(&text).map_err(|why| end(code::INVALID, "offence", why))?;
+        let (request, ack) = self.read(&frame)?;
         match request {
-            Request::Ping => self.say(step, PONG),
+            Request::Ping => self.reply(step, Reply::Pong),
             Request::SequenceAck(sequence) => {
                 self.unacknowledged.acknowledge(sequence);
                 self.count_memory(step);
             }
+            Request::Invoke { id, name, data } => self.raise(step, name, data, Waiter::Invocation(Some(id))),
+            Request::CancelInvocation(id) => self.cancel_invocation(&id),
+            Request::Stream(id, action) => self.on_stream(step, &id, action),
             _ if !self.accept(step, &request, ack) => {}
             Request::JoinGroup(group) => self.groups.join(step, &[group], Asker::Client(ack)),
             Request::LeaveGroup(group) => self.groups.leave(step, Some(vec![group]), Asker::Client(ack)),
             Request::SendToGroup { group, data, no_echo, ttl } => {
-                if let Err(why) = self.publish(step, &group, data, no_echo, ttl, ack) {
+                if let Err(why) = self.publish(step, (&group, None), data, no_echo, ttl, ack) {
                     self.finish(step, ack, Err((Failure::InternalServerError, why)));
                 }
             }
-            Request::Event { name, data } => self.raise(step, name, data, ack),
+            Request::Event { name, data } => self.raise(step, name, data, Waiter::Request(ack)),
+            Request::Unsupported { why, invocation, stream } => {
+                let error = (Failure::BadRequest, why);
+                if let Some(id) = &invocation {
+                    self.reply(step, Reply::InvokeResponse { id, outcome: Err(error), metadata: None });
+                }
+                if let Some(id) = &stream {
+                    self.fail_stream(step, id, error);
+                }
+                self.finish(step, ack, Err((Failure::BadRequest, why.to_owned())));
+            }
         }
         Ok(())
     }
@@ -69,7 +83,7 @@ impl JsonSession {
     fn accept(&mut self, step: &mut Step<'_>, request: &Request, ack: Option<u64>) -> bool {
         if let Some(id) = ack.filter(|id| self.done.has(*id)) {
             let why = "a request with this ackId was carried out already";
-            self.say(step, json::ack(id, Err((Failure::Duplicate, why))));
+            self.reply(step, Reply::Ack(id, Err((Failure::Duplicate, why))));
             return false;
         }
         // The answer to the first request is the answer to this one too.
@@ -79,43 +93,48 @@ impl JsonSession {
         let (permission, group) = match request {
             Request::JoinGroup(group) | Request::LeaveGroup(group) => (Permission::JoinLeaveGroup, group),
             Request::SendToGroup { group, .. } => (Permission::SendToGroup, group),
-            Request::Event { .. } | Request::Ping | Request::SequenceAck(_) => return true,
+            _ => return true,
         };
-        let is_allowed = step.profile.may(permission, Some(group));
-        if !is_allowed {
-            let why = format!("the connection does not have the permission {} for this group", permission.name());
-            self.finish(step, ack, Err((Failure::Forbidden, why)));
-        }
-        is_allowed
+        permit(step, permission, group).map_err(|refusal| self.finish(step, ack, Err(refusal))).is_ok()
     }
 
     fn on_simple(&mut self, step: &mut Step<'_>, data: Data) -> Result<(), End> {
         let Dialect::ToGroup { group, no_echo } = self.dialect.clone() else {
-            self.raise(step, "message".to_owned(), data, None);
+            self.raise(step, "message".to_owned(), data, Waiter::Request(None));
             return Ok(());
         };
         if !step.profile.may(Permission::SendToGroup, Some(&group)) {
             return Err(end(code::POLICY, "offence", "the connection does not have the permission sendToGroup"));
         }
-        self.publish(step, &group, data, no_echo, None, None).map_err(|why| end(code::TOO_LARGE, "offence", why))
+        self.publish(step, (&group, None), data, no_echo, None, None)
+            .map(drop)
+            .map_err(|why| end(code::TOO_LARGE, "offence", why))
     }
 
-    fn raise(&mut self, step: &mut Step<'_>, name: String, data: Data, ack: Option<u64>) {
-        self.events.push_back(ack);
+    fn raise(&mut self, step: &mut Step<'_>, name: String, data: Data, waiter: Waiter) {
+        self.events.push_back(waiter);
         step.effects.push(Effect::Event(Event::user(name, data)));
     }
 
-    fn publish(
+    /// Whether the worker takes another publish with QoS 1.
+    pub(super) fn may_publish(&self) -> bool {
+        self.publishes.len() < PUBLISHES.min(self.settings.receive_maximum.into())
+    }
+
+    /// Returns the packet that the worker will confirm. `stream` is the message's position in a stream.
+    pub(super) fn publish(
         &mut self,
         step: &mut Step<'_>,
-        group: &str,
+        (group, stream): (&str, Option<&str>),
         data: Data,
         no_echo: bool,
         ttl: Option<u32>,
         ack: Option<u64>,
-    ) -> Result<(), String> {
+    ) -> Result<Option<PacketId>, String> {
         let (from, not_to) = (step.profile.user.as_deref(), no_echo.then_some(&*self.id));
-        let (own, qos) = (HubProperties { from, not_to, ..<_>::default() }, self.settings.qos().min(QoS::AtLeastOnce));
+        let own = HubProperties { from, not_to, stream, ..<_>::default() };
+        // Requests wait for room. Only the end of a stream that is given up cannot wait.
+        let qos = if self.may_publish() { self.settings.qos().min(QoS::AtLeastOnce) } else { QoS::AtMostOnce };
         let mut publish = properties::publish(&topic_of(group), data, ttl, own, qos);
         let id =
             (qos != QoS::AtMostOnce).then(|| next_id(&mut self.last_publish, |id| self.publishes.contains_key(&id)));
@@ -129,24 +148,32 @@ impl JsonSession {
             Some(id) => _ = self.publishes.insert(id, ack),
             None => self.finish(step, ack, Ok(())),
         }
-        Ok(())
+        Ok(id)
     }
 
     /// Handles the event handler's answer to the oldest user event.
     pub(super) fn on_answer(&mut self, step: &mut Step<'_>, answer: Result<Response, String>) -> Result<(), End> {
-        let ack = self.events.pop_front().flatten();
+        let answer = answer.and_then(|answer| match answer.is_success() {
+            true => Ok(answer),
+            false => Err(format!("the event handler has answered with status {}", answer.status)),
+        });
+        let ack = match self.events.pop_front() {
+            Some(Waiter::Request(ack)) => ack,
+            Some(Waiter::Invocation(Some(id))) => {
+                self.respond(step, &id, &answer);
+                return Ok(());
+            }
+            Some(Waiter::Invocation(None)) | None => return Ok(()),
+        };
         let why = match answer {
-            Ok(answer) if answer.is_success() => {
-                let metadata = metadata_of(answer.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-                let metadata = serde_json::to_string(&metadata).ok().filter(|_| !metadata.is_empty());
-                if !answer.body.is_empty() {
-                    let data = Checked::new(answer.header("content-type"), &answer.body);
-                    self.deliver(step, json::Message { from: None, data, metadata: metadata.as_deref() });
+            Ok(answer) => {
+                if let Some(data) = content(&answer) {
+                    let metadata = metadata(&answer);
+                    self.deliver(step, json::Message { from: None, data, metadata: metadata.as_deref(), stream: None });
                 }
                 self.finish(step, ack, Ok(()));
                 return Ok(());
             }
-            Ok(answer) => format!("the event handler has answered with status {}", answer.status),
             Err(why) => why,
         };
         if !self.is_json() {
@@ -163,8 +190,14 @@ impl JsonSession {
         if outcome.is_ok() {
             self.done.add(id);
         }
-        self.say(step, json::ack(id, outcome.as_ref().map(|_| ()).map_err(|(name, why)| (*name, why.as_str()))));
+        self.reply(step, Reply::Ack(id, outcome.as_ref().map(|_| ()).map_err(|(name, why)| (*name, why.as_str()))));
     }
+}
+
+/// Checks that the connection may do this with the group.
+pub(super) fn permit(step: &Step<'_>, permission: Permission, group: &str) -> Result<(), (Failure, String)> {
+    let why = || format!("the connection does not have the permission {} for this group", permission.name());
+    step.profile.may(permission, Some(group)).then_some(()).ok_or_else(|| (Failure::Forbidden, why()))
 }
 
 /// What the worker's reason code means for a request.

@@ -2,6 +2,7 @@ use std::sync::Arc;
 
 use rookery_broker::mqtt::session::Settings;
 use rookery_webpubsub::data::{Checked, Data, Kind};
+use rookery_webpubsub::frames::Encoding;
 use rookery_webpubsub::json::{self, Failure, PONG};
 use rookery_webpubsub::reliable::MAX_UNACKNOWLEDGED;
 
@@ -11,37 +12,37 @@ use crate::features::hubs::session::json::{Dialect, Exit};
 const SEND: &str = r#"{"type":"sendToGroup","group":"g","dataType":"text","data":"hi","ackId":1}"#;
 const PING: &str = r#"{"type":"ping"}"#;
 
-struct Test {
-    driver: Driver,
-    session: JsonSession,
+pub(super) struct Test {
+    pub driver: Driver,
+    pub session: JsonSession,
 }
 
 impl Test {
     /// A connection with the ID `c` that has its socket.
-    fn with(dialect: Dialect, settings: Settings) -> Self {
+    pub fn with(dialect: Dialect, settings: Settings) -> Self {
         let mut driver = Driver::new();
-        let (session, _) =
-            driver.step(|step| JsonSession::start(step, ("c".into(), dialect, Arc::new(settings)), None));
+        let (session, _) = driver
+            .step(|step| JsonSession::start(step, ("c".into(), dialect, Encoding::Json, Arc::new(settings)), None));
         let mut test = Self { driver, session };
         assert_eq!(test.input(Input::Attached), [Out::Do(Effect::Event(Event::connected()))]);
         test
     }
 
-    fn new(dialect: Dialect) -> Self {
+    pub fn new(dialect: Dialect) -> Self {
         Self::with(dialect, Settings::default())
     }
 
-    fn last(&mut self, input: Input) -> (Option<Exit>, Vec<Out>) {
+    pub fn last(&mut self, input: Input) -> (Option<Exit>, Vec<Out>) {
         self.driver.step(|step| self.session.handle(step, input))
     }
 
-    fn input(&mut self, input: Input) -> Vec<Out> {
+    pub fn input(&mut self, input: Input) -> Vec<Out> {
         let (exit, out) = self.last(input);
         assert_eq!(exit, None);
         out
     }
 
-    fn frame(&mut self, text: &str) -> Vec<Out> {
+    pub fn frame(&mut self, text: &str) -> Vec<Out> {
         self.input(Input::Frame(Message::text(text)))
     }
 
@@ -61,7 +62,7 @@ fn say(text: impl Into<String>) -> Out {
 }
 
 fn delivered(from: Option<&str>, sequence: Option<u64>) -> String {
-    json::Message { from: Some(("g", from)), data: Checked::Text("hi"), metadata: None }.write(sequence)
+    json::Message { from: Some(("g", from)), data: Checked::Text("hi"), metadata: None, stream: None }.write(sequence)
 }
 
 fn closed(code: u16, cause: &'static str, reason: &str) -> Option<Exit> {
@@ -76,7 +77,7 @@ fn goodbye() -> Out {
 
 #[test]
 fn a_connection_that_never_gets_its_socket_has_no_events() {
-    let (mut driver, terms) = (Driver::new(), ("c".into(), Dialect::Json, Arc::default()));
+    let (mut driver, terms) = (Driver::new(), ("c".into(), Dialect::Json, Encoding::Json, Arc::default()));
     let (session, out) = driver.step(|step| JsonSession::start(step, terms, None));
     assert_eq!((out, session.wants().deadline), (vec![say(json::connected("c", Some("ann"), None))], Some(at(15_000))));
     let (mut test, why) = (Test { driver, session }, "the client has not come back in time");
@@ -178,7 +179,7 @@ fn a_connection_moves_only_when_no_outcome_is_open() {
 
     let Some(Exit::Moved(unacknowledged, done)) = exit else { panic!("{exit:?}") };
     assert!(done.has(1));
-    let (terms, again) = (("c".into(), reliable(), Arc::default()), delivered(None, Some(1)));
+    let (terms, again) = (("c".into(), reliable(), Encoding::Json, Arc::default()), delivered(None, Some(1)));
     let (_, out) = test.driver.step(|step| JsonSession::start(step, terms, Some((unacknowledged, done))));
     let greeting = say(json::connected("c", Some("ann"), Some("token")));
     assert_eq!(out, [Out::Do(Effect::Keep(again.len())), greeting, say(again)]);

@@ -1,5 +1,6 @@
 mod json;
 mod mqtt;
+mod streams;
 
 use rookery_broker::mqtt::codec::{
     Ack, Disconnect, Publish, ReasonCode, RetainHandling, Suback, Subscribe, SubscribeFilter, Unsubscribe, decode,
