@@ -27,6 +27,8 @@ pub const SYSTEM_EVENTS: [&str; 5] = ["connect", "connected", "disconnected", "j
 pub const RETRIES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(5)];
 /// The header in which an answer replaces the state of the connection.
 pub const STATE_HEADER: &str = "ce-connectionstate";
+/// The header that tells a handler the host of the hub's endpoint.
+pub const ORIGIN_HEADER: &str = "webhook-request-origin";
 /// Headers that begin with this are user properties of MQTT.
 pub const MQTT_HEADER: &str = "mqtt-";
 
@@ -62,6 +64,8 @@ pub struct Source {
     pub subprotocol: Option<String>,
     /// For MQTT, an ID of the network connection.
     pub physical: Option<String>,
+    /// The header `host` of its client, which shows a replaced endpoint. It may be empty.
+    pub host: String,
 }
 
 /// What the client has sent before the connect event.
@@ -77,6 +81,13 @@ pub struct Handshake {
     pub subprotocols: Vec<String>,
     /// Its certificates (DER). TLS has proved only that it has the key of the first one.
     pub certificates: Vec<Bytes>,
+}
+
+impl Handshake {
+    /// The header `host`.
+    pub fn host(&self) -> String {
+        self.headers.iter().find(|(name, _)| name == "host").map(|(_, host)| host.clone()).unwrap_or_default()
+    }
 }
 
 /// What the connect event says of a CONNECT.
@@ -216,7 +227,7 @@ impl Event {
 
     /// All headers of its request. `origin` is the hub's host, `now` is in seconds.
     pub fn all_headers(&self, source: &Source, profile: &Profile, keys: &[Key], origin: &str, now: u64) -> Pairs {
-        let Source { hub, connection, subprotocol, physical } = source;
+        let Source { hub, connection, subprotocol, physical, .. } = source;
         // Handlers check the signature against the header, so the signature covers this form too.
         let connection = &ids::for_header(connection);
         let family = if self.is_user {
@@ -258,9 +269,7 @@ pub fn signature(keys: &[Key], connection: &str) -> String {
 
 /// The headers of the request that asks whether a handler wants events from `origin`.
 pub fn validation_headers(origin: &str) -> Pairs {
-    [("webhook-request-origin", origin), ("ce-awpsversion", "1.0")]
-        .map(|(name, value)| (name.into(), value.into()))
-        .into()
+    [(ORIGIN_HEADER, origin), ("ce-awpsversion", "1.0")].map(|(name, value)| (name.into(), value.into())).into()
 }
 
 /// Whether the answer to that request allows `origin`. Names of headers are in lower case.

@@ -5,6 +5,8 @@ use std::net::Ipv6Addr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
+/// The longest name in DNS with its last dot, and a port.
+const MAX_AUTHORITY_BYTES: usize = 260;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// The parameters of a URL, decoded, in their order. A list is a repeated parameter.
@@ -64,5 +66,5 @@ pub fn is_authority(text: &str) -> bool {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
     };
-    is_host && text[host.len()..].bytes().skip(1).all(|byte| byte.is_ascii_digit())
+    is_host && text.len() <= MAX_AUTHORITY_BYTES && text[host.len()..].bytes().skip(1).all(|byte| byte.is_ascii_digit())
 }

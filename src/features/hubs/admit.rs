@@ -56,6 +56,13 @@ impl Hubs {
         Some(host.strip_suffix(&self.parts.domain)?.strip_suffix('.')?.split_once('.')?.1.to_owned())
     }
 
+    /// Whether a hub may name `host` as the origin of its events. It must not pass for a hub of another namespace.
+    pub(super) fn may_be_origin(&self, state: &State, broker: BrokerId, host: &str) -> bool {
+        let own = state.broker(broker).map(|broker| broker.namespace);
+        !host.is_empty()
+            && self.namespace_in(host).is_none_or(|name| state.find_namespace(&name).map(|it| it.id) == own)
+    }
+
     /// The hubs that a request may mean. A host name of a broker limits them to its namespace.
     fn candidates(&self, state: &State, name: &str, host: &str) -> Result<Vec<Arc<Hub>>, Barred> {
         let namespace = self.namespace_in(host).and_then(|name| state.find_namespace(&name));

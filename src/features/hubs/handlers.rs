@@ -42,6 +42,8 @@ const IN_ALL: Duration = Duration::from_secs(100);
 const CONSENT: Duration = Duration::from_secs(60);
 /// How long its refusal holds, or the failure to ask it.
 const NO_CONSENT: Duration = Duration::from_secs(1);
+/// Most answers to validations that a node remembers for a hub. Clients choose origins with their header `host`.
+const CONSENTS: usize = 128;
 /// Events of one connection that may wait. Then nothing more is read from its client.
 const QUEUED: usize = 32;
 /// Bytes of these events; the last one may exceed it.
@@ -92,8 +94,8 @@ struct OfHub {
     holder: Holder,
     /// The memory of all its events.
     charge: Charge,
-    /// By URL: until when it holds, and what it is.
-    consents: Mutex<BTreeMap<String, Consent>>,
+    /// By URL and origin: until when it holds, and what it is.
+    consents: Mutex<BTreeMap<(String, String), Consent>>,
 }
 
 impl Handlers {
@@ -148,6 +150,8 @@ impl Hubs {
         let template = &handler(&hub, &event).ok_or(Failure::NoHandler)?.url;
         let endpoint = endpoint(&state, self.parts.node, broker, &self.parts.domain);
         let origin = url::split(&endpoint).map_or("", |(_, authority, _)| url::host_of(authority));
+        let replaced =
+            Some(url::host_of(&source.host)).filter(|host| *host != origin && self.may_be_origin(&state, broker, host));
         let (limits, is_connect) =
             (self.handlers.of(&state, &self.parts.budgets, broker), !event.is_user && event.name == "connect");
         drop(state);
@@ -160,7 +164,13 @@ impl Hubs {
         let url = events::handler_url(template, &hub.name, &event.name);
         let deliver = async {
             let _slots = slots.ok_or(Failure::Full)?;
-            self.post(&limits, (&hub, template, origin), request(url, Method::POST, headers, event.body, ATTEMPT)).await
+            self.post(
+                &limits,
+                (&hub, template, origin),
+                replaced,
+                request(url, Method::POST, headers, event.body, ATTEMPT),
+            )
+            .await
         };
         let late = |_| Err(Failure::Silent(format!("has not answered within {} s", IN_ALL.as_secs())));
         let began = self.parts.clock.now();
@@ -184,11 +194,23 @@ impl Hubs {
         self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event).await) });
     }
 
-    /// Sends `request`, and again after each temporary failure.
-    async fn post(&self, limits: &OfHub, to: (&Hub, &str, &str), request: Request) -> Answer {
+    /// Sends `request`, and again after each temporary failure. A handler that does not allow the hub's own origin may
+    /// allow the host of a `replaced` endpoint.
+    async fn post(
+        &self,
+        limits: &OfHub,
+        to: (&Hub, &str, &str),
+        replaced: Option<&str>,
+        mut request: Request,
+    ) -> Answer {
         let mut pauses = RETRIES.into_iter();
         loop {
-            self.consent(limits, to).await?;
+            if let Err(refusal) = self.consent(limits, to).await {
+                let origin = replaced.ok_or(refusal)?;
+                self.consent(limits, (to.0, to.1, origin)).await?;
+                request.headers.retain(|(name, _)| name != events::ORIGIN_HEADER);
+                request.headers.push((events::ORIGIN_HEADER.to_owned(), origin.to_owned()));
+            }
             let answer = self.exchange(limits, request.clone()).await;
             let is_temporary = match &answer {
                 Ok(response) => events::is_temporary(response.status),
@@ -211,8 +233,11 @@ impl Hubs {
     async fn consent(&self, limits: &OfHub, (hub, template, origin): (&Hub, &str, &str)) -> Result<(), Failure> {
         let known = {
             let mut all = limits.consents.lock();
-            all.retain(|url, _| hub.handlers.iter().any(|handler| handler.url == *url));
-            all.entry(template.to_owned()).or_default().clone()
+            all.retain(|(url, _), _| hub.handlers.iter().any(|handler| handler.url == *url));
+            if all.len() >= CONSENTS {
+                all.clear();
+            }
+            all.entry((template.to_owned(), origin.to_owned())).or_default().clone()
         };
         let mut known = known.lock().await;
         if let Some((_, verdict)) = known.as_ref().filter(|(until, _)| self.parts.clock.now() < *until) {

@@ -59,7 +59,8 @@ pub(super) async fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade
     };
     let simple = simple_dialect(&arrival.handshake.query).map_err(|why| refuse("request", Problem::new(400, why)))?;
     let offered = &arrival.handshake.subprotocols;
-    let mut source = Source { hub: hub.name.clone(), connection: id.clone(), ..Source::default() };
+    let mut source =
+        Source { hub: hub.name.clone(), connection: id.clone(), host: arrival.handshake.host(), ..Source::default() };
     let Welcome { profile, groups, verdict } = arrival.welcome(hubs, &source, None).await.map_err(|it| it.problem)?;
     source.subprotocol = match verdict.subprotocol.filter(|chosen| !chosen.is_empty()) {
         Some(chosen) if offered.contains(&chosen) => Some(chosen),
@@ -227,9 +228,10 @@ pub(super) fn recover(
         let Ok(upgraded) = upgrade.await else { return };
         let socket = websocket(upgraded, false, &charge).await;
         let (broker, refused) = match pass {
-            Ok(pass) => {
-                (Some(pass.hub.broker), resume(&hubs, pass, (&id, token, chosen), (from, transport), socket).await)
-            }
+            Ok(pass) => (
+                Some(pass.hub.broker),
+                resume(&hubs, pass, (&id, token, chosen, by.host), (from, transport), socket).await,
+            ),
             Err(barred) => (barred.broker, Some((socket, code::POLICY, "the reconnection token is not valid".into()))),
         };
         if let Some((socket, code, why)) = refused {
@@ -244,7 +246,7 @@ pub(super) fn recover(
 async fn resume(
     hubs: &Arc<Hubs>,
     pass: Pass,
-    (id, token, subprotocol): (&str, String, &str),
+    (id, token, subprotocol, host): (&str, String, &str, String),
     from: (SocketAddr, Transport),
     socket: WebSocket,
 ) -> Option<(WebSocket, u16, String)> {
@@ -267,7 +269,7 @@ async fn resume(
     let roles = std::mem::take(&mut state.profile.role_names);
     state.profile.set_roles(roles);
     let (hub, subprotocol, dialect) = (pass.hub.name.clone(), Some(subprotocol.to_owned()), Dialect::Reliable(token));
-    let source = Source { hub, connection: id.to_owned(), subprotocol, physical: None };
+    let source = Source { hub, connection: id.to_owned(), subprotocol, physical: None, host };
     let why = match open(hubs, &Pass { key: state.key, ..pass }, id, from, &dialect, false).await {
         Ok(opened @ (_, _, true)) => {
             start(hubs, opened, source, dialect, state, Some(socket));

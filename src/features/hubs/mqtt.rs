@@ -150,7 +150,8 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
         return Err(refuse("request", Refused::with(ReasonCode::CLIENT_ID_INVALID, why)));
     }
     let (hub, subprotocol) = (arrival.pass.hub.name.clone(), Some(SUBPROTOCOL.to_owned()));
-    let source = Source { hub, connection: id.clone(), subprotocol, physical: Some(new_id()) };
+    let source =
+        Source { hub, connection: id.clone(), subprotocol, physical: Some(new_id()), host: arrival.handshake.host() };
     let mqtt = MqttConnect {
         version: if is_old { 4 } else { 5 },
         clean_start: connect.clean_start,
