@@ -3,7 +3,7 @@ const assert = require("node:assert/strict");
 const { test } = require("node:test");
 const { WebPubSubClient, WebPubSubJsonProtocol } = require("@azure/web-pubsub-client");
 const chat = require("./chat-server.js");
-const { Inbox, connect, hub, listen, node, rookery, socket } = require("./support.js");
+const { NO_PINGS, Inbox, connect, hub, listen, node, rookery, socket } = require("./support.js");
 
 test("a chat that was written for Azure", async (t) => {
   const made = await hub(t, "sample_chat");
@@ -13,7 +13,7 @@ test("a chat that was written for Azure", async (t) => {
   // As a load balancer would, this sends each client to some node.
   const negotiate = async (id, query) => (await (await fetch(`${server}/negotiate?${query}`)).json()).url.replace(node(1).ws, node(id).ws);
   const browser = async (id, user, options) => {
-    const client = new WebPubSubClient({ getClientAccessUrl: () => negotiate(id, `id=${user}`) }, { messageRetryOptions: { maxRetries: 0 }, ...options });
+    const client = new WebPubSubClient({ getClientAccessUrl: () => negotiate(id, `id=${user}`) }, { messageRetryOptions: { maxRetries: 0 }, ...NO_PINGS, ...options });
     const [group, own] = [new Inbox(), new Inbox()];
     client.on("group-message", ({ message }) => group.put(message));
     client.on("server-message", ({ message }) => own.put(message.data));

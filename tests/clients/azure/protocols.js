@@ -6,7 +6,7 @@ const http = require("node:http");
 const net = require("node:net");
 const { test } = require("node:test");
 const { WebPubSubClient } = require("@azure/web-pubsub-client");
-const { RELIABLE, connect, dev, greeted, hub, node, rookery, socket, until } = require("./support.js");
+const { NO_PINGS, RELIABLE, connect, dev, greeted, hub, node, rookery, socket, until } = require("./support.js");
 
 const granted = (client, filters) =>
   client.subscribeAsync(filters, { qos: 1 }).then((all) => all.map((it) => it.qos), (error) => error.packet.granted);
@@ -176,7 +176,7 @@ test("the SDK loses no message and gets none twice while its connection breaks",
     near.pipe(far).pipe(near);
   });
   await once(balancer.listen(0, "127.0.0.1"), "listening");
-  const client = new WebPubSubClient((await url(1, { groups: ["g"] })).replace(node(1).ws, `127.0.0.1:${balancer.address().port}`));
+  const client = new WebPubSubClient((await url(1, { groups: ["g"] })).replace(node(1).ws, `127.0.0.1:${balancer.address().port}`), NO_PINGS);
   t.after(() => (client.stop(), balancer.close()));
   const [got, sender] = [[], await json(2)];
   client.on("group-message", ({ message }) => got.push(message.data));

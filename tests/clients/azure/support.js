@@ -13,6 +13,8 @@ const node = (id) => dev.nodes.find((it) => it.id === id);
 const ALL = ["webpubsub.joinLeaveGroup", "webpubsub.sendToGroup"];
 const PLAIN = "json.webpubsub.azure.v1";
 const RELIABLE = "json.reliable.webpubsub.azure.v1";
+/** Options of the SDK's client. Its timers would keep Node.js running for 40 seconds after `stop`. */
+const NO_PINGS = { keepAliveIntervalInMs: 0, keepAliveTimeoutInMs: 0 };
 
 async function rookery(...words) {
   const env = { ROOKERY_ENDPOINT: `http://${node(1).grpc}`, ROOKERY_API_TOKEN_FILE: dev.api_token_file };
@@ -101,4 +103,4 @@ async function listen(t, app) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
-module.exports = { ALL, PLAIN, RELIABLE, Inbox, connect, dev, greeted, hub, listen, node, rookery, socket, until };
+module.exports = { ALL, NO_PINGS, PLAIN, RELIABLE, Inbox, connect, dev, greeted, hub, listen, node, rookery, socket, until };
