@@ -6,6 +6,7 @@ pub mod core;
 mod mailbox;
 pub mod measured;
 pub mod mqtt;
+pub mod pings;
 mod quota;
 mod rare;
 mod retained;

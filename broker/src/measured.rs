@@ -2,7 +2,7 @@
 //!
 //! The WebSocket library reserves a whole frame as soon as it has read the header, and its buffers never shrink. So this
 //! stream lies below the library, and reads the headers first. It also writes the messages itself, with a buffer that it
-//! frees. The library writes only control frames.
+//! frees. The library writes only control frames, and none of the [pings](crate::pings).
 
 use std::io;
 use std::pin::Pin;
@@ -11,8 +11,10 @@ use std::task::{Context, Poll, ready};
 use bytes::BufMut as _;
 use rookery_cluster::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::budgets::{Charge, Hold, NoMemory};
+use crate::pings::PERIOD;
 
 /// Largest message, bytes: one packet of the largest size and several small ones. A client with more to send uses
 /// several messages; packets may span them (MQTT-6.0.0-2).
@@ -22,6 +24,9 @@ pub const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
 pub const CONTROL_BYTES: usize = 1 << 10;
 /// A buffer for output is kept for the next messages if it has at most so many bytes.
 pub const KEPT_BYTES: usize = 4 << 10;
+/// The error of a read at a frame without a mask (RFC 6455 §5.1). Paho for Python does not mask its pongs. So the library
+/// must accept frames without a mask, and this stream refuses all of them but empty pongs.
+pub const UNMASKED: io::ErrorKind = io::ErrorKind::InvalidInput;
 
 /// The bits of a frame's header (RFC 6455 §5.2).
 const FINAL: u8 = 0x80;
@@ -29,6 +34,8 @@ const OPCODE: u8 = 0x0f;
 const TEXT: u8 = 0x01;
 const BINARY: u8 = 0x02;
 const CLOSE: u8 = 0x08;
+const PING: u8 = 0x09;
+const PONG: u8 = 0x0a;
 const CONTROL: u8 = 0x08;
 const MASKED: u8 = 0x80;
 const LONGEST_HEADER: usize = 14;
@@ -43,14 +50,21 @@ struct Frames {
     largest: usize,
     /// Bytes of a message that comes in fragments.
     fragments: usize,
+    /// See [`UNMASKED`].
+    is_unmasked: bool,
 }
 
 impl Frames {
-    fn feed(&mut self, mut bytes: &[u8]) {
+    /// Returns how many of the last bytes the library must not get.
+    fn feed(&mut self, mut bytes: &[u8]) -> usize {
         loop {
             let payload = self.missing.min(bytes.len());
             self.missing -= payload;
-            let Some((byte, rest)) = bytes[payload..].split_first() else { return };
+            let Some((byte, rest)) = bytes[payload..].split_first() else { return 0 };
+            if self.header_bytes == 1 && byte & MASKED == 0 && [self.header[0], *byte] != [FINAL | PONG, 0] {
+                self.is_unmasked = true;
+                return 1 + rest.len();
+            }
             bytes = rest;
             self.header[usize::from(self.header_bytes)] = *byte;
             self.header_bytes += 1;
@@ -106,6 +120,14 @@ pub struct Measured<S> {
     /// See [`Measured::hold_beside`].
     beside: usize,
     hold: Hold,
+    /// Whether the client's request [has shown](crate::pings::shows_support) that it knows pings.
+    pub knows_pings: bool,
+    /// The end of the current period, if the client gets pings.
+    period: Option<Pin<Box<Sleep>>>,
+    /// Whether no message was added in this period.
+    is_idle: bool,
+    /// Whether a ping waits for the socket.
+    is_pinging: bool,
 }
 
 impl<S> Measured<S> {
@@ -122,7 +144,16 @@ impl<S> Measured<S> {
             is_closed: false,
             beside: 0,
             hold: charge.hold(),
+            knows_pings: false,
+            period: None,
+            is_idle: true,
+            is_pinging: false,
         }
+    }
+
+    /// From now on, [`Measured::poll_pings`] sends pings. The stream must stay in the current runtime.
+    pub fn start_pings(&mut self) {
+        self.period = Some(Box::pin(sleep(PERIOD)));
     }
 
     /// The stream.
@@ -157,6 +188,7 @@ impl<S> Measured<S> {
         if self.is_closed {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
+        self.is_idle = false;
         let (output, first) = (&mut self.output, FINAL | if is_text { TEXT } else { BINARY });
         output.reserve(LONGEST_HEADER + payload.len());
         match u16::try_from(payload.len()) {
@@ -177,6 +209,20 @@ impl<S> Measured<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Measured<S> {
+    /// Sends a ping if one is due, and wakes the task for the next one. No pong is expected.
+    pub fn poll_pings(&mut self, cx: &mut Context<'_>) {
+        let Some(period) = &mut self.period else { return };
+        while period.as_mut().poll(cx).is_ready() {
+            period.as_mut().reset(Instant::now() + PERIOD);
+            if std::mem::replace(&mut self.is_idle, true) && self.output.is_empty() && !self.is_closed {
+                self.output.put_slice(&[FINAL | PING, 0]);
+                self.is_pinging = true;
+            }
+        }
+        // If the socket is broken, the next read tells.
+        self.is_pinging = self.is_pinging && Pin::new(&mut *self).poll_flush(cx).is_pending();
+    }
+
     /// Writes all output. It counts only if it has to wait, so a burst to clients that read takes nothing of the budget.
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.written < self.output.len() {
@@ -216,9 +262,16 @@ fn closes(mut frames: &[u8]) -> bool {
 
 impl<S: AsyncRead + Unpin> AsyncRead for Measured<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.frames.is_unmasked {
+            return Poll::Ready(Err(UNMASKED.into()));
+        }
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        self.frames.feed(&buf.filled()[before..]);
+        let refused = self.frames.feed(&buf.filled()[before..]);
+        buf.set_filled(buf.filled().len() - refused);
+        if refused > 0 && buf.filled().len() == before {
+            return Poll::Ready(Err(UNMASKED.into()));
+        }
         // One of the largest messages could fill the budget of all connections that have shown no credential yet.
         let is_early = self.frames.held() > 3 * USUAL_PACKET_BYTES && !self.hold.charge().is_authenticated();
         let settled = if is_early { Err(NoMemory) } else { self.settle() };
@@ -287,7 +340,7 @@ mod tests {
         for piece in [1, 3, 1000] {
             let mut frames = Frames::default();
             for (bytes, held) in &steps {
-                bytes.chunks(piece).for_each(|bytes| frames.feed(bytes));
+                bytes.chunks(piece).for_each(|bytes| assert_eq!(frames.feed(bytes), 0));
                 assert_eq!(frames.held(), *held);
             }
         }

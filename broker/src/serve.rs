@@ -63,6 +63,7 @@ pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<In
     let end = poll_fn(|cx| {
         let turn = turn(&shared, key, &mut incoming, &mut memory, cx);
         watched = watched || watch(&shared, key, &mut incoming);
+        incoming.poll_pings(cx);
         turn
     })
     .await;
@@ -103,16 +104,18 @@ async fn close(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, end: 
     shared.forget(key);
 }
 
-/// Turns on TCP keepalive for clients without an MQTT keep-alive. Returns `false` until the client is served, since it
-/// is not known before.
+/// Turns on TCP keepalive and WebSocket pings where the MQTT keep-alive is not enough. Returns `false` until the client
+/// is served, since the keep-alive is not known before.
 fn watch(shared: &Shared, key: ConnKey, incoming: &mut Incoming) -> bool {
-    let watch = shared.core.borrow().watch(key);
-    if let Some(Watch::Socket(patience)) = watch
+    let core = shared.core.borrow();
+    let Some(keep_alive) = core.keep_alive(key) else { return false };
+    incoming.start_pings(keep_alive);
+    if let Some(Watch::Socket(patience)) = core.watch(key)
         && let Err(error) = incoming.probe(patience)
     {
         tracing::warn!(%error, "cannot turn on TCP keepalive: a client that vanishes stays connected");
     }
-    watch.is_some()
+    true
 }
 
 /// Shuts down, then reads until the client closes as well. Closing a socket with unread bytes resets the connection,

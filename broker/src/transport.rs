@@ -24,8 +24,8 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::budgets::{Charge, NoMemory};
 use super::core::OutBuffer;
-use super::measured::Measured;
-use super::{Seat, Source};
+use super::measured::{Measured, UNMASKED};
+use super::{Seat, Source, pings};
 
 /// Slices in one vectored write: enough for the shared payloads of a turn, and small enough for the stack.
 const SLICES: usize = 32;
@@ -207,6 +207,7 @@ impl Offence {
             tungstenite::Error::Utf8(_) => Some(Self::Text),
             tungstenite::Error::Protocol(ProtocolError::ResetWithoutClosingHandshake) => None,
             tungstenite::Error::Protocol(_) => Some(Self::Protocol),
+            tungstenite::Error::Io(error) if error.kind() == UNMASKED => Some(Self::Protocol),
             tungstenite::Error::Capacity(_) => Some(Self::TooLarge),
             tungstenite::Error::Io(error) if error.kind() == io::ErrorKind::OutOfMemory => Some(Self::Memory),
             _ => None,
@@ -255,6 +256,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
             Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => None,
         }?;
         Some(shown.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect())
+    }
+
+    /// Starts the pings of a WebSocket, if a client with this keep-alive needs them.
+    pub fn start_pings(&mut self, keep_alive: u16) {
+        match self {
+            Self::Ws(ws) if pings::are_needed(keep_alive, ws.get_ref().knows_pings) => ws.get_mut().start_pings(),
+            Self::Wss(ws) if pings::are_needed(keep_alive, ws.get_ref().knows_pings) => ws.get_mut().start_pings(),
+            _ => {}
+        }
+    }
+
+    /// See [`Measured::poll_pings`].
+    pub fn poll_pings(&mut self, cx: &mut Context<'_>) {
+        match self {
+            Self::Ws(ws) => ws.get_mut().poll_pings(cx),
+            Self::Wss(ws) => ws.get_mut().poll_pings(cx),
+            Self::Tcp(_) | Self::Tls(_) | Self::Local(_) => {}
+        }
     }
 
     /// Reads available bytes.

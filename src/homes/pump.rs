@@ -117,6 +117,7 @@ impl Socket {
     /// The next bytes; `None` at the end.
     pub async fn read(&self) -> Option<Bytes> {
         poll_fn(|cx| {
+            self.incoming.lock().poll_pings(cx);
             let mut buffer = [0; FRAME_BYTES];
             std::task::Poll::Ready(match ready!(self.incoming.lock().poll_read(cx, &mut buffer)) {
                 Ok(Read::Filled(length)) => Some(Bytes::copy_from_slice(&buffer[..length])),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rookery_broker::pings::shows_support;
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::error::{CapacityError, ProtocolError};
 use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
@@ -40,6 +41,8 @@ pub struct Answer {
     /// The host name that the client used (lower case, without a port), or why the request is refused. After a refusal,
     /// close the connection.
     pub verdict: Result<Option<Arc<str>>, Failure>,
+    /// Whether the request shows that the client knows pings.
+    pub knows_pings: bool,
 }
 
 impl Upgrade {
@@ -60,7 +63,7 @@ impl Upgrade {
         // An HTTP method begins with a capital letter. A client that speaks MQTT or TLS here is refused at once, not at
         // the deadline.
         if !self.read.first().is_none_or(u8::is_ascii_uppercase) {
-            return Some(Answer { response: Vec::new(), verdict: Err(Failure::WebSocket) });
+            return Some(Answer { response: Vec::new(), verdict: Err(Failure::WebSocket), knows_pings: false });
         }
         match self.read[unseen..].windows(END.len()).position(|window| window == END) {
             // The client must wait for the answer. Bytes that follow the request already may be an attack on a proxy.
@@ -94,7 +97,8 @@ impl Upgrade {
         response.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(chosen));
         let mut bytes = Vec::new();
         write_response(&mut bytes, &response)?;
-        Ok(Answer { response: bytes, verdict: Ok(name) })
+        let knows_pings = request.headers().keys().any(|name| shows_support(name.as_str()));
+        Ok(Answer { response: bytes, verdict: Ok(name), knows_pings })
     }
 
     /// The host name that the client used.
@@ -161,7 +165,7 @@ fn refusal(Refused { failure, status, headers, text }: Refused) -> Answer {
         "HTTP/1.1 {status}\r\n{headers}Content-Type: text/plain\r\nContent-Length: {length}\r\n\
          Cache-Control: no-store\r\nConnection: close\r\n\r\n{text}"
     );
-    Answer { response: response.into_bytes(), verdict: Err(failure) }
+    Answer { response: response.into_bytes(), verdict: Err(failure), knows_pings: false }
 }
 
 fn offers(headers: &HeaderMap, subprotocol: &str) -> bool {
@@ -250,7 +254,7 @@ mod tests {
             assert!(head.contains(&format!("Content-Length: {}", body.len())) && head.contains("Connection: close"));
         }
         for no_http in ["\x10\x0d\0\x04MQTT", "\x16\x03\x01", "get / HTTP/1.1"] {
-            let expected = Answer { response: Vec::new(), verdict: Err(Failure::WebSocket) };
+            let expected = Answer { response: Vec::new(), verdict: Err(Failure::WebSocket), knows_pings: false };
             assert_eq!(answer(no_http, None), expected);
         }
     }

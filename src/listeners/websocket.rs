@@ -52,7 +52,7 @@ pub(super) enum Request {
 /// Sends the answer to a request, and returns as [`websocket`] does.
 pub(super) async fn accept<S>(
     mut stream: S,
-    Answer { response, verdict }: Answer,
+    Answer { response, verdict, knows_pings }: Answer,
     charge: &Charge,
 ) -> Result<(WebSocketStream<Measured<S>>, Option<Arc<str>>), Failure>
 where
@@ -62,7 +62,8 @@ where
     match verdict {
         Ok(name) => {
             written.map_err(|_| Failure::Gone)?;
-            let stream = Measured::new(stream, charge);
+            let mut stream = Measured::new(stream, charge);
+            stream.knows_pings = knows_pings;
             Ok((WebSocketStream::from_raw_socket(stream, Role::Server, Some(config())).await, name))
         }
         Err(failure) => {
@@ -110,6 +111,8 @@ async fn linger<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> io::Result
 
 fn config() -> WebSocketConfig {
     WebSocketConfig::default()
+        // `Measured` checks the masks.
+        .accept_unmasked_frames(true)
         .write_buffer_size(0)
         .max_write_buffer_size(CONTROL_BYTES)
         .read_buffer_size(READ_BUFFER_BYTES)

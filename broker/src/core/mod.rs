@@ -424,4 +424,9 @@ impl Core {
     pub fn watch(&self, key: ConnKey) -> Option<Watch> {
         self.clients.watch(key)
     }
+
+    /// A client's keep-alive, seconds; `None` until the client is served.
+    pub fn keep_alive(&self, key: ConnKey) -> Option<u16> {
+        self.clients.served(key).map(|client| client.session().keep_alive())
+    }
 }

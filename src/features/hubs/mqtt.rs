@@ -67,6 +67,7 @@ async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<
     let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
     let (version, most, connack) = match read.unwrap_or(Err((None, "the client has sent no CONNECT in time"))) {
         Ok(connect) => {
+            socket.start_mqtt_pings(connect.keep_alive, &arrival.handshake.headers);
             let (version, most) = (connect.version, packet_limit(&connect));
             match admit(&hubs, &arrival, connect).await {
                 Ok(admission) => return Some(start(admission, socket, input).await),

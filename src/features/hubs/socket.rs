@@ -1,5 +1,8 @@
 //! A client's WebSocket, and the frames that wait for it.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind};
@@ -12,7 +15,8 @@ use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rookery_broker::budgets::{Charge, NoMemory};
-use rookery_broker::measured::{CONTROL_BYTES, KEPT_BYTES, Measured};
+use rookery_broker::measured::{CONTROL_BYTES, KEPT_BYTES, Measured, UNMASKED};
+use rookery_broker::pings;
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep, timeout};
@@ -36,12 +40,18 @@ const WRITE_BYTES: usize = 32 << 10;
 
 pub(super) type WebSocket = WebSocketStream<Measured<TokioIo<Upgraded>>>;
 
-/// The WebSocket on a connection whose handshake is done.
+/// The WebSocket on a connection whose handshake is done. It gets pings, but with `mqtt` only after
+/// [`Socket::start_mqtt_pings`].
 pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
     let most = Some(MAX_MESSAGE_BYTES + if mqtt { SMALL_PACKETS } else { 0 });
     let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
     let config = config.max_write_buffer_size(CONTROL_BYTES).max_message_size(most).max_frame_size(most);
-    WebSocketStream::from_raw_socket(Measured::new(TokioIo::new(upgraded), charge), Role::Server, Some(config)).await
+    let mut stream = Measured::new(TokioIo::new(upgraded), charge);
+    if !mqtt {
+        stream.start_pings();
+    }
+    // `Measured` checks the masks.
+    WebSocketStream::from_raw_socket(stream, Role::Server, Some(config.accept_unmasked_frames(true))).await
 }
 
 /// Without a WebSocket, frames wait for one.
@@ -71,6 +81,15 @@ impl Socket {
         self.stream = Some(stream);
     }
 
+    /// Starts the pings if an MQTT client with this keep-alive and these `headers` in its request needs them.
+    pub fn start_mqtt_pings(&mut self, keep_alive: u16, headers: &[(String, String)]) {
+        if let Some(stream) = &mut self.stream
+            && pings::are_needed(keep_alive, headers.iter().any(|(name, _)| pings::shows_support(name)))
+        {
+            stream.get_mut().start_pings();
+        }
+    }
+
     pub fn push(&mut self, frame: Message) {
         self.queued += frame.len() + FRAME_BYTES;
         self.queue.push_back(frame);
@@ -93,9 +112,11 @@ impl Socket {
         self.stream.as_mut().map_or(Ok(()), |stream| stream.get_mut().hold_beside(bytes))
     }
 
-    /// Writes all that waits, with as few system calls as possible.
+    /// Writes all that waits, with as few system calls as possible. Also sends the pings.
     pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Broken>> {
-        if self.stream.is_none() || self.waiting() == 0 && !self.unflushed {
+        let Some(stream) = &mut self.stream else { return Poll::Ready(Ok(())) };
+        stream.get_mut().poll_pings(cx);
+        if self.waiting() == 0 && !self.unflushed {
             return Poll::Ready(Ok(()));
         }
         let written = self.poll_write(cx);
@@ -146,10 +167,15 @@ impl Socket {
         let Some(stream) = &mut self.stream else { return Poll::Pending };
         Poll::Ready(Err(match ready!(stream.poll_next_unpin(cx)) {
             Some(Ok(frame @ (Message::Text(_) | Message::Binary(_)))) => return Poll::Ready(Ok(frame)),
-            Some(Ok(Message::Close(frame))) => match frame.map_or(code::NORMAL, |frame| frame.code.into()) {
-                code::NORMAL | code::GOING_AWAY => Broken::Left,
-                _ => Broken::Lost,
-            },
+            Some(Ok(Message::Close(frame))) => {
+                // Answers the close frame, because a reliable connection drops its socket at once.
+                let _ = stream.poll_flush_unpin(cx);
+                match frame.map_or(code::NORMAL, |frame| frame.code.into()) {
+                    code::NORMAL => Broken::Left,
+                    code::GOING_AWAY => Broken::WentAway,
+                    _ => Broken::Lost,
+                }
+            }
             // The library answers a ping with the next poll. A flood of them must not delay other connections.
             Some(Ok(_)) => {
                 cx.waker().wake_by_ref();
@@ -159,6 +185,9 @@ impl Socket {
             Some(Err(Error::Capacity(_))) => Broken::Offence(code::TOO_LARGE, "a message has at most 1 MiB"),
             Some(Err(Error::Io(error))) if error.kind() == ErrorKind::OutOfMemory => {
                 Broken::Offence(code::TRY_AGAIN, NO_MEMORY)
+            }
+            Some(Err(Error::Io(error))) if error.kind() == UNMASKED => {
+                Broken::Offence(code::PROTOCOL, "a frame has no mask")
             }
             Some(Err(Error::Protocol(error))) if error != ProtocolError::ResetWithoutClosingHandshake => {
                 Broken::Offence(code::PROTOCOL, "a frame violates the WebSocket protocol")

@@ -45,6 +45,7 @@ pub(super) async fn serve(
         // Some containers have no such option, which is no reason to refuse the connection.
         let _ = incoming.probe(patience);
     }
+    connect.iter().for_each(|it| incoming.start_pings(connect::keep_alive(it, settings)));
     let socket = Socket::new(incoming);
     let (from, broker, client) = (passed.from, Some(passed.admitted.broker), passed.admitted.client.clone());
     let note = |attempt, why: Ending| {

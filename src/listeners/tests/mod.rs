@@ -5,6 +5,7 @@ mod frames;
 mod memory;
 mod opening;
 mod pem;
+mod pings;
 mod proxied;
 mod secure;
 mod transports;

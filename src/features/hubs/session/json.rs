@@ -175,13 +175,13 @@ impl JsonSession {
             Input::Packet(packet) => return self.on_packet(step, packet),
             Input::Answer(answer) => return self.on_answer(step, answer),
             Input::Closed => return Err(end(code::GOING_AWAY, "broker", "the node has ended the connection")),
-            Input::Broken(Broken::Left) => return Err(end(code::NORMAL, "client", "")),
             Input::Broken(Broken::Offence(code, why)) => return Err(end(code, "offence", why)),
-            Input::Broken(Broken::Lost) if self.is_reliable() => {
+            Input::Broken(Broken::Lost | Broken::WentAway) if self.is_reliable() => {
                 self.is_attached = false;
                 step.effects.push(Effect::Detach);
                 self.set_deadline(step);
             }
+            Input::Broken(Broken::Left | Broken::WentAway) => return Err(end(code::NORMAL, "client", "")),
             Input::Broken(Broken::Lost) => return Err(end(code::NORMAL, "lost", "the network connection was lost")),
             Input::Attached => self.on_attached(step),
             Input::Join(order, groups) => self.groups.join(step, &groups, Asker::Order(order)),

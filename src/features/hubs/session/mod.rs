@@ -94,6 +94,8 @@ pub enum Input {
 pub enum Broken {
     /// The client has closed it in order.
     Left,
+    /// The client or a proxy has closed it with 1001. That is in order too, but a reliable client may come back.
+    WentAway,
     /// The network has failed, or the client has closed it with an error.
     Lost,
     /// The client has broken a rule: the close code and the reason.

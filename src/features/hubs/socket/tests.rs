@@ -1,0 +1,60 @@
+use std::convert::Infallible;
+
+use axum::body::Body;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use rookery_broker::budgets::{Budgets, Payer};
+use tokio::io::{AsyncReadExt as _, DuplexStream, duplex};
+
+use super::*;
+
+/// A socket, and the client's end behind the handshake.
+async fn pair(mqtt: bool) -> (Socket, DuplexStream) {
+    let ((near, mut far), upgrade) = (duplex(1024), std::cell::Cell::new(None));
+    far.write_all(b"GET / HTTP/1.1\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n").await.unwrap();
+    let answer = service_fn(|request| {
+        upgrade.set(Some(hyper::upgrade::on(request)));
+        async { Ok::<_, Infallible>(hyper::Response::builder().status(101).body(Body::empty()).unwrap()) }
+    });
+    http1::Builder::new().serve_connection(TokioIo::new(near), answer).with_upgrades().await.unwrap();
+    far.read_buf(&mut Vec::with_capacity(1024)).await.unwrap();
+    let (upgraded, charge) = (upgrade.take().unwrap().await.unwrap(), Budgets::unlimited().of(Payer::Cluster));
+    (Socket::new(websocket(upgraded, mqtt, &charge).await), far)
+}
+
+async fn next(socket: &mut Socket) -> Result<Message, Broken> {
+    poll_fn(|cx| {
+        assert_eq!(socket.poll_flush(cx), Poll::Ready(Ok(())));
+        socket.poll_frame(cx)
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_period_without_a_message_ends_with_a_ping() {
+    for (keep_alive, pings) in [(None, 2), (Some(0), 2), (Some(30), 0)] {
+        let (mut socket, mut far) = pair(keep_alive.is_some()).await;
+        keep_alive.into_iter().for_each(|seconds| socket.start_mqtt_pings(seconds, &[]));
+        socket.push(Message::text("a"));
+        far.write_all(b"\x8a\0").await.unwrap();
+        assert!(timeout(Duration::from_secs(70), next(&mut socket)).await.is_err());
+        let mut got = Vec::new();
+        far.read_buf(&mut got).await.unwrap();
+        assert_eq!(got, [&b"\x81\x01a"[..], &b"\x89\0".repeat(pings)].concat());
+    }
+}
+
+#[tokio::test]
+async fn only_a_normal_close_says_that_the_client_has_left() {
+    for (frame, broken) in [
+        (&b"\x88\x80\0\0\0\0"[..], Broken::Left),
+        (b"\x88\x82\0\0\0\0\x03\xe8", Broken::Left),
+        (b"\x88\x82\0\0\0\0\x03\xe9", Broken::WentAway),
+        (b"\x88\x82\0\0\0\0\x03\xf3", Broken::Lost),
+        (b"\x81\x01a", Broken::Offence(code::PROTOCOL, "a frame has no mask")),
+    ] {
+        let (mut socket, mut far) = pair(false).await;
+        far.write_all(frame).await.unwrap();
+        assert_eq!(next(&mut socket).await, Err(broken));
+    }
+}
