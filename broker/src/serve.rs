@@ -14,7 +14,12 @@ use super::transport::{Incoming, Read};
 use super::worker::Shared;
 
 /// Most reads in one wake-up. A flood must not delay other connections (R19).
-const READS_PER_TURN: u32 = 4;
+const READS_PER_TURN: usize = 4;
+/// So many small WebSocket messages count as one read. Most clients send each packet in its own message. If each counted
+/// as a read, a burst would take many turns, and each turn costs a write for every subscriber.
+const MESSAGES_PER_READ: usize = 32;
+/// A larger message counts as several small ones, bytes.
+const SMALL_MESSAGE_BYTES: usize = 4 << 10;
 /// Time limit for the transport's closing handshake, and for the client to close its socket afterwards.
 const GOODBYE: Duration = Duration::from_millis(500);
 
@@ -145,7 +150,8 @@ fn turn(
     cx: &mut Context<'_>,
 ) -> Poll<End> {
     shared.register(key, cx.waker());
-    for _ in 0..READS_PER_TURN {
+    let mut messages = 0;
+    while messages < READS_PER_TURN * MESSAGES_PER_READ {
         if !memory.settle(shared, key, cx) {
             shared.step(Input::NoMemory { conn: key });
         }
@@ -164,8 +170,14 @@ fn turn(
         let mut buffer = shared.buffer.borrow_mut();
         match incoming.poll_read(cx, &mut buffer) {
             Poll::Pending => return idle(),
-            Poll::Ready(Ok(Read::Filled(n))) => shared.step(Input::Read { conn: key, bytes: &buffer[..n] }),
-            Poll::Ready(Ok(Read::Message(bytes))) => shared.step(Input::Read { conn: key, bytes: &bytes }),
+            Poll::Ready(Ok(Read::Filled(n))) => {
+                messages += MESSAGES_PER_READ;
+                shared.step(Input::Read { conn: key, bytes: &buffer[..n] });
+            }
+            Poll::Ready(Ok(Read::Message(bytes))) => {
+                messages += 1 + bytes.len() / SMALL_MESSAGE_BYTES;
+                shared.step(Input::Read { conn: key, bytes: &bytes });
+            }
             Poll::Ready(Ok(Read::Offence(offence))) => {
                 *shared.core.borrow_mut().stats.transport_errors.entry(offence.label()).or_default() += 1;
                 return Poll::Ready(End::Offended);

@@ -196,3 +196,14 @@ async fn a_refused_request_has_its_status_and_an_end() {
     assert!(is_closed(&mut no_http).await, "without waiting for the deadline");
     until(|| world.listeners.connections() == 0).await;
 }
+
+#[tokio::test]
+async fn a_burst_of_small_messages_reaches_a_subscriber_in_one_write() {
+    const PUBLISH: &[u8] = b"\x30\x04\0\x01t\0";
+    let world = World::new(1);
+    let (mut subscriber, mut publisher) = (connected(&world, "subscriber").await, connected(&world, "publisher").await);
+    subscriber.write_all(&frame(BINARY, b"\x82\x07\0\x01\0\0\x01t\0")).await.unwrap();
+    answer(&mut subscriber).await;
+    publisher.write_all(&frame(BINARY, PUBLISH).repeat(20)).await.unwrap();
+    assert_eq!(answer(&mut subscriber).await, (BINARY, PUBLISH.repeat(20)));
+}
