@@ -6,6 +6,8 @@ mod tests;
 use std::sync::Arc;
 
 use rookery_broker::core::{HookTopics, QoS, Settings, UserNameRule, WillPolicy};
+use rookery_broker::mqtt::session::hub;
+use rookery_cluster::limits::USUAL_PACKET_BYTES;
 use rookery_cluster::metadata::{Broker, BrokerLimits, HookRules, Level, State};
 use rookery_cluster::retained::Bounds;
 
@@ -13,7 +15,12 @@ use rookery_cluster::retained::Bounds;
 pub fn settings_of(state: &State, broker: &Broker) -> Settings {
     let queues = state.queues_of(broker.id).cloned();
     let pushes = state.pushes_of(broker.id).filter(|_| state.level() >= Level::NAMED_PUBLISHERS);
+    let (is_hub, limit) = (state.hub(broker.id).is_some(), broker.settings.limits.packet_bytes as usize);
+    // Azure's limit of 1 MiB is for the payload alone.
+    let adds_headers = is_hub && limit >= USUAL_PACKET_BYTES && state.level() >= Level::LARGE_PACKETS;
     Settings {
+        is_hub,
+        max_packet: if adds_headers { limit.max(hub::PACKET_BYTES) } else { limit },
         pushed: pushes.map(|it| it.filter.clone()).collect(),
         hook: hook_topics(state, broker),
         queues,
@@ -26,7 +33,7 @@ fn hook_topics(state: &State, broker: &Broker) -> Option<Arc<HookTopics>> {
     let asks = broker.settings.on_publish.is_some() && state.level() >= Level::HOOKS_AND_LOGINS;
     asks.then(|| {
         let HookRules { topics: filters, deliver_on_failure } = state.hook_rules(broker.id);
-        Arc::new(HookTopics { filters, deliver_on_failure })
+        Arc::new(HookTopics { filters, deliver_on_failure, of_hub: state.hub(broker.id).is_some() })
     })
 }
 

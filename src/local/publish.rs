@@ -140,7 +140,8 @@ async fn outcome(told: oneshot::Receiver<ReasonCode>, patience: &mut Duration) -
 }
 
 /// The message as a PUBLISH, checked as one of an MQTT client.
-fn packet(by: &Admitted, message: Publish) -> Result<Bytes, Refused> {
+fn packet(by: &Admitted, mut message: Publish) -> Result<Bytes, Refused> {
+    message.properties.user_properties.retain(|(name, _)| by.forwarded(false).has(name));
     let packet_id = (message.qos != QoS::AtMostOnce).then_some(PacketId::MIN);
     let mut packet = BytesMut::new();
     encode(&Packet::Publish(Box::new(Publish { packet_id, ..message })), Version::V5, &mut packet)

@@ -85,7 +85,7 @@ impl Core {
             Err(reason) => return self.fault(key, Fault::Refuse(Ending::with(reason, "not admitted"), version), out),
         };
         let checked = connect::check(connect, &admitted.client, &admitted.settings, &admitted.acl);
-        let will = match checked.and_then(|()| connect::will(connect, &admitted.settings)) {
+        let will = match checked.and_then(|()| connect::will(connect, &admitted.settings, admitted.forwarded(false))) {
             Ok(will) => will,
             Err(ending) => {
                 self.note_refused_connect(key, Some(admitted.broker), &admitted.client, ending);

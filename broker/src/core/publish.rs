@@ -22,6 +22,7 @@ use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };
+use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::stamp;
 use crate::mqtt::session::{Ending, Incoming, Message, allow};
 
@@ -46,9 +47,8 @@ pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
     client.session().version == Version::V5 && why != STUCK && !is_repeated
 }
 
-/// Whether subscribers get the user properties of the client's publishes. Links need them to find loops.
-fn keeps_user_properties(client: &Client) -> bool {
-    client.settings().forward_user_properties || client.session().is_link()
+fn forwarded(client: &Client) -> Forwarded {
+    client.admitted().forwarded(client.session().is_link())
 }
 
 /// See [`allow::is_bridge_state`].
@@ -116,8 +116,7 @@ impl Core {
         let matches = matches(client, &mut self.tenants[tenant], topic);
         let settings = client.settings();
         let metered = settings.publishes_per_second > 0;
-        let passed_on =
-            (!keeps_user_properties(client)).then(|| publish.properties.without_user_properties()).flatten();
+        let passed_on = forwarded(client).of(&publish.properties);
         let mut message = Message::new(topic, &publish);
         if let Some(passed_on) = &passed_on {
             message.properties = Forwardable::stored(passed_on);

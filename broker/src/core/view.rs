@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::stats::DropReason;
 use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Ending, Settings};
 
 /// How a client is connected.
@@ -193,6 +194,18 @@ impl Admitted {
     /// Whether it has shown no credential. Then it may not even report the state of a bridge without the right.
     pub fn is_anonymous(&self) -> bool {
         matches!(self.principal, Principal::Anonymous(_))
+    }
+
+    /// Which of its user properties subscribers get. A link needs them to find loops, whatever the broker's limit says.
+    #[inline]
+    pub fn forwarded(&self, is_link: bool) -> Forwarded {
+        if !(self.settings.forward_user_properties || is_link) {
+            Forwarded::Nothing
+        } else if self.settings.is_hub && !matches!(self.principal, Principal::Hub(_)) {
+            Forwarded::Unreserved
+        } else {
+            Forwarded::All
+        }
     }
 
     /// The ingest whose log gets the client's messages.

@@ -19,6 +19,7 @@ use super::retain::Publisher;
 use super::tenants::Receiver;
 use super::view::View;
 use super::{ConnKey, Core, DropReason, Effect, HookTopics};
+use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Message, WillKey};
 
 /// Wills that this worker is publishing, and the names of delivered wills.
@@ -112,7 +113,8 @@ impl Core {
         out: &mut Vec<Effect>,
     ) {
         let settings = view.settings(broker).unwrap_or_default();
-        let stamped = publish_in(&will.message).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), true));
+        let stamped =
+            publish_in(&will.message).and_then(|it| encoded(&it, it.topic, (&settings, &will.client), Forwarded::All));
         let will = FiringWill { message: stamped.unwrap_or_else(|| will.message.clone()), ..will.clone() };
         self.on_will(now, token, broker, &will, settings.hook.as_deref(), out);
     }

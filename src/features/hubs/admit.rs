@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use rookery_broker::core::{Admitted, Principal, Settings};
+use rookery_broker::mqtt::session::hub::PACKET_BYTES;
 use rookery_cluster::ids::{BrokerId, NodeId};
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
 use rookery_cluster::metadata::{Hub, State};
 use rookery_cluster::topics::Acl;
 use rookery_webpubsub::token::{BadToken, Claims, Key, Signed};
@@ -128,7 +128,7 @@ impl Hubs {
     pub(super) fn admitted(&self, pass: &Pass, id: &str, adapt: impl FnOnce(&mut Settings)) -> Option<Admitted> {
         let (state, broker) = (self.state(), pass.hub.broker);
         let mut settings = (self.parts.settings)(&state, state.broker(broker)?);
-        settings.max_packet = settings.max_packet.min(USUAL_PACKET_BYTES);
+        settings.max_packet = settings.max_packet.min(PACKET_BYTES);
         adapt(&mut settings);
         // As in Azure, a connection outlives its token.
         let admitted = Admitted::new(broker, id.into(), Principal::Hub(pass.key), Arc::new(settings));

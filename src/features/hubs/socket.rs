@@ -16,6 +16,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rookery_broker::budgets::{Charge, NoMemory};
 use rookery_broker::measured::{CONTROL_BYTES, KEPT_BYTES, Measured, UNMASKED};
+use rookery_broker::mqtt::session::hub::PACKET_BYTES;
 use rookery_broker::pings;
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
@@ -43,7 +44,7 @@ pub(super) type WebSocket = WebSocketStream<Measured<TokioIo<Upgraded>>>;
 /// The WebSocket on a connection whose handshake is done. It gets pings, but with `mqtt` only after
 /// [`Socket::start_mqtt_pings`].
 pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
-    let most = Some(MAX_MESSAGE_BYTES + if mqtt { SMALL_PACKETS } else { 0 });
+    let most = Some(if mqtt { PACKET_BYTES + SMALL_PACKETS } else { MAX_MESSAGE_BYTES });
     let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
     let config = config.max_write_buffer_size(CONTROL_BYTES).max_message_size(most).max_frame_size(most);
     let mut stream = Measured::new(TokioIo::new(upgraded), charge);

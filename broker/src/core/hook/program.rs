@@ -7,6 +7,7 @@ use crate::core::hook::{Asked, Author};
 use crate::core::publish::{encoded, publish_in};
 use crate::core::{Core, Effect, View};
 use crate::mqtt::codec::ReasonCode;
+use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Ending, allow};
 
 impl Core {
@@ -56,8 +57,9 @@ impl Core {
         }
         allow::publish(&message, &settings)?;
         allow::topic_of_broker(message.topic, &settings)?;
-        let packet = encoded(&message, message.topic, (&settings, &publish.client), settings.forward_user_properties)
-            .ok_or(INVALID)?;
+        // Only the caller knows the publisher, and has removed the properties that are reserved for hubs.
+        let forwarded = if settings.forward_user_properties { Forwarded::All } else { Forwarded::Nothing };
+        let packet = encoded(&message, message.topic, (&settings, &publish.client), forwarded).ok_or(INVALID)?;
         if !self.held.has_room(broker, packet.len()) || self.has_memory_limit(broker) {
             return Err(FULL);
         }

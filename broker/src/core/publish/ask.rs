@@ -11,6 +11,7 @@ use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
 use crate::mqtt::session::Message;
+use crate::mqtt::session::hub::Forwarded;
 use crate::mqtt::session::{Settings, stamp};
 
 /// The message as an MQTT 5 PUBLISH with its full topic, without what the broker does not pass on.
@@ -18,9 +19,9 @@ pub(in crate::core) fn encoded(
     publish: &PublishRef<'_>,
     topic: &str,
     (settings, client): (&Settings, &str),
-    with_user_properties: bool,
+    forwarded: Forwarded,
 ) -> Option<Bytes> {
-    let stripped = (!with_user_properties).then(|| publish.properties.without_user_properties()).flatten();
+    let stripped = forwarded.of(&publish.properties);
     let mut message = Message::new(topic, publish);
     if let Some(stripped) = &stripped {
         message.properties = Forwardable::stored(stripped);
@@ -52,7 +53,7 @@ impl Core {
         {
             return self.refuse_publish(now, key, publish, topic, why);
         }
-        let Some(packet) = encoded(publish, topic, (&settings, &id), super::keeps_user_properties(client)) else {
+        let Some(packet) = encoded(publish, topic, (&settings, &id), super::forwarded(client)) else {
             self.stats.impossible("a publish that cannot be encoded");
             return Ok(Taken::Yes);
         };

@@ -8,7 +8,7 @@ use super::*;
 
 fn hooked() -> Arc<Settings> {
     Arc::new(Settings {
-        hook: Some(Arc::new(HookTopics { filters: vec!["t/#".into()], deliver_on_failure: false })),
+        hook: Some(Arc::new(HookTopics { filters: vec!["t/#".into()], ..HookTopics::default() })),
         ..Settings::default()
     })
 }
@@ -199,7 +199,7 @@ fn a_hook_that_hangs_keeps_no_will_waiting() {
     for deliver_on_failure in [true, false] {
         let mut w = World::new();
         let s = w.subscribed("s", "t", QoS::AtLeastOnce);
-        let hook = Some(Arc::new(HookTopics { filters: Vec::new(), deliver_on_failure }));
+        let hook = Some(Arc::new(HookTopics { deliver_on_failure, ..HookTopics::default() }));
         w.settings = Arc::new(Settings { hook, ..Settings::default() });
         fire(&mut w, 6, &will(QoS::AtLeastOnce, false));
         assert_eq!(w.step(Input::Tick), []);

@@ -95,15 +95,17 @@ impl<'a> PublishProperties<'a> {
         })
     }
 
-    /// The properties that a broker forwards unchanged, without the user properties, in the form of
-    /// [`Forwardable::stored`]. `None` if there are no user properties.
-    pub fn without_user_properties(&self) -> Option<Vec<u8>> {
-        self.user_properties().next()?;
+    /// The properties that a broker forwards unchanged, with only the user properties that it `keeps`, in the form of
+    /// [`Forwardable::stored`]. `None` if it keeps all.
+    pub fn with_user_properties(&self, keeps: impl Fn(&str) -> bool) -> Option<Vec<u8>> {
+        self.user_properties().find(|(name, _)| !keeps(name))?;
         let mut kept = Vec::new();
         let mut r = Reader::new(self.raw);
         while let (from, Ok((_, property))) = (r.rest(), Property::read(&mut r)) {
             use Property::{ContentType, CorrelationData, PayloadFormat, ResponseTopic};
-            if matches!(property, PayloadFormat(_) | ContentType(_) | ResponseTopic(_) | CorrelationData(_)) {
+            if matches!(property, PayloadFormat(_) | ContentType(_) | ResponseTopic(_) | CorrelationData(_))
+                || matches!(property, Property::User(name, _) if keeps(name))
+            {
                 kept.extend_from_slice(&from[..from.len() - r.rest().len()]);
             }
         }

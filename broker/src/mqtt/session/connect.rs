@@ -6,6 +6,7 @@ use bytes::{Bytes, BytesMut};
 use rookery_cluster::limits::MAX_WILL_BYTES;
 use rookery_cluster::topics::Acl;
 
+use super::hub::Forwarded;
 use super::{Ending, Settings, WillPolicy, allow};
 use crate::mqtt::codec::{
     Connack, ConnackProperties, Connect, Packet, PacketId, Publish, QoS, ReasonCode, Version, encode,
@@ -76,12 +77,10 @@ pub fn session_expiry(connect: &Connect, settings: &Settings) -> u32 {
 ///
 /// # Errors
 /// It cannot be encoded, or is larger than `MAX_WILL_BYTES`.
-pub fn will(connect: &Connect, settings: &Settings) -> Result<Option<(Bytes, u32)>, Ending> {
+pub fn will(connect: &Connect, settings: &Settings, forwarded: Forwarded) -> Result<Option<(Bytes, u32)>, Ending> {
     let Some(will) = connect.will.as_ref().filter(|_| settings.wills == WillPolicy::Serve) else { return Ok(None) };
     let mut properties = will.properties.clone();
-    if !settings.forward_user_properties {
-        properties.user_properties.clear();
-    }
+    properties.user_properties.retain(|(name, _)| forwarded.has(name));
     let publish = Publish {
         qos: will.qos,
         retain: will.retain,

@@ -17,6 +17,7 @@ mod forbid;
 mod group;
 mod handover;
 mod handshakes;
+pub mod hub;
 mod import;
 mod keepalive;
 mod loans;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rookery_cluster::topics::{NamedQueue, QueueFilter, ShareStrategy, matches};
 
+use super::hub;
 use crate::mqtt::codec::QoS;
 
 /// Limits of one broker. They come from its metadata and are the same on every node.
@@ -80,6 +81,8 @@ pub struct Settings {
     pub exempt: bool,
     /// The filters of the broker's push subscriptions.
     pub pushed: Vec<String>,
+    /// Whether the broker is a hub.
+    pub is_hub: bool,
 }
 
 impl Settings {
@@ -120,12 +123,16 @@ pub struct HookTopics {
     pub filters: Vec<String>,
     /// Whether messages are delivered as they are when the hook fails.
     pub deliver_on_failure: bool,
+    /// Whether the broker is a hub. Then the filters also match the names of its groups.
+    pub of_hub: bool,
 }
 
 impl HookTopics {
     /// Whether the hook is asked about messages with this topic.
     pub fn selects(&self, topic: &str) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| matches(filter, topic))
+        self.filters.is_empty()
+            || self.filters.iter().any(|filter| matches(filter, topic))
+            || self.of_hub && hub::is_selected(&self.filters, topic)
     }
 }
 
@@ -185,6 +192,7 @@ impl Default for Settings {
             queues: None,
             exempt: false,
             pushed: Vec::new(),
+            is_hub: false,
         }
     }
 }
