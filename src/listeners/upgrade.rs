@@ -16,8 +16,8 @@ use super::Failure;
 pub const MAX_REQUEST_BYTES: usize = 16 << 10;
 /// The paths of the WebSocket. `/` is for clients that cannot set a path.
 const PATHS: [&str; 2] = ["/", "/mqtt"];
-/// What the paths of hubs begin with.
-const HUB_PATHS: [&[u8]; 2] = [b"/client", b"/api/"];
+/// What the paths of hubs begin with. Hubs also tell the clients of Socket.IO that it is not supported.
+const HUB_PATHS: [&[u8]; 3] = [b"/client", b"/api/", b"/socket.io"];
 /// Longest HTTP method that hubs know, with the space behind it.
 const METHOD_BYTES: usize = "OPTIONS ".len();
 /// The subprotocol (MQTT-6.0.0-3), and its name in clients of MQTT 3.1.

@@ -209,7 +209,7 @@ impl Request<'_> {
             groups: self.query.all("group").map(group).collect::<Result<_, _>>()?,
         };
         let mqtt = is_mqtt(self.query.get("clientType").unwrap_or_default());
-        let mqtt = mqtt.ok_or_else(|| bad("clientType is Default or MQTT"))?;
+        let mqtt = mqtt.ok_or_else(|| bad("clientType is Default or MQTT; Socket.IO is not supported"))?;
         Ok(Call::Token { identity, minutes: self.number("minutesToExpire", 1, u32::MAX)?.unwrap_or(MINUTES), mqtt })
     }
 }

@@ -41,6 +41,8 @@ pub enum BadToken {
     Missing,
     #[error("the token is not a JSON Web Token with HS256")]
     Malformed,
+    #[error("tokens of Microsoft Entra ID (RS256) are not supported: use the hub's connection string or an access key")]
+    EntraId,
     #[error("the token was not signed with an access key of this hub")]
     Signature,
     #[error("the token has no claim exp")]
@@ -68,9 +70,13 @@ impl<'a> Signed<'a> {
         let parse = || {
             let token = Token::split(text).ok().filter(|_| text.len() <= MAX_TOKEN_BYTES)?;
             let signature = token.signature.unpadded().bytes().ok()?;
-            (algorithm(token.header)? == "HS256").then_some(Self { token, signature })
+            Some((algorithm(token.header)?, Self { token, signature }))
         };
-        parse().ok_or(BadToken::Malformed)
+        match parse() {
+            Some((algorithm, signed)) if algorithm == "HS256" => Ok(signed),
+            Some((algorithm, _)) if algorithm == "RS256" => Err(BadToken::EntraId),
+            _ => Err(BadToken::Malformed),
+        }
     }
 
     /// The claims, if `key` has signed them, and they are valid at `now` (seconds) for `path` at `host`. Ports and

@@ -93,7 +93,9 @@ impl Hubs {
             for (id, key) in self.keys(hub) {
                 match check(&key) {
                     Ok(claims) => return Ok(Pass { hub: hub.clone(), key: Some(id), claims }),
-                    Err(error @ (BadToken::Signature | BadToken::Missing | BadToken::Malformed)) => why = error,
+                    Err(
+                        error @ (BadToken::Signature | BadToken::Missing | BadToken::Malformed | BadToken::EntraId),
+                    ) => why = error,
                     Err(error) => return Err(Barred { broker: Some(hub.broker), why: error.to_string() }),
                 }
             }

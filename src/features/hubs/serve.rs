@@ -182,6 +182,9 @@ impl Hubs {
             ["", "clients", "mqtt", "hubs", name] => (hub_name(name)?, true),
             ["", "client", "hubs", name] => (hub_name(name)?, false),
             ["", "client"] => (hub_name(caller.query.get("hub").unwrap_or_default())?, false),
+            ["", "clients", "socketio", ..] | ["", "socket.io", ..] => {
+                return Err(Problem::new(404, "Socket.IO is not supported: use a client of Web PubSub or MQTT"));
+            }
             _ => return Err(Problem::new(404, "clients connect at /client/hubs/HUB and /clients/mqtt/hubs/HUB")),
         };
         self.upgrade(request, caller, &name, is_mqtt).await
