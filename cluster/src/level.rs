@@ -78,6 +78,8 @@ impl Level {
     pub const IDENTITIES: Level = Level(13);
     /// Messages for push subscriptions carry the client ID of their publisher.
     pub const NAMED_PUBLISHERS: Level = Level(13);
+    /// One command replaces an access key in all hubs that share it.
+    pub const SHARED_HUB_KEYS: Level = Level(13);
     /// The metadata numbers its changes, for watchers.
     pub const REVISIONS: Level = Level(13);
     /// The highest level that this binary supports.

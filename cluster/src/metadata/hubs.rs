@@ -52,7 +52,7 @@ pub struct HubHandler {
     pub name: Name,
     /// Its URL, which may have `{hub}` and `{event}`.
     pub url: String,
-    /// The names of the user events that it wants; `*` stands for all.
+    /// The names or patterns of the user events that it wants; `*` stands for all.
     pub user_events: Vec<String>,
     /// The system events that it wants.
     pub system_events: Vec<String>,
@@ -68,6 +68,8 @@ pub enum HubChange {
         namespace: NamespaceId,
         name: Name,
         keys: Vec<NewKey>,
+        /// The broker's limit `session_expiry_max_s`. `None`: the usual one.
+        session_expiry: Option<u32>,
     },
     /// `None` leaves a field as it is.
     Update {
@@ -79,6 +81,8 @@ pub enum HubChange {
         broker: BrokerId,
         secondary: bool,
         key: AccessKey,
+        /// The new key of each other hub that shares the old one. A hub that was deleted meanwhile is left out.
+        others: Vec<(BrokerId, AccessKey)>,
     },
     /// Adds a handler behind the others, or replaces the one with its name.
     SetHandler {
@@ -143,12 +147,14 @@ impl State {
 
 pub(super) fn run(state: &mut State, cx: Cx, change: &HubChange) -> Answer {
     match change {
-        HubChange::Create { hub, namespace, name, keys } => {
+        HubChange::Create { hub, namespace, name, keys, session_expiry } => {
             let is_here = |other: &Arc<Hub>| state.broker(other.broker).is_some_and(|it| it.namespace == *namespace);
             if state.hubs_named(&hub.name).any(is_here) {
                 return Err(Refused::exists(format!("the namespace has a hub {} already", hub.name)));
             }
-            let created = brokers::create(state, cx, hub.broker, *namespace, name, &BrokerSettings::default(), keys)?;
+            let mut settings = BrokerSettings::default();
+            settings.limits.session_expiry_max_s = session_expiry.unwrap_or(settings.limits.session_expiry_max_s);
+            let created = brokers::create(state, cx, hub.broker, *namespace, name, &settings, keys)?;
             state.hubs.add(hub.as_ref().clone());
             Ok(created)
         }
@@ -157,10 +163,17 @@ pub(super) fn run(state: &mut State, cx: Cx, change: &HubChange) -> Answer {
             hub.client_certificates = client_certificates.unwrap_or(hub.client_certificates);
             Ok(())
         }),
-        HubChange::ReplaceKey { broker, secondary, key } => update(state, cx, *broker, |hub| {
-            hub.keys[usize::from(*secondary)] = key.clone();
-            Ok(())
-        }),
+        HubChange::ReplaceKey { broker, secondary, key, others } => {
+            let mut replace = |broker, key: &AccessKey| {
+                update(state, cx, broker, |hub| {
+                    hub.keys[usize::from(*secondary)] = key.clone();
+                    Ok(())
+                })
+            };
+            replace(*broker, key)?;
+            others.iter().for_each(|(other, key)| drop(replace(*other, key)));
+            Ok(Outcome::Done)
+        }
         HubChange::SetHandler { broker, handler } => update(state, cx, *broker, |hub| set_handler(hub, handler)),
         HubChange::RemoveHandler { broker, name } => update(state, cx, *broker, |hub| {
             let at = hub.handlers.iter().position(|handler| handler.name == *name);

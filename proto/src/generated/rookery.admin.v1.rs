@@ -529,6 +529,9 @@ pub struct RevokeReply {
     /// revoked in case an earlier release issued them, in addition to what `client_ids` says.
     #[prost(string, repeated, tag = "2")]
     pub older_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// For people: which clients the revocation does not reach. Empty unless client IDs of a hub were named.
+    #[prost(string, tag = "3")]
+    pub notice: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnrevokeRequest {
@@ -2057,6 +2060,16 @@ pub struct Hub {
     /// Whether TLS asks clients for a certificate, which the connect handler gets.
     #[prost(bool, tag = "10")]
     pub client_certificates: bool,
+    /// The longest time for which an MQTT session outlives its connection, and counts as connected, seconds. It is the
+    /// broker's limit `session_expiry_max_s`.
+    #[prost(uint32, tag = "11")]
+    pub session_expiry: u32,
+    /// From RegenerateKey: the hubs that got the new key, this one first.
+    #[prost(string, repeated, tag = "12")]
+    pub changed_hubs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `connection_string` with HTTPS, if that one has plain HTTP and the node has a listener with TLS too.
+    #[prost(string, tag = "13")]
+    pub tls_connection_string: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HubHandler {
@@ -2065,10 +2078,10 @@ pub struct HubHandler {
     /// `{hub}` and `{event}` in its path and query are replaced.
     #[prost(string, tag = "2")]
     pub url: ::prost::alloc::string::String,
-    /// Names of user events, or `*`.
+    /// Names of user events, patterns with `*`, `**` and `?` such as `chat.*`, or `*` for all.
     #[prost(string, repeated, tag = "3")]
     pub user_events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Of `connect`, `connected` and `disconnected`.
+    /// Of `connect`, `connected`, `disconnected`, `joined` and `left`.
     #[prost(string, repeated, tag = "4")]
     pub system_events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -2098,6 +2111,9 @@ pub struct HubRequest {
     /// For List: most rows in the reply; 0: all.
     #[prost(uint32, tag = "8")]
     pub most: u32,
+    /// For Create: see Hub. Azure has 30. Not set: a week.
+    #[prost(uint32, optional, tag = "9")]
+    pub session_expiry: ::core::option::Option<u32>,
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
@@ -10737,7 +10753,7 @@ pub mod hubs_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Hubs", "Keys"));
             self.inner.unary(req, path, codec).await
         }
-        /// Replaces one key. After the reply, its tokens are refused and their connections have ended.
+        /// Replaces one key, in all hubs that share it. After the reply, its tokens are refused and their connections have ended.
         pub async fn regenerate_key(
             &mut self,
             request: impl tonic::IntoRequest<super::HubRequest>,
@@ -10894,7 +10910,7 @@ pub mod hubs_server {
             &self,
             request: tonic::Request<super::HubRequest>,
         ) -> std::result::Result<tonic::Response<super::Hub>, tonic::Status>;
-        /// Replaces one key. After the reply, its tokens are refused and their connections have ended.
+        /// Replaces one key, in all hubs that share it. After the reply, its tokens are refused and their connections have ended.
         async fn regenerate_key(
             &self,
             request: tonic::Request<super::HubRequest>,

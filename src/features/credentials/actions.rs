@@ -21,6 +21,9 @@ const NOBODY: &str = "-";
 /// The actions in the audit log that hand out credentials.
 const ISSUE_CREDENTIALS: &str = "issue credentials";
 const ISSUE_PASSWORDS: &str = "issue passwords";
+/// A tenant's own server signs the tokens of a hub, and they name neither a credential nor a client ID.
+const NOT_FOR_HUBS: &str = "revoking does not reach clients with a token of the hub: close their connections with the hub's \
+    REST API and refuse them in its connect handler, or end all tokens of a key with `rookery hub key regenerate`";
 
 /// Longest prefix of client IDs, bytes.
 const MAX_PREFIX_BYTES: usize = 128;
@@ -80,7 +83,10 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
         let (record, mut jtis) = (caller.broker(&target)?, Vec::new());
         let (broker, now) = (record.id, caller.clock.wall().max(latest_issue(state, record.namespace)));
         for text in &named {
-            let revoked = revocable(state, broker, text).map_err(|why| ApiError::invalid(why.to_string()))?;
+            let revoked = revocable(state, broker, text).map_err(|why| match state.hub(broker) {
+                Some(_) => ApiError::invalid(format!("{why}; {NOT_FOR_HUBS}")),
+                None => ApiError::invalid(why.to_string()),
+            })?;
             if text.trim().starts_with("serial:") && text.contains('@') {
                 check_upgraded(state, "a serial number with its issuer")?;
             }
@@ -101,6 +107,9 @@ pub async fn revoke(call: Call, r: admin::RevokeRequest) -> ApiResult<admin::Rev
         let Ok(revoked) = revocable(state, broker, text) else { continue };
         reply.older_ids.extend(revoked.as_older().then(|| text.clone()));
         reply.client_ids.extend(matches!(revoked, Revoked::Client(_)).then(|| text.clone()));
+    }
+    if state.hub(broker).is_some() && !reply.client_ids.is_empty() {
+        reply.notice = NOT_FOR_HUBS.to_owned();
     }
     Ok(reply)
 }

@@ -40,6 +40,8 @@ view!(admin::RevokeReply, |it| {
     client_ids,
     /// Those that only an earlier release can have issued.
     older_ids,
+    /// Which clients the revocation does not reach. Null unless client IDs of a hub were named.
+    notice: OrNull,
 });
 
 view!(admin::UnrevokeReply, |it| {

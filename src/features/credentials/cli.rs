@@ -91,6 +91,8 @@ pub enum CredentialCommand {
         csv_out: Option<PathBuf>,
     },
     /// Revoke credentials: no node admits them any more, and connections that use them are closed.
+    ///
+    /// This does not reach clients with a token of a hub: see `rookery hub key regenerate`.
     Revoke {
         #[command(flatten)]
         which: WhichBroker,
@@ -170,6 +172,9 @@ pub fn run(api: &Api, command: CredentialCommand) -> Result<(), Failure> {
             match api.output {
                 Output::Json => output::json(&reply),
                 Output::Table => output::print(&lines(&jtis, |named| revoked(named, &reply))),
+            }
+            if api.output == Output::Table && !reply.notice.is_empty() {
+                output::print(&plain(&reply.notice));
             }
         }
         CredentialCommand::Unrevoke { which: WhichBroker { name, namespace }, credentials } => {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use rookery_cluster::handle::ClientsAsked;
 use rookery_cluster::ids::{BrokerId, NamespaceId};
-use rookery_cluster::metadata::{CommandBody, Created, Hub, HubChange, HubHandler, List, Namespace, State, Within};
+use rookery_cluster::metadata::{
+    CommandBody, Created, Hub, HubChange, HubHandler, Level, List, Namespace, State, Within,
+};
 use rookery_proto::admin::{self, HubRequest};
 use rookery_webpubsub::events::{SYSTEM_EVENTS, handler_url};
 use rookery_webpubsub::names::{GROUP_RULE, HUB_RULE, broker_of, is_event, is_group, is_hub};
@@ -14,16 +16,27 @@ use rookery_webpubsub::url;
 
 use super::{ask_for_refusals, endpoint, refusals_in};
 use crate::api::audit::About;
+use crate::api::filters::check_upgraded;
 use crate::api::parse::{self, Target, non_empty};
 use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer, broker_by_id, broker_gone, rfc3339};
 use crate::auth::{access_key, generate_key, new_access_key};
 use crate::features::keys::actions::sealing::unreadable;
 
+/// Most other hubs whose key one command replaces. More might not fit into a command.
+const KEYS_AT_ONCE: usize = 200;
+/// Most `*` and `**` in a pattern of user events.
+const PATTERN_RUNS: usize = 5;
+
 pub async fn create(call: Call, r: HubRequest) -> ApiResult<admin::Hub> {
     let target = HubRef { is_new: true, ..HubRef::parse(&r.namespace, &r.hub)? };
     let (anonymous, keys_from) = (r.anonymous(), non_empty(r.keys_from.trim().to_owned()));
-    let about =
-        |it: &Caller| target.about(it).setting("anonymous", Some(anonymous)).setting("keys_from", keys_from.as_ref());
+    let about = |it: &Caller| {
+        target
+            .about(it)
+            .setting("anonymous", Some(anonymous))
+            .setting("keys_from", keys_from.as_ref())
+            .setting("session_expiry", r.session_expiry)
+    };
     let caller = call.change(Access::USER, "create hub", &r.request_id, about).await?;
     let (namespace, rng) = (target.namespace(&caller)?, caller.rng.as_ref());
     let (sealer, broker) = (caller.sealer_for(&caller.state), BrokerId(rng.u128()));
@@ -37,6 +50,7 @@ pub async fn create(call: Call, r: HubRequest) -> ApiResult<admin::Hub> {
         hub: Box::new(Hub { broker, name, keys, anonymous, client_certificates: false, handlers: Vec::new() }),
         namespace: namespace.id,
         keys: vec![generate_key(&sealer, rng), generate_key(&sealer, rng)],
+        session_expiry: r.session_expiry,
     };
     write(&caller, broker, change, true).await
 }
@@ -87,17 +101,51 @@ pub async fn regenerate_key(call: Call, r: HubRequest) -> ApiResult<admin::Hub> 
         return Err(ApiError::invalid("key must be primary or secondary"));
     }
     let target = HubRef::parse(&r.namespace, &r.hub)?;
-    let caller =
-        call.change(Access::USER, "regenerate hub key", &r.request_id, |it| target.about(it).with(&which)).await?;
-    let broker = target.find(&caller)?.broker;
-    let key = new_access_key(&caller.sealer_for(&caller.state), broker, None, caller.rng.as_ref());
-    write(&caller, broker, HubChange::ReplaceKey { broker, secondary: which == "secondary", key }, true).await
+    let secondary = which == "secondary";
+    let about = |it: &Caller| {
+        let sharing = target.find(it).map(|hub| sharing_key(it, hub, secondary)).unwrap_or_default();
+        sharing.iter().fold(target.about(it).with(&which), |about, hub| about.with(format!("also hub {}", hub.name)))
+    };
+    let caller = call.change(Access::USER, "regenerate hub key", &r.request_id, about).await?;
+    let (hub, sealer, rng) = (target.find(&caller)?, caller.sealer_for(&caller.state), caller.rng.as_ref());
+    let (broker, sharing) = (hub.broker, sharing_key(&caller, hub, secondary));
+    let key = new_access_key(&sealer, broker, None, rng);
+    let text = access_key(&sealer, broker, &key).map_err(|_| unreadable())?;
+    let mut others = Vec::new();
+    for other in &sharing {
+        caller.note_broker(other.broker);
+        others.push((other.broker, new_access_key(&sealer, other.broker, Some(text.clone()), rng)));
+    }
+    // A leaked key must also end during an upgrade. The named hub comes last, so that a retry still finds the others.
+    let at_once = if caller.state.level() >= Level::SHARED_HUB_KEYS { KEYS_AT_ONCE } else { 0 };
+    for (broker, key) in others.split_off(at_once.min(others.len())) {
+        let change = HubChange::ReplaceKey { broker, secondary, key, others: Vec::new() };
+        caller.write_more(Some(&broker.to_string()), CommandBody::Hub(change)).await?;
+    }
+    let changed = write(&caller, broker, HubChange::ReplaceKey { broker, secondary, key, others }, true).await?;
+    Ok(admin::Hub { changed_hubs: [hub].into_iter().chain(sharing).map(|it| it.name.clone()).collect(), ..changed })
+}
+
+/// The other hubs that have this key of `hub`, by name. Only hubs of one namespace can share keys, so the caller has the
+/// same rights to all of them.
+fn sharing_key<'a>(caller: &'a Caller, hub: &Hub, secondary: bool) -> Vec<&'a Arc<Hub>> {
+    let state = &caller.state;
+    let text = |hub: &Hub| access_key(&caller.sealer, hub.broker, &hub.keys[usize::from(secondary)]).ok();
+    let Some((own, broker)) = text(hub).zip(state.broker(hub.broker)) else { return Vec::new() };
+    let (rows, _) = state.list(List::Hubs, Within::Namespace(broker.namespace), None);
+    let hubs = rows.filter_map(|row| state.hub(BrokerId(row.id)));
+    hubs.filter(|other| other.broker != hub.broker && text(other).as_ref() == Some(&own)).collect()
 }
 
 pub async fn set_handler(call: Call, r: admin::HubHandlerRequest) -> ApiResult<admin::Hub> {
     let (handler, target) = (handler(r.handler.unwrap_or_default())?, HubRef::parse(&r.namespace, &r.hub)?);
     let about = |it: &Caller| target.about(it).setting("name", Some(&handler.name));
     let caller = call.change(Access::USER, "set event handler", &r.request_id, about).await?;
+    if handler.user_events.iter().any(|name| name != "*" && !is_event(name))
+        || handler.system_events.iter().any(|name| name == "joined" || name == "left")
+    {
+        check_upgraded(&caller.state, "a handler with patterns or group events")?;
+    }
     caller.check_url("url", &handler_url(&handler.url, &target.name, "validate"))?;
     let broker = target.find(&caller)?.broker;
     write(&caller, broker, HubChange::SetHandler { broker, handler }, false).await
@@ -202,10 +250,11 @@ fn hub_in<'a>(state: &'a State, namespace: &Namespace, name: &str) -> ApiResult<
 fn handler(admin::HubHandler { name, url, user_events, system_events }: admin::HubHandler) -> ApiResult<HubHandler> {
     let mistake = if user_events.is_empty() && system_events.is_empty() {
         "the handler would get no event: name user events or system events"
-    } else if !user_events.iter().all(|name| name == "*" || is_event(name)) {
-        "user_events: a name is *, or a letter and then up to 127 letters, digits and characters of _.-"
+    } else if !user_events.iter().all(|name| is_event_pattern(name)) {
+        "user_events: a name is a letter and then up to 127 letters, digits and characters of _.-; a pattern also has \
+         ?, and up to five of * and **"
     } else if !system_events.iter().all(|name| SYSTEM_EVENTS.contains(&name.as_str())) {
-        "system_events: a name is connect, connected or disconnected"
+        "system_events: a name is connect, connected, disconnected, joined or left"
     } else if url::split(&url).is_some_and(|(_, authority, _)| authority.contains('{')) {
         "url: {hub} and {event} may stand in its path and its query, not in its host"
     } else {
@@ -213,6 +262,10 @@ fn handler(admin::HubHandler { name, url, user_events, system_events }: admin::H
         return Ok(HubHandler { name, url, user_events, system_events });
     };
     Err(ApiError::invalid(mistake))
+}
+
+fn is_event_pattern(text: &str) -> bool {
+    is_event(&text.replace(['*', '?'], "a")) && text.replace("**", "*").matches('*').count() <= PATTERN_RUNS
 }
 
 async fn write(caller: &Writer, broker: BrokerId, change: HubChange, with_keys: bool) -> ApiResult<admin::Hub> {
@@ -239,6 +292,10 @@ fn endpoint_of(caller: &Caller, hub: &Hub) -> String {
 fn message(caller: &Caller, hub: &Hub, with_keys: bool) -> ApiResult<admin::Hub> {
     let ((namespace, broker), endpoint) = (broker_by_id(&caller.state, hub.broker)?, endpoint_of(caller, hub));
     let strings = with_keys.then(|| key_texts(caller, hub)).transpose()?;
+    let wss = caller.state.node(caller.cluster.me()).map(|node| &node.card.addresses.wss);
+    // An endpoint has plain HTTP beside this listener only on loopback, where the host names of brokers may not resolve.
+    let with_tls = wss.filter(|wss| !wss.is_empty() && endpoint.starts_with("http:")).zip(strings.as_ref());
+    let with_tls = with_tls.map(|(wss, [key, _])| connection_string(&format!("https://{wss}"), key));
     let [primary, secondary] =
         strings.map(|keys| keys.map(|key| connection_string(&endpoint, &key))).unwrap_or_default();
     let handler = |HubHandler { name, url, user_events, system_events }| admin::HubHandler {
@@ -258,5 +315,8 @@ fn message(caller: &Caller, hub: &Hub, with_keys: bool) -> ApiResult<admin::Hub>
         created_on: rfc3339(broker.created_on),
         connection_string: primary,
         secondary_connection_string: secondary,
+        tls_connection_string: with_tls.unwrap_or_default(),
+        session_expiry: broker.settings.limits.session_expiry_max_s,
+        changed_hubs: Vec::new(),
     })
 }

@@ -22,11 +22,17 @@ view!(admin::Hub, |it| {
     anonymous,
     /// Whether TLS asks for them.
     client_certificates,
+    /// The longest time for which an MQTT session outlives its connection, and counts as connected, seconds.
+    session_expiry,
     created_on: Time,
     /// Null unless the request creates or shows keys.
     connection_string: OrNull,
     /// Null unless the request creates or shows keys.
     secondary_connection_string: OrNull,
+    /// `connection_string` with HTTPS, if that one has plain HTTP and the node has TLS too.
+    tls_connection_string: OrNull,
+    /// The hubs that got the new key. Empty unless the request replaces one.
+    changed_hubs,
     handlers,
 });
 
@@ -81,6 +87,8 @@ pub fn register(catalog: &mut Catalog) {
             hub: required(body("name", Kind::Text, "Its name in URLs.")),
             anonymous: ANONYMOUS,
             keys_from: body("keys_from", Kind::Text, "A hub of the namespace whose keys it gets."),
+            session_expiry: body("session_expiry", Kind::Number { min: 0, max: u32::MAX as u64 },
+                "Most seconds for which a kept MQTT session counts as connected. Azure has 30. A week if it is not given."),
         });
         /// Describes a hub, without its keys.
         GET NAMESPACE_PATH "/hubs/{hub}", describeHub: describe(HubRequest { namespace: NAMESPACE, hub: HUB });
@@ -93,7 +101,7 @@ pub fn register(catalog: &mut Catalog) {
         DELETE NAMESPACE_PATH "/hubs/{hub}", deleteHub: delete(HubRequest { namespace: NAMESPACE, hub: HUB });
         /// Describes a hub with its keys.
         GET NAMESPACE_PATH "/hubs/{hub}/keys", showHubKeys: keys(HubRequest { namespace: NAMESPACE, hub: HUB });
-        /// Replaces one key. After the answer, its tokens are refused and their connections have ended.
+        /// Replaces one key, in all hubs that share it. After the answer, its tokens are refused and their connections have ended.
         POST NAMESPACE_PATH "/hubs/{hub}/keys", regenerateHubKey: regenerate_key(HubRequest {
             namespace: NAMESPACE, hub: HUB, key: required(body("key", Kind::Word(&["primary", "secondary"]), "Which one.")),
         });
@@ -101,8 +109,8 @@ pub fn register(catalog: &mut Catalog) {
         PUT NAMESPACE_PATH "/hubs/{hub}/handlers/{handler}", setHubHandler: set_handler(HubHandlerRequest {
             namespace: NAMESPACE, hub: HUB, handler.name: HANDLER,
             handler.url: required(body("url", Kind::Text, "`{hub}` and `{event}` in its path and query are replaced.")),
-            handler.user_events: body("user_events", Kind::Texts, "The user events that it gets; `*` stands for all."),
-            handler.system_events: body("system_events", Kind::Texts, "Of `connect`, `connected` and `disconnected`."),
+            handler.user_events: body("user_events", Kind::Texts, "The user events that it gets: names, or patterns such as `chat.*`; `*` stands for all."),
+            handler.system_events: body("system_events", Kind::Texts, "Of `connect`, `connected`, `disconnected`, `joined` and `left`."),
         });
         /// Removes an event handler.
         DELETE NAMESPACE_PATH "/hubs/{hub}/handlers/{handler}", removeHubHandler:

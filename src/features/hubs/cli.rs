@@ -9,9 +9,11 @@ use crate::cli::connect::{Api, call, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::pages::{Paging, read_pages};
 use crate::plain::plain;
+use crate::units::whole_seconds;
 
 /// What people see of a hub, in this order.
-const FIELDS: &[&str] = &["name", "namespace", "broker", "endpoint", "anonymous", "client_certificates", "created_on"];
+const FIELDS: &[&str] =
+    &["name", "namespace", "broker", "endpoint", "anonymous", "client_certificates", "session_expiry", "created_on"];
 const COLUMNS: &[&str] = &["name", "namespace", "broker", "endpoint"];
 const KEYS: &[&str] = &["connection_string", "secondary_connection_string"];
 const HANDLER: &[&str] = &["name", "user_events", "system_events", "url"];
@@ -39,6 +41,10 @@ pub enum HubCommand {
         /// Use the keys of HUB, a hub in the same namespace. One connection string then serves both hubs.
         #[arg(long, value_name = "HUB")]
         keys_from: Option<String>,
+        /// The longest time for which an MQTT session outlives its connection, and counts as connected. Azure has 30s.
+        /// It is the broker's limit session_expiry_max_s. [default: 7d]
+        #[arg(long, value_name = "DURATION", value_parser = whole_seconds::<u32>)]
+        session_expiry: Option<u32>,
     },
     /// List hubs.
     List {
@@ -98,7 +104,7 @@ pub enum HubCommand {
 pub enum KeyCommand {
     /// Print the connection strings with both keys.
     Show(Which),
-    /// Replace one key. Its tokens are refused from now on, and their connections end.
+    /// Replace one key, in all hubs that share it. Its tokens are refused from now on, and their connections end.
     Regenerate {
         #[command(flatten)]
         which: Which,
@@ -120,10 +126,11 @@ pub enum HandlerCommand {
         /// Where events are sent. {hub} and {event} in its path and query are replaced.
         #[arg(long)]
         url: String,
-        /// The user events that it gets, with commas between them; '*' stands for all.
+        /// The user events that it gets, with commas between them; '*' stands for all. In a pattern such as 'chat.*', ?
+        /// is one character and * any number, both without dots; ** also matches dots.
         #[arg(long, value_delimiter = ',', required_unless_present = "system_events")]
         user_events: Vec<String>,
-        /// The system events that it gets, of connect,connected,disconnected.
+        /// The system events that it gets, of connect,connected,disconnected,joined,left.
         #[arg(long, value_delimiter = ',')]
         system_events: Vec<String>,
     },
@@ -151,9 +158,10 @@ impl Which {
 
 pub fn run(api: &Api, command: HubCommand) -> Result<(), Failure> {
     match command {
-        HubCommand::Create { which, anonymous, keys_from } => {
+        HubCommand::Create { which, anonymous, keys_from, session_expiry } => {
             let (anonymous, keys_from) = (Some(anonymous), keys_from.unwrap_or_default());
-            show(api.output, &call!(api, HubsClient.create(HubRequest { anonymous, keys_from, ..which.request() }))?);
+            let message = HubRequest { anonymous, keys_from, session_expiry, ..which.request() };
+            show(api.output, &call!(api, HubsClient.create(message))?);
         }
         HubCommand::List { namespace, paging } => {
             let message = Which { hub: String::new(), namespace }.request();
@@ -211,7 +219,10 @@ pub fn run(api: &Api, command: HubCommand) -> Result<(), Failure> {
 
 fn show(output: Output, hub: &Hub) {
     let keys = if hub.connection_string.is_empty() { &[] } else { KEYS };
-    output::object(output, &[FIELDS, keys].concat(), hub);
+    let mut fields = [FIELDS, keys].concat();
+    fields.extend((!hub.tls_connection_string.is_empty()).then_some("tls_connection_string"));
+    fields.extend((!hub.changed_hubs.is_empty()).then_some("changed_hubs"));
+    output::object(output, &fields, hub);
     if output == Output::Table && !hub.handlers.is_empty() {
         output::print("\nevent handlers:");
         output::list(output, HANDLER, &hub.handlers);

@@ -273,9 +273,9 @@ fn hubs() -> Vec<Body> {
     let hub = Hub { broker: HUB, name: "Chat".into(), keys, anonymous: true, client_certificates: true, handlers };
     let keys = vec![new_key(6), new_key(7)];
     let commands = [
-        HubChange::Create { hub: Box::new(hub), namespace: NAMESPACE, name: name("chat"), keys },
+        HubChange::Create { hub: Box::new(hub), namespace: NAMESPACE, name: name("chat"), keys, session_expiry: None },
         HubChange::Update { broker: HUB, anonymous: Some(false), client_certificates: Some(true) },
-        HubChange::ReplaceKey { broker: HUB, secondary: true, key: key(3) },
+        HubChange::ReplaceKey { broker: HUB, secondary: true, key: key(3), others: Vec::new() },
         HubChange::SetHandler { broker: HUB, handler: handler("b") },
         HubChange::RemoveHandler { broker: HUB, name: name("a") },
         HubChange::Reseal { keys: vec![(HUB, AccessKey { id: 1, sealed: "new".into() })] },

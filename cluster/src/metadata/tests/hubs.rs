@@ -14,7 +14,7 @@ fn create(id: u128, text: &str) -> CommandBody {
     let (anonymous, client_certificates, handlers) = Default::default();
     let access = [key(1, "a"), key(2, "b")];
     let hub = Hub { broker: id, name: text.into(), keys: access, anonymous, client_certificates, handlers };
-    CommandBody::Hub(HubChange::Create { hub: Box::new(hub), namespace, name, keys })
+    CommandBody::Hub(HubChange::Create { hub: Box::new(hub), namespace, name, keys, session_expiry: None })
 }
 
 fn with_hub() -> Log {
@@ -43,7 +43,12 @@ fn a_hub_is_found_by_its_name_after_a_snapshot_and_a_backup_and_goes_with_its_br
 #[test]
 fn a_new_encryption_does_not_bring_a_replaced_key_back() {
     let (mut log, broker) = (with_hub(), BrokerId(2));
-    log.done(CommandBody::Hub(HubChange::ReplaceKey { broker, secondary: false, key: key(3, "c") }));
+    log.done(CommandBody::Hub(HubChange::ReplaceKey {
+        broker,
+        secondary: false,
+        key: key(3, "c"),
+        others: Vec::new(),
+    }));
     log.done(CommandBody::Hub(HubChange::Reseal { keys: vec![(broker, key(1, "A")), (broker, key(2, "B"))] }));
     assert_eq!(log.state.hub(broker).unwrap().keys, [key(3, "c"), key(2, "B")]);
 }
@@ -54,7 +59,13 @@ fn the_list_of_hubs_follows_the_names_of_their_namespaces() {
     log.created(create_namespace(2, "m"));
     log.created(create(3, "a"));
     let CommandBody::Hub(HubChange::Create { hub, name: own, keys, .. }) = create(4, "z") else { unreachable!() };
-    log.created(CommandBody::Hub(HubChange::Create { hub, namespace: NamespaceId(2), name: own, keys }));
+    log.created(CommandBody::Hub(HubChange::Create {
+        hub,
+        namespace: NamespaceId(2),
+        name: own,
+        keys,
+        session_expiry: None,
+    }));
     let ids = |log: &Log, within, after: Option<&Position>| {
         let (rows, total) = log.state.list(List::Hubs, within, after.cloned());
         (rows.map(|at| at.id).collect::<Vec<_>>(), total)

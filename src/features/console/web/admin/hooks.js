@@ -130,7 +130,7 @@ export function hubsPage({ scope, query, signal }) {
       title: "Create a hub",
       request: scope,
       command: inNamespace(scope, "hub create"),
-      fields: ["name", "anonymous"],
+      fields: ["name", "anonymous", "session_expiry"],
       done: connectionStrings,
     }),
     async load(page) {
