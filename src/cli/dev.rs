@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use rookery_webpubsub::names::{HUB_RULE, is_hub};
 
 use super::Failure;
 use super::output::{Output, print};
@@ -26,11 +27,18 @@ pub(super) struct DevCommand {
     /// Admit clients without a credential to the demo broker, until `rookery broker anonymous --off`.
     #[arg(long)]
     anonymous: bool,
+    /// Also create this hub, and print its connection string for programs that were written for Azure Web PubSub.
+    #[arg(long, value_name = "NAME", value_parser = hub_name)]
+    hub: Option<String>,
     /// table: text for people; json: one line of JSON.
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
     #[command(subcommand)]
     order: Option<Order>,
+}
+
+fn hub_name(text: &str) -> Result<String, &'static str> {
+    is_hub(text).then(|| text.to_owned()).ok_or(HUB_RULE)
 }
 
 pub(super) fn run(command: DevCommand) -> Result<(), Failure> {
@@ -43,6 +51,7 @@ pub(super) fn run(command: DevCommand) -> Result<(), Failure> {
         data_dir: command.data_dir,
         ports: command.ports,
         anonymous: command.anonymous,
+        hub: command.hub,
         json: command.output == Output::Json,
     };
     control_plane()?.block_on(async { dev::run(options, stop_signal()?).await.map_err(Failure::refused) })
@@ -53,8 +62,11 @@ fn change(command: &DevCommand, order: &Order) -> Result<(), Failure> {
         || !command.regions.is_empty()
         || command.ports != PortChoice::Standard
         || command.anonymous
+        || command.hub.is_some()
     {
-        return Err(Failure::usage("--anonymous, --nodes, --regions and --ports apply only when the cluster starts"));
+        return Err(Failure::usage(
+            "--anonymous, --hub, --nodes, --regions and --ports apply only when the cluster starts",
+        ));
     }
     let done = control_plane()?.block_on(dev::order(&command.data_dir, order)).map_err(|error| match error {
         DevError::NotRunning(_) => Failure::unreachable(error),

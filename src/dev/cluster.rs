@@ -98,7 +98,7 @@ impl Nodes {
             self.ready(id).await?;
         }
         let settled = self.settled().await?;
-        let info = self.describe(settled, options.anonymous).await?;
+        let info = self.describe(settled, options).await?;
         self.layout.write_info(&info)?;
         print::ready(&info, &self.layout, options.json);
         self.watch(&orders, options).await
@@ -229,7 +229,7 @@ impl Nodes {
         Ok(token.trim().to_owned())
     }
 
-    async fn describe(&self, settled: bool, anonymous: bool) -> Result<DevInfo, DevError> {
+    async fn describe(&self, settled: bool, options: &DevOptions) -> Result<DevInfo, DevError> {
         let mut nodes = Vec::new();
         for (id, child) in &self.children {
             nodes.push(describe_node(*id, child.id().unwrap_or(0), &self.layout.config(*id)?));
@@ -239,7 +239,7 @@ impl Nodes {
         let (known, more) = known.map(|info| (info.credentials, info.more_credentials)).unwrap_or_default();
         let grpc = nodes.first().map(|node| node.grpc.clone()).unwrap_or_default();
         let demo = Demo::ensure(&grpc, &token).await.map_err(DevError::Demo)?;
-        if anonymous {
+        if options.anonymous {
             demo.admit_anonymous().await.map_err(DevError::Demo)?;
         }
         let credentials = demo.credentials(known, CREDENTIALS).await.map_err(DevError::Demo)?;
@@ -247,7 +247,12 @@ impl Nodes {
         for (client, token) in credentials.iter().chain(&more_credentials) {
             self.layout.write_secret(&self.layout.credential_file(client), token)?;
         }
+        let hub = match &options.hub {
+            Some(name) => Some(demo.hub(name).await.map_err(DevError::Demo)?),
+            None => None,
+        };
         Ok(DevInfo {
+            hub,
             console: demo.console().await.map_err(DevError::Demo)?,
             account: demo.account().await.map_err(DevError::Demo)?,
             nodes,

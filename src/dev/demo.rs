@@ -8,16 +8,17 @@ use rookery_proto::admin::accounts_client::AccountsClient;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::console_client::ConsoleClient;
+use rookery_proto::admin::hubs_client::HubsClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::{
-    CreateBrokerRequest, CreateConsoleLinkRequest, CreateJoinTokenRequest, CreateNamespaceRequest, IssueRequest,
-    ListAccountsRequest, Topics, UpdateAccessRequest,
+    CreateBrokerRequest, CreateConsoleLinkRequest, CreateJoinTokenRequest, CreateNamespaceRequest, HubRequest,
+    IssueRequest, ListAccountsRequest, Topics, UpdateAccessRequest,
 };
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use super::{BROKER, NAMESPACE};
+use super::{BROKER, DevHub, NAMESPACE};
 
 /// Time limit for a call, which may have to wait for an election.
 const CALL: Duration = Duration::from_secs(15);
@@ -75,6 +76,24 @@ impl Demo {
             async move { client.update(request).await }
         });
         reply.await.map(drop).map_err(|status| status.message().to_owned())
+    }
+
+    /// Creates a hub if it does not exist.
+    ///
+    /// # Errors
+    /// The error of the node.
+    pub async fn hub(&self, name: &str) -> Result<DevHub, String> {
+        let message = HubRequest { namespace: NAMESPACE.to_owned(), hub: name.to_owned(), ..Default::default() };
+        let client = || HubsClient::new(self.channel.clone());
+        let reply = match call(&self.token, message.clone(), |request| async { client().keys(request).await }).await {
+            Err(status) if status.code() == Code::NotFound => {
+                call(&self.token, message, |request| async { client().create(request).await }).await
+            }
+            reply => reply,
+        };
+        let hub = reply.map_err(|status| status.message().to_owned())?.into_inner();
+        let with_tls = Some(hub.tls_connection_string).filter(|it| !it.is_empty());
+        Ok(DevHub { name: hub.name, connection_string: with_tls.unwrap_or(hub.connection_string) })
     }
 
     /// The ID of the account that has the namespace, which is the cluster's first one.

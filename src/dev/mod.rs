@@ -55,6 +55,8 @@ pub struct DevOptions {
     pub json: bool,
     /// Whether the demo broker admits clients without a credential.
     pub anonymous: bool,
+    /// The name of a hub to create and to describe.
+    pub hub: Option<String>,
 }
 
 /// How ports are chosen for new nodes.
@@ -94,6 +96,18 @@ pub struct DevInfo {
     pub more_credentials: BTreeMap<String, String>,
     /// Whether every node had its lease, and every Raft group its replicas and a leader, when this was written.
     pub settled: bool,
+    /// The hub of [`DevOptions::hub`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hub: Option<DevHub>,
+}
+
+/// A hub in [`NAMESPACE`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DevHub {
+    /// Its name.
+    pub name: String,
+    /// With HTTPS, because Azure's SDK for JavaScript refuses plain HTTP.
+    pub connection_string: String,
 }
 
 /// A node of the cluster. Addresses are `host:port`.

@@ -136,6 +136,8 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
             "  npx wrangler pubsub namespace list".to_owned(),
         ]);
     }
+    all.push(String::new());
+    all.extend(for_azure(info, first, layout));
     let cut = if last.region.is_empty() { String::new() } else { format!("`cut {}`, `heal`, ", last.region) };
     let kill = format!("{program} dev kill {} --data-dir {folder}", last.id);
     all.extend([
@@ -148,6 +150,24 @@ fn lines(info: &DevInfo, layout: &Layout) -> Vec<String> {
     }
     all.extend([String::new(), "Ctrl-C stops all nodes. Their data stays for the next `rookery dev`.".to_owned()]);
     all
+}
+
+/// How to run a program that was written for Azure Web PubSub. The handler is that of Azure's chat sample.
+fn for_azure(info: &DevInfo, node: &DevNode, layout: &Layout) -> Vec<String> {
+    let Some(hub) = &info.hub else {
+        return vec!["For a connection string of Azure Web PubSub, start with `--hub sample_chat`.".to_owned()];
+    };
+    let (ca, folder, name) = (quoted(&info.ca), quoted(layout.root()), quoted(Path::new(&hub.name)));
+    vec![
+        "Run a program for Azure Web PubSub, such as its JavaScript chat, after:".to_owned(),
+        format!("  export NODE_EXTRA_CA_CERTS={ca} WebPubSubConnectionString='{}'", hub.connection_string),
+        format!(
+            "  {} hub handler set {name} --dev-dir {folder} --url http://localhost:8080/eventhandler \
+             --user-events '*' --system-events connected",
+            program()
+        ),
+        format!("In your browser, first open https://{}/api/health and accept the certificate.", node.wss),
+    ]
 }
 
 #[cfg(test)]

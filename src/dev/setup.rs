@@ -196,6 +196,7 @@ mod tests {
             ports: PortChoice::Auto,
             json: true,
             anonymous: false,
+            hub: None,
         }
     }
 
