@@ -8,6 +8,7 @@ use rookery_check::history::Reply;
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::changes_client::ChangesClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
+use rookery_proto::admin::hubs_client::HubsClient;
 use rookery_proto::admin::links_client::LinksClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
 use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
@@ -59,6 +60,10 @@ impl Admin {
 
     pub fn push(&self) -> PushSubscriptionsClient<Via> {
         PushSubscriptionsClient::new(self.0.clone())
+    }
+
+    pub fn hubs(&self) -> HubsClient<Via> {
+        HubsClient::new(self.0.clone())
     }
 
     pub fn links(&self) -> LinksClient<Via> {

@@ -109,7 +109,7 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
     let mut can = abilities();
     let plan = options.plan(options.seed.unwrap_or_else(|| rand::random::<u32>().into()), &mut can)?;
     let (target, program) = target(options, &plan, can)?;
-    let (most, needed) = (getrlimit(Resource::Nofile).maximum, u64::from(plan.sessions) + OTHER_FILES);
+    let (most, needed) = (getrlimit(Resource::Nofile).maximum, plan.all_sessions() + OTHER_FILES);
     ensure!(most.is_none_or(|most| most >= needed), "so many sessions need {needed} open files; raise `ulimit -Hn`");
     setrlimit(Resource::Nofile, Rlimit { current: most.or(Some(needed)), maximum: most })?;
 
@@ -123,7 +123,7 @@ pub fn run(options: &RunOptions, judging: &Judging, out: Option<PathBuf>) -> Res
         program,
         promises: plan.workloads.iter().filter_map(|it| it.promise()).collect::<BTreeSet<_>>().into_iter().collect(),
         skipped: plan.skipped.clone(),
-        memory_mib: BASE_MIB + u64::from(plan.sessions) * SESSION_KIB / 1024,
+        memory_mib: BASE_MIB + plan.all_sessions() * SESSION_KIB / 1024,
         home: plan.home_machines(),
         serves_cut_off: plan.home == Some(Home::Serve),
     })));

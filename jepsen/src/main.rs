@@ -67,7 +67,7 @@ enum Command {
     Known(Batch),
     /// Two short runs with five nodes
     Quick(Batch),
-    /// The known violations, the mutants and a sweep, for two hours in all
+    /// The known violations, the mutants, hubs and a sweep, for two hours in all
     Nightly(Batch),
 }
 

@@ -108,7 +108,7 @@ pub struct RunOptions {
     /// How the cluster gets its nodes
     #[arg(long)]
     pub start: Option<Start>,
-    /// The number of persistent sessions
+    /// The number of persistent sessions. For `hubs`, the number of idle reliable connections
     #[arg(long, value_parser = value_parser!(u32).range(1..=50_000))]
     pub sessions: Option<u32>,
     /// Seconds of faults. The last fault is finished, and each word of --faults has a turn
@@ -162,6 +162,12 @@ impl Plan {
     pub fn home_machines(&self) -> Vec<Node> {
         let has_cell = matches!(self.home, Some(Home::Stop | Home::Serve));
         (1..=MAX_NODES).filter(|node| has_cell && region(*node, self.regions) == HOME).collect()
+    }
+
+    /// The sessions of all fleets together.
+    pub fn all_sessions(&self) -> u64 {
+        let fleets = self.workloads.iter().filter(|it| matches!(it, Workload::Queue | Workload::Hubs)).count();
+        u64::from(self.sessions) * fleets.max(1) as u64
     }
 
     pub fn upgrades(&self) -> bool {
@@ -259,11 +265,11 @@ impl RunOptions {
             Workload::Ingest if plan.has(Fault::damages_data) => {
                 Some("promises nothing if a disk loses what was synced")
             }
-            Workload::Named | Workload::Link | Workload::Owners if plan.upgrades() => {
+            Workload::Named | Workload::Link | Workload::Owners | Workload::Hubs if plan.upgrades() => {
                 Some("needs a cluster whose nodes are all upgraded")
             }
             _ if hosts.is_empty() => None,
-            Workload::Backup => Some("needs the suite's own cluster"),
+            Workload::Backup | Workload::Hubs => Some("needs the suite's own cluster"),
             Workload::Ingest if rest.is_empty() => Some("needs --rest"),
             _ if workload.has_server() && callback.is_none() => Some("needs --callback"),
             _ => None,
@@ -272,7 +278,9 @@ impl RunOptions {
             bail!("the workload {} {why}", workload.name());
         }
         let is_asked = |it: &Workload| self.workload.contains(it) || self.workload.contains(&Workload::All);
-        let workloads: Vec<Workload> = Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
+        let mut workloads: Vec<Workload> =
+            Workload::each().filter(|it| is_asked(it) && obstacle(*it).is_none()).collect();
+        workloads.extend(self.workload.iter().find(|it| **it == Workload::Hubs));
         let only_servers = |choice: &Choice| family(&choice.word) == "server";
         ensure!(
             workloads.iter().any(|workload| workload.has_server()) || !plan.faults.iter().any(only_servers),
@@ -356,6 +364,7 @@ mod tests {
             ("--faults server --workload queue", "need the workload hook"),
             ("--faults disk --workload ingest --nodes 3", "promises nothing"),
             ("--faults upgrade --old-program old --workload link --nodes 3", "all upgraded"),
+            ("--faults upgrade --old-program old --workload hubs --nodes 3", "all upgraded"),
             ("--home serve --nodes 6", "needs 7 nodes"),
             ("--faults kil", "no such fault"),
             ("--hosts mqtt://a --api http://a --api-token-file t --workload push", "needs --callback"),

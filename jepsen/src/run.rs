@@ -34,6 +34,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(90);
 /// after 10 seconds. And nodes wait longer and longer for a server that has failed.
 const PATIENCE: Duration = Duration::from_secs(12);
 const SERVER_PATIENCE: Duration = Duration::from_secs(40);
+/// A hub waits 30 seconds for a reliable client before it sends `disconnected`.
+const HUB_PATIENCE: Duration = Duration::from_secs(45);
 /// What a node with a mutant logs when it starts.
 const MUTANT_WARNING: &str = "breaks a promise on purpose";
 
@@ -207,7 +209,7 @@ async fn prepare(plan: &Plan, stage: &mut Stage, nodes: u32) -> Result<Rc<Cell<u
     for workload in &plan.workloads {
         workload.start(stage).await?;
     }
-    if !plan.workloads.contains(&Workload::Queue) {
+    if !plan.workloads.contains(&Workload::Queue) && !plan.workloads.contains(&Workload::Hubs) {
         start_bystanders(stage).await?;
     }
     all_subscribers_connect(&stage.env).await;
@@ -259,7 +261,8 @@ async fn finish(plan: &Plan, stage: &mut Stage, failing: &Cell<usize>) -> Result
     env.phase.send_replace(Phase::Drain);
     all_subscribers_connect(&env).await;
     let has_failed_servers = plan.has(|fault| family(fault.name) == "server");
-    drain(&env, if has_failed_servers { SERVER_PATIENCE } else { PATIENCE }).await;
+    let patience = if has_failed_servers { SERVER_PATIENCE } else { PATIENCE };
+    drain(&env, if plan.workloads.contains(&Workload::Hubs) { HUB_PATIENCE } else { patience }).await;
     if let Some(listener) = stage.listeners.try_join_next() {
         listener.context("a client of the suite failed")?;
     }

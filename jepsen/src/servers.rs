@@ -1,4 +1,4 @@
-//! The servers of tenants: a hook, the target of a push subscription, and an S3 store for an ingest.
+//! The servers of tenants: a hook, the target of a push subscription, a hub's event handler, and an S3 store for an ingest.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -83,6 +83,7 @@ impl Servers {
         let router = Router::new()
             .route("/hook", post(hook))
             .route("/push", post(push))
+            .route("/hub", post(hub_event).options(async || [("webhook-allowed-origin", "*")]))
             .route(&format!("/{BUCKET}/{{*key}}"), get(get_object).put(put_object))
             .layer(middleware::from_fn_with_state(self.shared.clone(), misbehave))
             .layer(DefaultBodyLimit::max(64 << 20))
@@ -123,6 +124,12 @@ async fn hook(State(shared): State<Arc<Shared>>, Json(mut messages): Json<Vec<Va
 
 async fn push(State(shared): State<Arc<Shared>>, Json(messages): Json<Vec<Value>>) {
     messages.iter().for_each(|message| shared.history.record(Event::Pushed { message: number_of(message) }));
+}
+
+async fn hub_event(State(shared): State<Arc<Shared>>, headers: HeaderMap, body: String) {
+    let [id, session, name, event_id] = ["ce-connectionid", "ce-sessionid", "ce-eventname", "ce-id"]
+        .map(|name| headers.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default().to_owned());
+    shared.history.record(Event::HubEvent { id, session, connected: name == "connected", event_id, body });
 }
 
 const OBJECT_HEADERS: [(header::HeaderName, &str); 2] =

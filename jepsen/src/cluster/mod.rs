@@ -24,6 +24,8 @@ use crate::recorder::{Recorder, now};
 pub const MAX_NODES: Node = 9;
 /// The machine on which backups are restored.
 pub const SPARE: Node = MAX_NODES + 1;
+/// Where each node serves hubs.
+pub const WEBSOCKET_PORT: u16 = 8083;
 /// The time limit for each step of the manual. Only a broken cluster reaches it.
 const STEP_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -12,7 +12,7 @@ use anyhow::{Context, Result};
 use rookery_check::history::{Event, Node};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Cluster, StepFailed, until};
+use super::{Cluster, StepFailed, WEBSOCKET_PORT, until};
 use crate::machine::blocking;
 use crate::machine::clock::Clock;
 use crate::machine::disk::Disk;
@@ -89,6 +89,7 @@ impl Cluster {
             [listeners]
             mqtt = mqtt
             mqtts = "off"
+            ws = (at(WEBSOCKET_PORT))
             wss = "off"
             [api]
             grpc = grpc

@@ -4,7 +4,7 @@
 mod client;
 mod link;
 mod session;
-mod wire;
+pub mod wire;
 
 pub use client::{Client, Incoming, Options};
 pub use session::{HOOK_MARK, parse_payload};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_check::history::hubs::Step;
 use rookery_check::history::{Entry, Event, Node, SECOND, Time};
 use rookery_check::{Span, spans};
 
@@ -175,7 +176,7 @@ impl<'a> Plots<'a> {
         for Entry { at, event } in self.entries {
             let class = match event {
                 _ if event.is_success() => 0,
-                Event::Receive { .. } | Event::Pushed { .. } => 1,
+                Event::Receive { .. } | Event::Pushed { .. } | Event::Hub { step: Step::Got { .. }, .. } => 1,
                 Event::Puback { .. } | Event::Answer { .. } | Event::Probe { failure: Some(_), .. } => 2,
                 Event::Connack { code: 1.., .. } => 2,
                 _ => continue,

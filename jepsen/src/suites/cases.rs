@@ -26,6 +26,15 @@ const QUICK: [&str; 2] = [
     "--workload revoke,retained,hook,ingest,queue,qos2,shared,named --faults power-all,members-replace --regions 1 --start formed --hold 1 --seed 2",
 ];
 
+/// The runs of the workload `hubs`, which no sweep has.
+const HUBS: [&str; 5] = [
+    "--faults kill --regions 3 --sessions 300",
+    "--faults stop --regions 1 --sessions 3000",
+    "--faults pause --regions 1 --sessions 300",
+    "--faults partition --regions 3 --sessions 300",
+    "--faults kill,stop,pause,partition --regions 1 --sessions 1000",
+];
+
 /// A sweep begins with five nodes in three regions, formed or grown. Each fault lasts long enough for the cluster to have
 /// to serve again.
 const FIRST_SHAPE: &str = "--nodes 5 --regions 3 --hold 22 --time 15";
@@ -100,6 +109,10 @@ pub fn quick() -> impl Iterator<Item = Case> {
     QUICK.into_iter().map(|run| Case::ok(format!("{run} --nodes 5 --shards 5 --sessions 20 --rate 4 --time 10")))
 }
 
+pub fn hubs(seed: u64) -> impl Iterator<Item = Case> {
+    HUBS.into_iter().map(move |run| Case::ok(format!("--workload hubs {run} --nodes 5 --time 60 --seed {seed}")))
+}
+
 /// Runs without end. In each round, all workloads meet each fault alone. From the second round on, the seed chooses the
 /// shape, and each run is followed by a mix of a few workloads and faults.
 pub fn sweep(seed: u64) -> impl Iterator<Item = Case> {
@@ -160,7 +173,7 @@ mod tests {
 
     #[test]
     fn every_case_is_a_valid_run() {
-        for case in quick().chain(mutants()).chain(known(known_violations())).chain(sweep(1).take(500)) {
+        for case in quick().chain(mutants()).chain(hubs(1)).chain(known(known_violations())).chain(sweep(1).take(500)) {
             let options =
                 RunOptions::try_parse_from(["run"].into_iter().chain(case.arguments.split_whitespace())).unwrap();
             options

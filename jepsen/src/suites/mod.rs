@@ -59,6 +59,7 @@ pub fn quick(batch: &Batch) -> Result<Outcome> {
 pub fn nightly(batch: &Batch) -> Result<Outcome> {
     let seed = any_seed();
     println!("its sweep has --seed {seed}");
-    let cases = cases::known(known_violations()).chain(cases::mutants()).chain(cases::sweep(seed));
+    let cases =
+        cases::known(known_violations()).chain(cases::mutants()).chain(cases::hubs(seed)).chain(cases::sweep(seed));
     batch.run("nightly", cases, NIGHTLY_SWEEP, &Judging::default())
 }

@@ -57,10 +57,10 @@ pub enum Presence {
 }
 
 /// Counts a subscriber as missing while it lives.
-struct Missing<'a>(&'a Env);
+pub struct Missing<'a>(&'a Env);
 
 impl<'a> Missing<'a> {
-    fn new(env: &'a Env) -> Self {
+    pub fn new(env: &'a Env) -> Self {
         env.missing.set(env.missing.get() + 1);
         Self(env)
     }

@@ -4,6 +4,7 @@ mod admin;
 mod backup;
 mod clients;
 mod connections;
+mod hubs;
 mod messages;
 mod newcomers;
 mod owners;
@@ -54,6 +55,8 @@ pub enum Workload {
     Minority,
     /// P14: clients come and go, and others get their events
     Events,
+    /// P15: a hub's clients move, while its REST API sends to them, changes them and closes them
+    Hubs,
     /// members of a shared subscription come and go
     Shared,
     /// the workers of a named queue come and go, and others replay it
@@ -66,14 +69,14 @@ pub enum Workload {
     Ingest,
     /// makes backups, and restores them afterwards
     Backup,
-    /// all that the faults and the cluster allow
+    /// all that the faults and the cluster allow, except `hubs`
     All,
 }
 
 impl Workload {
-    /// All but [`Workload::All`].
+    /// Those that [`Workload::All`] stands for. `hubs` is not among them, because it brings a second fleet.
     pub fn each() -> impl Iterator<Item = Self> {
-        Self::value_variants().iter().copied().filter(|workload| *workload != Self::All)
+        Self::value_variants().iter().copied().filter(|workload| !matches!(workload, Self::All | Self::Hubs))
     }
 
     pub fn name(self) -> String {
@@ -95,6 +98,7 @@ impl Workload {
             Self::Will => Promise::P10,
             Self::Hook => Promise::P11,
             Self::Events => Promise::P14,
+            Self::Hubs => Promise::P15,
             Self::Shared | Self::Named => Promise::Shared,
             Self::Push => Promise::Push,
             Self::Ingest => Promise::Ingest,
@@ -126,6 +130,7 @@ impl Workload {
             Self::Flood => messages::flood(stage).await,
             Self::Minority => connections::minority(stage).await,
             Self::Events => connections::events(stage).await,
+            Self::Hubs => hubs::hubs(stage).await,
             Self::Shared => messages::shared(stage).await,
             Self::Named => messages::named(stage).await,
             Self::Link => messages::link(stage).await,

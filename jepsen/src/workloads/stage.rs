@@ -170,12 +170,8 @@ impl Stage {
         self.closers.push(Box::pin(async move { closer(&env).await }));
     }
 
-    /// Creates a broker whose queues hold all that a run publishes.
-    pub async fn broker(&mut self, name: &str) -> Result<Broker> {
-        self.broker_with(name, |_| {}).await
-    }
-
-    pub async fn broker_with(&mut self, name: &str, change: impl FnOnce(&mut CreateBrokerRequest)) -> Result<Broker> {
+    /// Creates the run's namespace, unless it exists.
+    pub async fn create_namespace(&mut self) -> Result<()> {
         let env = &self.env;
         if !self.has_namespace {
             let create = async |host: &Host, request_id| {
@@ -185,6 +181,17 @@ impl Stage {
             env.administer("create a namespace", create).await?;
             self.has_namespace = true;
         }
+        Ok(())
+    }
+
+    /// Creates a broker whose queues hold all that a run publishes.
+    pub async fn broker(&mut self, name: &str) -> Result<Broker> {
+        self.broker_with(name, |_| {}).await
+    }
+
+    pub async fn broker_with(&mut self, name: &str, change: impl FnOnce(&mut CreateBrokerRequest)) -> Result<Broker> {
+        self.create_namespace().await?;
+        let env = &self.env;
         let limits =
             [("queue_messages", "1000000"), ("queue_bytes", "268435456")].map(|(name, it)| (name.into(), it.into()));
         let (namespace, limits) = (env.namespace.clone(), limits.into());

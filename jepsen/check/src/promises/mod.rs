@@ -5,6 +5,7 @@ mod availability;
 mod backup;
 mod delivery;
 mod events;
+mod hubs;
 mod nodes;
 mod order;
 mod retained;
@@ -46,6 +47,7 @@ pub enum Promise {
     P12,
     P13,
     P14,
+    P15,
     Shared,
     Push,
     Ingest,
@@ -57,7 +59,7 @@ pub enum Promise {
 
 type Checker = fn(&Facts<'_>, &mut Finding);
 
-const PROMISES: [(Promise, &str, Checker); 21] = [
+const PROMISES: [(Promise, &str, Checker); 22] = [
     (Promise::P1, "changes by administrators last", admin::changes_last),
     (Promise::P2, "what is revoked is revoked everywhere", admin::revocations),
     (Promise::P3, "one connection for each client ID", takeover::check),
@@ -72,6 +74,7 @@ const PROMISES: [(Promise, &str, Checker); 21] = [
     (Promise::P12, "memory is bounded", nodes::memory),
     (Promise::P13, "a node without a majority serves nobody", availability::minority),
     (Promise::P14, "each connection has two events", events::check),
+    (Promise::P15, "a hub keeps what it accepts", hubs::check),
     (Promise::Shared, "one member of a shared group gets each message", shared::check),
     (Promise::Push, "a push subscription delivers each message, in order", servers::push),
     (Promise::Ingest, "an accepted record is stored once", servers::ingest),

@@ -1,5 +1,7 @@
 //! What clients, administrators and the nemesis did and saw, in order.
 
+pub mod hubs;
+
 use serde::{Deserialize, Serialize};
 
 use crate::Promise;
@@ -221,6 +223,20 @@ pub enum Event {
         revision: u64,
         change: String,
     },
+
+    /// A step of a hub's client.
+    Hub {
+        conn: Conn,
+        step: hubs::Step,
+    },
+    /// A hub's handler got `connected` or `disconnected`, with this `ce-connectionId`, `ce-sessionId` and `ce-id`.
+    HubEvent {
+        id: String,
+        session: String,
+        connected: bool,
+        event_id: String,
+        body: String,
+    },
 }
 
 /// What a run was asked to do.
@@ -295,6 +311,8 @@ pub enum Request {
     Ingest { message: Message },
     /// Makes a backup.
     Backup,
+    /// Calls a hub's REST API.
+    Hub(Box<hubs::Order>),
 }
 
 /// The answer to a [`Request`].
