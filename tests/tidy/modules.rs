@@ -395,7 +395,7 @@ pub const MODULES: &[Module] = &[
     pure(RARE, &[], &[]),
     pure(
         "broker/src/mqtt/session",
-        &["postcard"],
+        &["percent_encoding", "postcard"],
         &[RATE, CLOCK, HANDLE, IDS, LIMITS, QUEUES, SESSIONS, TOPICS, CODEC, RARE],
     ),
     // The owners of a worker's state. They do not know the handlers in `core`, which call them. Nor do they know each
@@ -681,6 +681,7 @@ pub const MODULES: &[Module] = &[
             WEBPUBSUB,
             "broker/src",
             "broker/src/core",
+            "broker/src/mqtt/session",
             "src/auth",
             "src/features/hooks",
             "src/features/hubs/properties",
@@ -879,6 +880,7 @@ pub const MODULES: &[Module] = &[
             TOPICS,
             "broker/src",
             "broker/src/core",
+            "broker/src/mqtt/session",
             "src/auth",
             "src/features/logins",
             "src/outbound",
@@ -1243,6 +1245,7 @@ pub const MODULES: &[Module] = &[
             PKI,
             PROTO,
             RNG,
+            WEBPUBSUB,
             "src/api",
             "src/auth",
             "src/bench",

@@ -54,8 +54,12 @@ pub(super) async fn answer(socket: &mut TcpStream) -> (u8, Vec<u8>) {
 
 /// A WebSocket whose client was admitted.
 pub(super) async fn admitted(world: &World) -> TcpStream {
+    connected(world, "c").await
+}
+
+async fn connected(world: &World, client: &str) -> TcpStream {
     let mut socket = upgraded(world).await;
-    socket.write_all(&frame(BINARY, &bytes(&[connect("c")]))).await.unwrap();
+    socket.write_all(&frame(BINARY, &bytes(&[connect(client)]))).await.unwrap();
     let (first, payload) = answer(&mut socket).await;
     assert_eq!((first, payload[0]), (BINARY, 0x20));
     socket
