@@ -10,7 +10,7 @@ use rookery_cluster::handle::{
     ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked,
     SessionOffer, Sharding, WorkerPort,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, WorkerId};
+use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, oneshot};
@@ -19,7 +19,8 @@ use super::core::{
     Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, Passed, ProgramPublish, Settings, Transport, Verdict,
 };
 use super::transport::Incoming;
-use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::core::Addressees;
+use crate::mqtt::codec::ReasonCode;
 
 /// A batch from another worker of this node.
 #[derive(Debug)]
@@ -136,7 +137,7 @@ pub enum Mail {
     /// 0: once the message is on its way.) If the node stops, `answer` is dropped.
     Publish { publish: ProgramPublish, answer: Published },
     /// See [`super::core::Input::Address`]. `answer` gets a reason code once the clients or their shards have it.
-    Address { broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes, answer: Published },
+    Address { broker: BrokerId, to: Addressees, packet: Bytes, answer: Published },
     /// Revocations, keys or settings of `broker` (`None`: of any broker) may have changed.
     Recheck { broker: Option<BrokerId> },
     /// A broker's limits changed.

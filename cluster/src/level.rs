@@ -58,6 +58,8 @@ impl Level {
     pub const MAINTENANCE: Level = Level(11);
     /// A broker can allow packets of more than 1 MiB.
     pub const LARGE_PACKETS: Level = Level(11);
+    /// Shards keep notes for the connections of hubs.
+    pub const NOTES: Level = Level(11);
     /// Homes give their sessions to the shards.
     pub const QUEUE_IMPORT: Level = Level(12);
     /// Workers use the queues in the shards.

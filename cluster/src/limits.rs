@@ -195,6 +195,10 @@ pub const SESSIONS: u32 = 1_000_000;
 /// Most bytes of the filters of these sessions, even if the broker's own limit is higher. Further subscriptions are
 /// refused (SUBACK 0x97).
 pub const SESSION_FILTER_BYTES: u64 = 1 << 30;
+/// Most bytes of the note of one session or connection.
+pub const NOTE_BYTES: u64 = 1 << 20;
+/// Most bytes of all notes of a broker. Each shard has an equal share.
+pub const BROKER_NOTE_BYTES: u64 = 1 << 30;
 /// Bytes of the messages that a broker may have in its queues, unless it has a limit of its own. A message counts once
 /// for each queue, so this allows a thousand broadcasts to 100,000 absent clients.
 pub const QUEUED_BYTES: u64 = 16 << 30;

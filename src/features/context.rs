@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use rookery_broker::budgets::Budgets;
 use rookery_cluster::clock::SharedClock;
+use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::Handover;
+use rookery_cluster::feeds::Sources;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::metadata::Metadata;
@@ -35,4 +37,7 @@ pub(crate) struct Context {
     pub handover: Handover,
     /// Remembers how the last requests to hooks and event handlers ended.
     pub activity: Arc<Activity>,
+    pub consensus: SharedConsensus,
+    /// This node's replicas of shards.
+    pub replicas: Sources,
 }

@@ -119,7 +119,7 @@ impl Features {
     pub async fn begin(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation, local: Local) -> Result<(), String> {
         self.ingest.start(tasks, incarnation).await?;
         let hooks = self.hooks.clone();
-        self.hubs.start(tasks, local, Box::new(move |answer, message| hooks.ask(answer, vec![message])));
+        self.hubs.start(tasks, incarnation, local, Box::new(move |answer, message| hooks.ask(answer, vec![message])));
         Ok(())
     }
 

@@ -38,7 +38,7 @@ use rookery_broker::core::{Admitted, AuthRequest};
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::handle::{ClientKey, ClientsFound};
-use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId, GroupId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::quota::{Holder, Quota};
 use rookery_cluster::rng::SharedRng;
@@ -64,6 +64,8 @@ pub trait Node: Send + Sync + 'static {
 
     /// What this node and the client's shard know of a client. `None` if the answer is incomplete.
     fn describe(&self, client: ClientKey) -> BoxFuture<'_, Option<ClientsFound>>;
+    /// See `Feeds::await_filters`. The shard belongs to the cluster, not to a home.
+    fn await_filters(&self, shard: GroupId, version: u64) -> BoxFuture<'_, bool>;
 }
 
 /// Connects and publishes for clients inside the node. Cheap to clone.

@@ -178,6 +178,10 @@ impl Node for Fake {
         !self.revoked.load(Ordering::Relaxed)
     }
 
+    fn await_filters(&self, _: rookery_cluster::ids::GroupId, _: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async { true })
+    }
+
     fn worker(&self, _: BrokerId, _: &ClientId) -> Option<Arc<Mailbox>> {
         (!self.rests.load(Ordering::Relaxed)).then(|| self.mailbox.clone())
     }

@@ -7,7 +7,7 @@ use rookery_broker::core::{Admitted, AuthRequest, Principal, View as _};
 use rookery_broker::{Mailbox, Services as _};
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound};
-use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_cluster::ids::{BrokerId, ClientId, GroupId};
 use rookery_cluster::metadata::ApiToken;
 use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SharedRng;
@@ -97,6 +97,11 @@ impl Node for LocalNode {
                 clients::everywhere(services, Vec::from_iter(nodes), &ClientsAsked::Describe(client)).await;
             silent.is_empty().then_some(found)
         })
+    }
+
+    fn await_filters(&self, shard: GroupId, version: u64) -> BoxFuture<'_, bool> {
+        let feeds = self.cells.cluster().feeds.get().cloned();
+        Box::pin(async move { if let Some(feeds) = feeds { feeds.await_filters(shard, version).await } else { false } })
     }
 
     fn worker(&self, broker: BrokerId, client: &ClientId) -> Option<Arc<Mailbox>> {

@@ -143,6 +143,8 @@ impl Node {
             peers: peers.clone(),
             handover: handover.clone(),
             activity: Arc::default(),
+            consensus: consensus.clone(),
+            replicas: shards.of(CellId::CLUSTER).sources(),
         });
         let cells = Cells::new(Parts {
             cell: CellId::CLUSTER,

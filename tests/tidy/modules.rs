@@ -634,6 +634,7 @@ pub const MODULES: &[Module] = &[
     // Azure Web PubSub.
     pure(JWT, &["base64", "serde_json"], &[]),
     pure(WEBPUBSUB, &["base64", "percent_encoding", "prost", "ring", "serde_json", "time"], &[JWT]),
+    pure("src/features/hubs/fields", &["postcard", "serde_json"], &[SESSIONS, WEBPUBSUB]),
     pure("src/features/hubs/properties", &["serde_json"], &[CODEC, WEBPUBSUB]),
     // Of tungstenite and `outbound`, it uses only the types of frames and of answers.
     pure(
@@ -665,6 +666,12 @@ pub const MODULES: &[Module] = &[
             "ulid",
         ],
         &[
+            BACKOFF,
+            FEEDS,
+            LEVEL,
+            SESSIONS,
+            "broker/src/mqtt/session",
+            "src/features/hubs/fields",
             CLOCK,
             CODEC,
             CONSENSUS,

@@ -12,6 +12,8 @@ pub const RECOVERY: Duration = Duration::from_secs(30);
 pub const MAX_UNACKNOWLEDGED: usize = 1000;
 /// Most bytes of them; the last one may exceed it.
 pub const MAX_UNACKNOWLEDGED_BYTES: usize = 16 << 20;
+/// Why a reliable connection ends whose queue is full.
+pub const OVERFLOWED: &str = "the client has fallen too far behind, or the hub's queues are full";
 /// Most runs of consecutive `ackId`s that are remembered. Beyond it, the lowest are forgotten.
 const MAX_RUNS: usize = 1024;
 

@@ -105,18 +105,30 @@ impl Grants {
     /// than [`MAX_TARGETS`] groups would be named.
     #[must_use]
     pub fn set(&mut self, permission: Permission, group: Option<&str>, allowed: bool) -> bool {
-        let changed = &mut self.0[permission as usize];
-        let Some(group) = group else {
-            *changed = Changed { all: Some(allowed), ..Changed::default() };
-            return true;
-        };
-        changed.granted.remove(group);
-        changed.revoked.remove(group);
-        let fits = changed.granted.len() + changed.revoked.len() < MAX_TARGETS;
+        let Changed { granted, revoked, .. } = &self.0[permission as usize];
+        let is_new = group.is_some_and(|group| !granted.contains(group) && !revoked.contains(group));
+        let fits = !is_new || granted.len() + revoked.len() < MAX_TARGETS;
         if fits {
-            if allowed { &mut changed.granted } else { &mut changed.revoked }.insert(group.to_owned());
+            self.force(permission, group, allowed);
         }
         fits
+    }
+
+    /// As [`Grants::set`], for a change that is stored already.
+    pub fn force(&mut self, permission: Permission, group: Option<&str>, allowed: bool) {
+        let changed = &mut self.0[permission as usize];
+        let Some(group) = group else { return *changed = Changed { all: Some(allowed), ..Changed::default() } };
+        changed.granted.remove(group);
+        changed.revoked.remove(group);
+        if allowed { &mut changed.granted } else { &mut changed.revoked }.insert(group.to_owned());
+    }
+
+    /// The calls of [`Grants::set`] that give these grants.
+    pub fn entries(&self) -> impl Iterator<Item = (Permission, Option<&str>, bool)> {
+        Permission::ALL.into_iter().zip(&self.0).flat_map(|(permission, Changed { all, granted, revoked })| {
+            let named = granted.union(revoked).map(move |it| (permission, Some(it.as_str()), granted.contains(it)));
+            all.map(|allowed| (permission, None, allowed)).into_iter().chain(named)
+        })
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::clients::Client;
 use super::read::Fault;
-use super::{ConnKey, Core, Effect, Transport};
+use super::{ConnKey, Core, Effect, Principal, Transport};
 use crate::mqtt::codec::{Connect, Packet, QoS};
-use crate::mqtt::session::{LINK, POSITION, connect};
+use crate::mqtt::session::{CLAIM, LINK, POSITION, connect};
 
 impl Core {
     /// Sends CONNACK, and then the session's waiting messages. `present`: the client resumes a session.
@@ -18,9 +18,16 @@ impl Core {
     ) {
         let now = self.clock;
         let mut connack = connect::connack(connect, client.id(), client.settings(), present);
-        // A stream of server-sent events asks for positions. It makes the IDs of its events from them.
+        let is_of_hub = matches!(client.admitted().principal, Principal::Hub(_));
+        if let (true, Some(session), Packet::Connack(connack)) = (is_of_hub, client.session_name(), &mut connack) {
+            connack
+                .properties
+                .user_properties
+                .push((CLAIM.to_owned(), format!("{}.{}", session.id.0, client.epoch().0)));
+        }
+        // Streams of server-sent events and reliable clients of hubs number their messages by positions.
         if connect.properties.user_properties.iter().any(|(name, _)| name == POSITION)
-            && self.clients.line(key).is_some_and(|line| line.transport == Transport::Http)
+            && (is_of_hub || self.clients.line(key).is_some_and(|line| line.transport == Transport::Http))
             && let (Some(session), Packet::Connack(connack)) = (client.durable(), &mut connack)
             && let Some(feed) = client.session_mut().feed_mut()
         {

@@ -1,7 +1,7 @@
 //! Delivers messages to this worker's clients.
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, WorkerId};
+use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, SessionName, WorkerId};
 
 use super::clients::Skipped;
 use super::keys::TenantIndex;
@@ -11,6 +11,15 @@ use super::tenants::Receiver;
 use super::{ConnKey, Core, DropReason, Effect};
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 use crate::mqtt::session::{DedupKey, Delivery, Message};
+
+/// Who gets a message, whatever they are subscribed to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Addressees {
+    /// Clients of this worker, each with its highest QoS.
+    Clients(Vec<(ClientId, u8)>),
+    /// Sessions with queues in shards, wherever their clients are. Sorted by shard. The message must have QoS 1 or 2.
+    Sessions(Vec<SessionName>),
+}
 
 impl Core {
     /// Delivers a message to `to`. If a client cannot take it, the message is dropped and counted; nobody waits (R8).
@@ -72,33 +81,53 @@ impl Core {
         key.is_some_and(|key| !self.tenants[tenant].delivered().is_new(key, message.topic, message.payload))
     }
 
-    /// Delivers a message to those of the named clients that are here, and queues it for their sessions.
+    /// Delivers a message to its addressees. The answer waits for the shards that queue it.
     pub(super) fn on_address(
         &mut self,
         ticket: u64,
-        (broker, to): (BrokerId, &[(ClientId, QoS)]),
+        (broker, to): (BrokerId, &Addressees),
         packet: &[u8],
         out: &mut Vec<Effect>,
     ) {
         let Some(publish) = publish_in(packet) else {
             return out.push(Effect::Published { ticket, reason: ReasonCode::IMPLEMENTATION_SPECIFIC });
         };
-        let queued = match self.queued_for(broker, to, publish.qos) {
-            Ok(queued) => queued,
-            Err(reason) => return out.push(Effect::Published { ticket, reason }),
+        let (mut message, waiter) = (Message::new(publish.topic, &publish), Waiter::Program(ticket));
+        let waiting = match to {
+            Addressees::Clients(clients) => self.address_clients(broker, clients, &mut message, waiter),
+            Addressees::Sessions(sessions) => self.append_for_sessions(broker, sessions, &message, waiter),
         };
-        let (now, tenant) = (self.clock, self.tenants.of(broker));
+        match waiting {
+            Ok(waiting) => out.extend(self.held.await_acceptance(
+                self.clock,
+                ticket,
+                (ReasonCode::SUCCESS, publish.qos),
+                waiting,
+                0,
+            )),
+            Err(reason) => out.push(Effect::Published { ticket, reason }),
+        }
+    }
+
+    /// Delivers a message to those of the named clients that are here, and queues it for their sessions. Returns for how
+    /// many commits `waiter` waits.
+    fn address_clients(
+        &mut self,
+        broker: BrokerId,
+        to: &[(ClientId, u8)],
+        message: &mut Message<'_>,
+        waiter: Waiter,
+    ) -> Result<u16, ReasonCode> {
+        let (queued, tenant) = (self.queued_for(broker, to, message.qos)?, self.tenants.of(broker));
         let receivers = to.iter().filter_map(|(id, qos)| {
-            let conn = self.clients.serving_or_parked(&(broker, id.clone()))?;
-            Some(Receiver { conn, qos: *qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
+            let (conn, qos) = (self.clients.serving_or_parked(&(broker, id.clone()))?, QoS::from_u8(*qos)?);
+            Some(Receiver { conn, qos, no_local: false, retain_as_published: false, ids: Vec::new(), own: None })
         });
         let receivers: Vec<Receiver> = receivers.collect();
-        let mut message = Message::new(publish.topic, &publish);
-        message.dedup_key = self.next_dedup_key(publish.qos);
-        self.deliver(now, tenant, &receivers, None, &mut message);
-        let waiting = self.append_for(broker, &queued, &message, Waiter::Program(ticket));
-        out.extend(self.held.await_acceptance(now, ticket, (ReasonCode::SUCCESS, publish.qos), waiting, 0));
+        message.dedup_key = self.next_dedup_key(message.qos);
+        self.deliver(self.clock, tenant, &receivers, None, message);
         self.tenants.drop_idle(tenant);
+        Ok(self.append_for(broker, &queued, message, waiter))
     }
 
     /// The deduplication key of a new publish. Empty at QoS 0, which is never queued.

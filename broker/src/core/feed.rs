@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rookery_cluster::clock::{Moment, UnixMillis};
 use rookery_cluster::handle::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding};
-use rookery_cluster::ids::{BrokerId, ClientId, GroupId};
+use rookery_cluster::ids::{BrokerId, ClientId, GroupId, SessionName};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::sessions::{Addressed, Progress, Receivers};
 
@@ -21,9 +21,11 @@ use crate::mqtt::session::{Marks, Message};
 /// How often a worker tells the shards what its clients have acknowledged, unless a feed cannot wait. After a crash,
 /// the QoS 1 messages of this time come again.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
+/// Most sessions that one item for a shard names.
+const SESSIONS_PER_ITEM: usize = 8192;
 
 /// The route to a client's shard, the client, and the highest QoS that it gets.
-type Addressee<'a> = (RouteIndex, &'a (ClientId, QoS));
+type Addressee<'a> = (RouteIndex, &'a (ClientId, u8));
 
 /// The feeds of a worker's connections.
 #[derive(Debug, Default)]
@@ -139,11 +141,11 @@ impl Core {
     pub(super) fn queued_for<'a>(
         &mut self,
         broker: BrokerId,
-        to: &'a [(ClientId, QoS)],
+        to: &'a [(ClientId, u8)],
         qos: QoS,
     ) -> Result<Vec<Addressee<'a>>, ReasonCode> {
         let mut queued = Vec::new();
-        for receiver @ (client, _) in to.iter().filter(|(_, most)| qos.min(*most) != QoS::AtMostOnce) {
+        for receiver @ (client, _) in to.iter().filter(|(_, most)| qos != QoS::AtMostOnce && *most > 0) {
             let served = self.clients.serving(&(broker, client.clone())).and_then(|key| self.clients.served(key));
             if served.is_some_and(|served| served.session().feed().is_none()) {
                 continue;
@@ -152,18 +154,52 @@ impl Core {
                 return Err(ReasonCode::SERVER_BUSY);
             }
             let Some(shard) = self.feeds.shard_of(broker, client) else { continue };
-            let route = self.routes.to(Holder::Shard(shard));
-            if self.feeds.refusals.brokers.contains(&broker) || self.feeds.refusals.lacks_disk(broker, shard) {
-                return Err(ReasonCode::QUOTA_EXCEEDED);
-            }
-            if self.routes.is_congested(route) && self.routes.is_crowded(route, broker, self.clock)
-                || self.routes.is_stuck(route, self.clock)
-            {
-                return Err(ReasonCode::SERVER_BUSY);
-            }
-            queued.push((route, receiver));
+            queued.push((self.route_with_room(broker, shard)?, receiver));
         }
         Ok(queued)
+    }
+
+    /// The route to a shard, if that takes a message of the broker now.
+    fn route_with_room(&mut self, broker: BrokerId, shard: GroupId) -> Result<RouteIndex, ReasonCode> {
+        let route = self.routes.to(Holder::Shard(shard));
+        if self.feeds.refusals.brokers.contains(&broker) || self.feeds.refusals.lacks_disk(broker, shard) {
+            return Err(ReasonCode::QUOTA_EXCEEDED);
+        }
+        if self.routes.is_congested(route) && self.routes.is_crowded(route, broker, self.clock)
+            || self.routes.is_stuck(route, self.clock)
+        {
+            return Err(ReasonCode::SERVER_BUSY);
+        }
+        Ok(route)
+    }
+
+    /// Sends each shard one copy of a message for these sessions. Returns for how many commits `waiter` waits.
+    ///
+    /// # Errors
+    /// The message cannot be queued now. No session gets it.
+    pub(super) fn append_for_sessions(
+        &mut self,
+        broker: BrokerId,
+        to: &[SessionName],
+        message: &Message<'_>,
+        waiter: Waiter,
+    ) -> Result<u16, ReasonCode> {
+        if !self.feeds.are_on() {
+            return Err(ReasonCode::SERVER_BUSY);
+        }
+        let by_shard = to.chunk_by(|one, next| one.shard == next.shard);
+        let routes: Vec<_> =
+            by_shard.clone().map(|same| self.route_with_room(broker, same[0].shard)).collect::<Result<_, _>>()?;
+        for (route, sessions) in routes.iter().zip(by_shard) {
+            for some in sessions.chunks(SESSIONS_PER_ITEM) {
+                let ids = Vec::from_iter(some.iter().flat_map(|session| session.id.0.to_be_bytes()));
+                self.routes.append(*route, broker, |body| {
+                    body.put_queued(message, Marks::default(), Receivers::Sessions(&ids))
+                });
+            }
+            self.routes.weigh_queues(*route, broker, sessions.len());
+        }
+        Ok(routes.into_iter().filter(|route| self.routes.await_all(*route, broker, waiter)).count() as u16)
     }
 
     /// Sends a message to the shards of these clients. Returns for how many commits `waiter` waits.
@@ -175,7 +211,7 @@ impl Core {
         waiter: Waiter,
     ) -> u16 {
         for (route, (client, qos)) in to {
-            let to = Receivers::Session { client, options: *qos as u64, reason: Addressed::Private };
+            let to = Receivers::Session { client, options: u64::from(*qos), reason: Addressed::Private };
             self.routes.append(*route, broker, |body| body.put_queued(message, Marks::default(), to));
         }
         let routes = BTreeSet::from_iter(to.iter().map(|(route, _)| *route));

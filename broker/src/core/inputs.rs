@@ -11,11 +11,12 @@ use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, 
 use rookery_cluster::retained::{Cursor, Page, Pages, Time};
 use rookery_cluster::sessions::Progress;
 
+use super::Addressees;
 use super::{
     Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged, ProgramPublish,
     Settings, Verdict,
 };
-use crate::mqtt::codec::{QoS, ReasonCode};
+use crate::mqtt::codec::ReasonCode;
 
 /// An event for a worker.
 #[derive(Debug)]
@@ -111,7 +112,7 @@ pub enum Input<'a> {
     Publish { ticket: u64, publish: ProgramPublish },
     /// Delivers a PUBLISH of MQTT 5 to the named clients only, each with at most its QoS. They need no subscription.
     /// Answered by [`Effect::Published`].
-    Address { ticket: u64, broker: BrokerId, to: &'a [(ClientId, QoS)], packet: &'a [u8] },
+    Address { ticket: u64, broker: BrokerId, to: &'a Addressees, packet: &'a [u8] },
     /// This node stops serving. Closes every connection with `reason`.
     CloseAll { reason: ReasonCode },
     /// This node is drained. Refuses new clients from now on, and sends up to `most` connected ones to other nodes.

@@ -71,6 +71,7 @@ use rookery_cluster::mutants::Mutant;
 pub use self::backup::CopyCursor;
 use self::clients::Clients;
 pub use self::clients::{Holding, Watch};
+pub use self::deliver::Addressees;
 pub use self::deliver::origin;
 use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims, Redirection};

@@ -18,7 +18,10 @@ pub type OnApplied = Box<dyn FnMut(ShardView, Vec<Effect>) + Send>;
 
 /// The replicas of this node. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Sources(Arc<Mutex<BTreeMap<GroupId, Slot>>>);
+pub struct Sources {
+    slots: Arc<Mutex<BTreeMap<GroupId, Slot>>>,
+    leftovers: Arc<Notify>,
+}
 
 #[derive(Default)]
 struct Slot {
@@ -38,19 +41,21 @@ pub struct Replica {
 pub(super) struct Watcher {
     source: Arc<Source>,
     on_applied: OnApplied,
+    leftovers: Arc<Notify>,
 }
 
 impl Sources {
     /// Adds an empty replica, in place of an earlier one of its shard. See [`Machine::new`] for `seed`.
     pub fn add(&self, shard: GroupId, store: Arc<MessageStore>, seed: u64, on_applied: OnApplied) -> Replica {
         let source = Arc::new(Source::new(store, self.waker(shard)));
-        let machine = Arc::new(Mutex::new(Machine::new(Watcher { source: source.clone(), on_applied }, seed)));
-        self.0.lock().entry(shard).or_default().replica.insert(Replica { machine, source }).clone()
+        let watcher = Watcher { source: source.clone(), on_applied, leftovers: self.leftovers.clone() };
+        let machine = Arc::new(Mutex::new(Machine::new(watcher, seed)));
+        self.slots.lock().entry(shard).or_default().replica.insert(Replica { machine, source }).clone()
     }
 
     /// Removes a replica that has left this node.
     pub fn remove(&self, shard: GroupId) {
-        self.0.lock().entry(shard).or_default().replica = None;
+        self.slots.lock().entry(shard).or_default().replica = None;
     }
 
     /// Reads the state of a shard. `None` if this node has no replica of it.
@@ -58,18 +63,24 @@ impl Sources {
         self.replica(shard).map(|replica| replica.read(read))
     }
 
-    pub(super) fn replica(&self, shard: GroupId) -> Option<Replica> {
-        self.0.lock().get(&shard)?.replica.clone()
+    /// Resolves when [`ShardState::leftovers`] of a replica has changed since the last call. For one caller.
+    pub async fn leftovers_changed(&self) {
+        self.leftovers.notified().await;
+    }
+
+    /// This node's replica of a shard.
+    pub fn replica(&self, shard: GroupId) -> Option<Replica> {
+        self.slots.lock().get(&shard)?.replica.clone()
     }
 
     pub(super) fn waker(&self, shard: GroupId) -> Arc<Notify> {
-        self.0.lock().entry(shard).or_default().woken.clone()
+        self.slots.lock().entry(shard).or_default().woken.clone()
     }
 }
 
 impl Replica {
     /// Reads the state, which may be in the middle of an entry. The replica applies nothing in the meantime.
-    pub(super) fn read<T>(&self, read: impl FnOnce(&ShardState) -> T) -> T {
+    pub fn read<T>(&self, read: impl FnOnce(&ShardState) -> T) -> T {
         read(self.machine.lock().state())
     }
 }
@@ -104,6 +115,9 @@ impl Observer for Watcher {
     }
 
     fn changed(&mut self, news: News) {
+        if news.has_leftovers {
+            self.leftovers.notify_one();
+        }
         self.source.changed(news);
     }
 

@@ -152,7 +152,7 @@ impl Source {
     }
 
     /// Only the leader reports, so that each message is counted once.
-    pub(super) fn changed(&self, News { dropped, shared }: News) {
+    pub(super) fn changed(&self, News { dropped, shared, .. }: News) {
         self.lend(|lendings| lendings.changed(shared));
         let State { readers, reports, .. } = &mut *self.state.lock();
         for (broker, later) in dropped.into_iter().filter(|_| readers.has_links()) {

@@ -104,6 +104,8 @@ pub enum Receivers<'a> {
         /// Why the session gets it.
         reason: Addressed,
     },
+    /// These sessions, whatever they are subscribed to: the ID of each in 8 bytes, big-endian.
+    Sessions(#[serde(serialize_with = "at_once")] &'a [u8]),
 }
 
 /// What decides about the subscribers of a message, besides its topic.

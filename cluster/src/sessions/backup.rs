@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::command::{decode, encode};
 use super::durable::Session;
 use super::snapshot::EPOCHS;
-use super::{ClaimKey, Outcome, Queued, QueuedMessage, SavedPartition, ShardState};
+use super::{ClaimKey, Note, NoteId, Outcome, Queued, QueuedMessage, SavedPartition, ShardState};
 use crate::consensus::UnknownCommand;
 use crate::handle::Owner;
 use crate::handle::{Home, Keep, Subscription};
@@ -92,6 +92,8 @@ pub enum BackupEntry {
         /// The owner.
         owner: Owner,
     },
+    /// The note of a session. It comes after the session.
+    Note(Note),
 }
 
 /// A message as a queue has it.
@@ -112,6 +114,7 @@ impl BackupEntry {
         | Self::Filters { key, .. }
         | Self::Will { key, .. }
         | Self::Owner { key, .. }
+        | Self::Note(Note { key, .. })
         | Self::Shared { key, .. }
         | Self::Messages { key, .. }
         | Self::Partition { key, .. }) = self;
@@ -189,7 +192,9 @@ impl ShardState {
             if last.is_none() {
                 entries.push(BackupEntry::Session { key: key.clone(), id: session.id, expiry });
                 entries.extend(session.owner.map(|owner| BackupEntry::Owner { key: key.clone(), owner }));
-                bytes += ENTRY_BYTES + key.client.len();
+                let note = self.note(NoteId::Session(session.id));
+                entries.extend(note.cloned().map(BackupEntry::Note));
+                bytes += ENTRY_BYTES + key.client.len() + note.map_or(0, |note| note.bytes() as usize);
             }
             while let Some(filters) = some_filters(session, last.as_ref()) {
                 last = filters.last().map(|(filter, _)| filter.clone());
@@ -288,6 +293,7 @@ impl ShardState {
                 BackupEntry::Owner { key, owner } => {
                     _ = self.sessions.entry(key).and_modify(|it| it.owner = Some(owner))
                 }
+                BackupEntry::Note(note) => self.take_saved_note(note),
                 BackupEntry::Filters { key, filters } => self.take_filters(&key, filters),
                 BackupEntry::Will { key, epoch, delay, message } if epoch.0 < EPOCHS => {
                     self.take_will(&key, epoch, delay, message);

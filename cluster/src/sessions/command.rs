@@ -7,7 +7,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupEntry, Bounded, Cursor, Import, Numbered, PartitionTerms, QueueLimits, Settlement, Trim};
+use super::{
+    BackupEntry, Bounded, Cursor, Import, NoteCommand, NoteOutcome, Numbered, PartitionTerms, QueueLimits, Settlement,
+    Trim,
+};
 use crate::consensus::UnknownCommand;
 use crate::handle::{Home, QueueState, SessionGrant, Subscription};
 use crate::ids::{BrokerId, ClientId, Epoch, Incarnation, Nonce, Sequence, SessionId, SessionName};
@@ -140,6 +143,8 @@ pub enum Command {
     Partition(ClaimKey, PartitionTerms),
     /// Removes a partition of a named queue.
     EndPartition(ClaimKey),
+    /// Reads or changes notes.
+    Note(Box<NoteCommand>),
 }
 
 /// What a command did.
@@ -221,6 +226,8 @@ pub enum Outcome {
         /// All its subscriptions, and its queue.
         resumption: Box<Resumption>,
     },
+    /// The answer to a command about notes.
+    Note(Box<NoteOutcome>),
 }
 
 /// What a connection needs to go on with a session whose queue is in the shard.

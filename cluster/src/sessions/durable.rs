@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::filter_bytes;
 use super::news::Fate;
+use super::notes::{NoteId, Stage};
 use super::state::Claim;
 use super::tick::Timer;
 use super::wills::{DueWill, Will};
@@ -115,6 +116,7 @@ impl ShardState {
         });
         if let Some(grant) = grant {
             self.change_queue(grant.id, Queue::connection_began);
+            self.clear_unseen(grant.id);
         }
         let entry = self.attached.get_mut(&claim.by);
         match (entry, grant) {
@@ -209,6 +211,7 @@ impl ShardState {
             self.end_queue(session.id.into(), Fate::SessionEnded);
         }
         let Some(session) = self.sessions.remove(key) else { return };
+        self.end_note(NoteId::Session(session.id), Stage::Ended, false);
         self.names.remove(&session.id);
         self.homeless.remove(key);
         self.unschedule(key, session.ends);

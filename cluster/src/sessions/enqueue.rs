@@ -63,6 +63,11 @@ impl ShardState {
             // No index is made for it, because nothing would remove that again.
             Receivers::Subscribers(_) if !self.tally(broker).has_queues() => {}
             Receivers::Subscribers(matching) => self.find_subscribers(broker, publish.topic, &matching, found),
+            Receivers::Sessions(ids) => {
+                let ids = ids.as_chunks().0.iter().map(|id| QueueId(u64::from_be_bytes(*id)));
+                let known = ids.filter(|id| self.queue(*id).is_some_and(|queue| queue.owner.broker == broker));
+                found.extend(known.map(|id| (id, Delivery::by(publish.qos.into()))));
+            }
             Receivers::Session { client, options, reason } => {
                 let queue = self.addressee(&ClaimKey { broker, client: client.into() }, reason);
                 let is_stored_copy = matches!(reason, Addressed::Retained(_));
@@ -156,6 +161,9 @@ impl ShardState {
     ) -> Result<u64, Fate> {
         let (oldest, pushed) =
             self.queues.change(id, |queue| queue.push(message, limits, fill)).ok_or(Fate::QueueFull)?;
+        if (pushed.is_err() || !oldest.is_empty()) && self.end_if_lossless(id) {
+            return Err(Fate::SessionEnded);
+        }
         for positions in oldest {
             self.queues
                 .report(id, Fate::Displaced, positions.end - positions.start, || Messages::Stored(id, positions));

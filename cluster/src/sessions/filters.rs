@@ -82,6 +82,7 @@ impl ShardState {
             return;
         }
         self.subscribers.set(broker, session, filter, now);
+        self.notes.set_filter(session, filter, now.is_some());
         let is_queued_now = is_queued(filter, now);
         if is_queued(filter, before) != is_queued_now {
             self.count_filter((broker, filter, Demand::Queue), is_queued_now);

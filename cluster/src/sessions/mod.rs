@@ -23,6 +23,7 @@ mod homes;
 mod import;
 mod machine;
 mod news;
+mod notes;
 mod numbered;
 mod once;
 mod outbox;
@@ -75,6 +76,10 @@ pub use homes::Homeless;
 pub use import::{Import, ImportHead, ImportPart, ImportedMessage, KEPT_IDENTIFIERS};
 pub use machine::{Machine, Observer};
 pub use news::News;
+pub use notes::{
+    Among, Edit, Keeper, Leftover, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Noted, SessionChange, Stage,
+    Subscribing,
+};
 pub use numbered::{Numbered, Proposal};
 pub use outbox::{Outbox, QueueFull, Round, Sending, Ticket};
 pub use partitions::{NamedPartition, PartitionTerms, SavedPartition};

@@ -1,4 +1,4 @@
-//! What commands have done to queues that the shard's leader must act on.
+//! What commands have done to queues and notes that the shard's leader must act on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,12 +14,14 @@ pub struct News {
     pub dropped: BTreeMap<BrokerId, QueueReports>,
     /// The shared queues that have changed otherwise than by getting messages.
     pub shared: BTreeSet<ClaimKey>,
+    /// Whether notes without a session have changed.
+    pub has_leftovers: bool,
 }
 
 impl News {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.dropped.is_empty() && self.shared.is_empty()
+        self.dropped.is_empty() && self.shared.is_empty() && !self.has_leftovers
     }
 
     pub(super) fn add(&mut self, owner: &ClaimKey, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {

@@ -20,6 +20,8 @@ use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Sequence};
 use crate::level::Level;
 use crate::queues::Retention;
 
+/// The fields of version 8, and the notes. A shard writes this version only while it has a note.
+const WITH_NOTES: u8 = 9;
 /// The fields of version 7, and [`Owners`]. A shard writes this version only while a claim or a session has an owner.
 const WITH_OWNERS: u8 = 8;
 /// The [`Retention`] of the queued messages, the fields of version 6, and the queues. A shard writes this version only
@@ -66,7 +68,7 @@ struct Stored {
 /// That part is not valid.
 pub fn retention_of(snapshot: &[u8]) -> io::Result<Retention> {
     match snapshot.split_first() {
-        Some((&(WITH_QUEUES | WITH_OWNERS), rest)) => {
+        Some((&(WITH_QUEUES | WITH_OWNERS | WITH_NOTES), rest)) => {
             postcard::from_bytes(rest).map_err(|it| io::Error::new(io::ErrorKind::InvalidData, it))
         }
         _ => Ok(Retention::default()),
@@ -95,6 +97,10 @@ impl ShardState {
             timers_set: self.timers_set,
             level: self.level,
         };
+        if !self.notes.all().is_empty() {
+            let (owners, notes) = (self.owners().unwrap_or_default(), self.notes.all());
+            return encode(WITH_NOTES, &(self.retention(), &stored, &self.events, &self.queues, owners, notes));
+        }
         if let Some(owners) = self.owners() {
             return encode(WITH_OWNERS, &(self.retention(), &stored, &self.events, &self.queues, owners));
         }
@@ -119,8 +125,13 @@ impl ShardState {
     /// The bytes are not a snapshot, or one of a version that this binary does not know.
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
-        let (mut queues, mut owners) = (Queues::default(), Owners::default());
+        let (mut queues, mut owners, mut notes) = (Queues::default(), Owners::default(), BTreeMap::new());
         let (stored, events): (Stored, Events) = match bytes.first() {
+            Some(&WITH_NOTES) => {
+                let all: (Retention, _, _, _, _, _) = decode(WITH_NOTES, bytes, WHAT)?;
+                (queues, owners, notes) = (all.3, all.4, all.5);
+                (all.1, all.2)
+            }
             Some(&WITH_OWNERS) => {
                 let all: (Retention, _, _, _, _) = decode(WITH_OWNERS, bytes, WHAT)?;
                 (queues, owners) = (all.3, all.4);
@@ -178,6 +189,7 @@ impl ShardState {
         let numbers = stored.numbers.into_iter().map(|number| number.min(stored.timers_set));
         state.unstarted = stored.unstarted.into_iter().zip(numbers).filter(waits).collect();
         state.restore_owners(owners);
+        state.restore_notes(notes);
         state.count_all();
         state.count_filters();
         state.note_all_homes();

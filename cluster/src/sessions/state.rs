@@ -10,6 +10,7 @@ use super::durable::{Attached, Session};
 use super::events::{Events, Unpublished};
 use super::filters::{FilterCounts, QueuedFilters};
 use super::homes::Homeless;
+use super::notes::Notes;
 use super::queued::Queued;
 use super::queues::Queues;
 use super::subscribers::Subscribers;
@@ -43,6 +44,8 @@ pub struct ShardState {
     pub(super) attached: BTreeMap<Claimant, Attached>,
     /// Every session that outlives its connections, served or not.
     pub(super) sessions: BTreeMap<ClaimKey, Session>,
+    /// What features have stored with sessions and connections.
+    pub(super) notes: Notes,
     /// Their queues.
     pub(super) queues: Queues,
     /// Their subscriptions, by topic. Derived from `sessions`.
@@ -274,6 +277,7 @@ impl ShardState {
             Command::Import(import) => self.import(import, queued, out),
             Command::Partition(key, terms) => self.set_partition(&key, terms),
             Command::EndPartition(key) => self.end_partition(&key),
+            Command::Note(command) => self.apply_to_notes(*command, out).unwrap_or_else(Outcome::Refused),
         };
         self.sweep_step();
         outcome

@@ -2,6 +2,7 @@
 
 mod endings;
 mod filters;
+mod notes;
 mod partitions;
 mod resuming;
 

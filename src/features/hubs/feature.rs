@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::Handover;
 use rookery_cluster::handle::{ClientsAsked, ClientsFound};
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::ids::{Incarnation, NodeId};
 use rookery_cluster::threads::Threads;
 use tokio::task::JoinSet;
 
@@ -39,12 +39,15 @@ impl HubsFeature {
     }
 
     /// Starts the hubs, which end with `tasks`.
-    pub fn start(&self, tasks: &mut JoinSet<()>, local: Local, ask_hook: AskHook) {
+    pub fn start(&self, tasks: &mut JoinSet<()>, incarnation: Incarnation, local: Local, ask_hook: AskHook) {
         let context = &self.context;
         // As many as there are workers, since each message passes both.
         let threads = Threads::on_demand("hubs", context.config.node.workers.max(1));
         let hubs = Hubs::new(Parts {
             node: context.node,
+            incarnation,
+            consensus: context.consensus.clone(),
+            replicas: context.replicas.clone(),
             state: context.metadata.watch(),
             settings: settings_of,
             local,
@@ -60,10 +63,9 @@ impl HubsFeature {
             threads: threads.lazy_handle(),
         });
         *self.hubs.lock() = Arc::downgrade(&hubs);
-        let owned = (threads, hubs);
         tasks.spawn(async move {
-            let _owned = owned;
-            std::future::pending::<()>().await;
+            let _threads = threads;
+            hubs.finish_leftovers().await;
         });
     }
 

@@ -1,15 +1,13 @@
 //! Sends events to the handlers of hubs, by the same way out and with the same rule for addresses as on-publish hooks.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rookery_broker::budgets::{Budgets, Charge, Hold, Payer};
 use rookery_cluster::clock::Moment;
-use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::metadata::{Hub, HubHandler, State};
 use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
@@ -19,7 +17,6 @@ use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::url;
 use tokio::time::{sleep, timeout};
 
-use super::members::{Member, Membership};
 use super::records::Counter;
 use super::{Hubs, endpoint};
 use crate::features::hooks::Callee;
@@ -44,10 +41,6 @@ const CONSENT: Duration = Duration::from_secs(60);
 const NO_CONSENT: Duration = Duration::from_secs(1);
 /// Most answers to validations that a node remembers for a hub. Clients choose origins with their header `host`.
 const CONSENTS: usize = 128;
-/// Events of one connection that may wait. Then nothing more is read from its client.
-const QUEUED: usize = 32;
-/// Bytes of these events; the last one may exceed it.
-const QUEUED_BYTES: usize = 256 << 10;
 
 /// What a handler has answered, whatever its status.
 pub(super) type Answer = Result<Response, Failure>;
@@ -61,6 +54,8 @@ pub(super) enum Failure {
     Full,
     #[error("the event handler has not agreed to get events: {0}")]
     NoConsent(String),
+    #[error("the event handler could not be asked whether it wants events: {0}")]
+    NotAsked(String),
     #[error("the event handler {0}")]
     Silent(String),
 }
@@ -70,7 +65,7 @@ impl Failure {
     pub fn for_client(&self) -> String {
         match self {
             Self::NoHandler | Self::Full => self.to_string(),
-            Self::NoConsent(_) | Self::Silent(_) => "the event handler is not available".to_owned(),
+            Self::NoConsent(_) | Self::NotAsked(_) | Self::Silent(_) => "the event handler is not available".to_owned(),
         }
     }
 }
@@ -121,12 +116,28 @@ impl Handlers {
 /// instead of being sent.
 pub(super) struct Reserved(Event, Option<(Permit, Hold)>);
 
+impl Reserved {
+    pub fn bytes(&self) -> usize {
+        self.0.body.len()
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.1.is_some()
+    }
+}
+
 /// The handler that gets an event.
 fn handler<'a>(hub: &'a Hub, event: &Event) -> Option<&'a HubHandler> {
     hub.handlers.iter().find(|handler| event.is_among(&handler.user_events, &handler.system_events))
 }
 
 impl Hubs {
+    /// Whether a handler wants the system event with this name.
+    pub(super) fn has_handler(&self, broker: BrokerId, name: &str) -> bool {
+        let event = || Event { name: name.to_owned(), is_user: false, body: Bytes::new(), headers: Vec::new() };
+        self.state().hub(broker).is_some_and(|hub| !hub.handlers.is_empty() && handler(hub, &event()).is_some())
+    }
+
     /// Counts an event for its hub. Events may outlive their connection, so the limits of connections do not bound
     /// them.
     pub(super) fn reserve(&self, broker: BrokerId, event: Event) -> Reserved {
@@ -190,8 +201,21 @@ impl Hubs {
 
     /// Sends the `disconnected` event of a connection that has no task, and does not wait.
     pub(super) fn farewell(self: &Arc<Self>, broker: BrokerId, source: Source, profile: Profile, reason: &str) {
-        let (hubs, event) = (self.clone(), self.reserve(broker, Event::disconnected(reason, None)));
+        let (hubs, event) = (
+            self.clone(),
+            self.reserve(
+                broker,
+                Event::disconnected(reason, source.physical.as_ref().map(|_| <_>::default()).as_ref()),
+            ),
+        );
         self.spawn(async move { drop(hubs.tell(broker, &source, &Mutex::new(profile), event).await) });
+    }
+
+    /// The same for a client that is refused after the connect handler has allowed it.
+    pub(super) fn retract(self: &Arc<Self>, broker: BrokerId, source: &Source, profile: &Profile, reason: &str) {
+        if self.has_handler(broker, "connect") {
+            self.farewell(broker, source.clone(), profile.clone(), reason);
+        }
     }
 
     /// Sends `request`, and again after each temporary failure. A handler that does not allow the hub's own origin may
@@ -205,20 +229,22 @@ impl Hubs {
     ) -> Answer {
         let mut pauses = RETRIES.into_iter();
         loop {
-            if let Err(refusal) = self.consent(limits, to).await {
-                let origin = replaced.ok_or(refusal)?;
-                self.consent(limits, (to.0, to.1, origin)).await?;
+            let mut consent = self.consent(limits, to).await;
+            if let (Err(Failure::NoConsent(_)), Some(origin)) = (&consent, replaced) {
+                consent = self.consent(limits, (to.0, to.1, origin)).await;
                 request.headers.retain(|(name, _)| name != events::ORIGIN_HEADER);
                 request.headers.push((events::ORIGIN_HEADER.to_owned(), origin.to_owned()));
             }
-            let answer = self.exchange(limits, request.clone()).await;
-            let is_temporary = match &answer {
-                Ok(response) => events::is_temporary(response.status),
-                Err(error) => matches!(error, OutboundError::Failed { .. } | OutboundError::Name { .. }),
+            let (is_temporary, answer) = match consent {
+                Ok(()) => {
+                    let answer = self.exchange(limits, request.clone()).await;
+                    (is_temporary(&answer), answer.map_err(|error| Failure::Silent(format!("failed: {error}"))))
+                }
+                Err(failure) => (matches!(failure, Failure::NotAsked(_)), Err(failure)),
             };
             match pauses.next().filter(|_| is_temporary) {
                 Some(pause) => sleep(pause).await,
-                None => return answer.map_err(|error| Failure::Silent(format!("failed: {error}"))),
+                None => return answer,
             }
         }
     }
@@ -249,6 +275,7 @@ impl Hubs {
         if answer.as_ref().is_ok_and(|response| response.status == 404) {
             answer = self.exchange(limits, ask(Method::GET)).await;
         }
+        let failure = if is_temporary(&answer) { Failure::NotAsked } else { Failure::NoConsent };
         let had_agreed = matches!(*known, Some((_, Ok(()))));
         let (lasts, verdict) = match answer {
             Ok(response) if response.is_success() && events::allows(&response.headers, origin) => (CONSENT, Ok(())),
@@ -261,7 +288,7 @@ impl Hubs {
             Ok(response) => (NO_CONSENT, Err(format!("it answered the validation with status {}", response.status))),
             Err(error) => (NO_CONSENT, Err(error.to_string())),
         };
-        let verdict = verdict.map_err(Failure::NoConsent);
+        let verdict = verdict.map_err(failure);
         *known = Some((self.parts.clock.now() + lasts, verdict.clone()));
         verdict
     }
@@ -269,6 +296,13 @@ impl Hubs {
 
 fn request(url: String, method: Method, headers: Pairs, body: Bytes, timeout: Duration) -> Request {
     Request { url, method, headers, body, timeout, most: MAX_MESSAGE_BYTES, holder: None }
+}
+
+fn is_temporary(answer: &Result<Response, OutboundError>) -> bool {
+    match answer {
+        Ok(response) => events::is_temporary(response.status),
+        Err(error) => matches!(error, OutboundError::Failed { .. } | OutboundError::Name { .. }),
+    }
 }
 
 fn error_of(answer: &Answer) -> Option<String> {
@@ -284,73 +318,7 @@ fn outcome(answer: &Answer) -> &'static str {
         Ok(response) if response.is_success() => "answered",
         Ok(_) => "status",
         Err(Failure::Full) => "full",
-        Err(Failure::NoConsent(_)) => "not_validated",
+        Err(Failure::NoConsent(_) | Failure::NotAsked(_)) => "not_validated",
         Err(Failure::Silent(_) | Failure::NoHandler) => "failed",
-    }
-}
-
-/// The events of one connection. They are sent one after another.
-pub(super) struct Events {
-    of: Arc<(Arc<Hubs>, Arc<Member>, Source)>,
-    queue: VecDeque<Reserved>,
-    /// The event that is on its way, with whether it is a user event.
-    sending: Option<(bool, BoxFuture<'static, Answer>)>,
-}
-
-impl Events {
-    pub fn new(member: &Membership, source: Source) -> Self {
-        Self {
-            of: Arc::new((member.hubs.clone(), member.shared.clone(), source)),
-            queue: VecDeque::new(),
-            sending: None,
-        }
-    }
-
-    pub fn push(&mut self, event: Event) {
-        self.queue.push_back(self.of.0.reserve(self.of.1.broker, event));
-    }
-
-    pub fn has_room(&self) -> bool {
-        self.queue.len() < QUEUED
-            && self.queue.iter().map(|reserved| reserved.0.body.len()).sum::<usize>() < QUEUED_BYTES
-    }
-
-    /// The answer to the next user event. `None`: all events are sent.
-    pub fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<Answer>> {
-        loop {
-            if let Some((is_user, sending)) = &mut self.sending {
-                let (answer, is_user) = (ready!(sending.as_mut().poll(cx)), *is_user);
-                self.sending = None;
-                if is_user {
-                    return Poll::Ready(Some(answer));
-                }
-            }
-            let Some(event) = self.queue.pop_front() else { return Poll::Ready(None) };
-            let (of, is_user) = (self.of.clone(), event.0.is_user);
-            let send = async move { of.0.tell(of.1.broker, &of.2, &of.1.profile, event).await };
-            self.sending = Some((is_user, Box::pin(send)));
-        }
-    }
-
-    /// Sends all events. Nobody gets their answers any more.
-    pub async fn finish(&mut self) {
-        while std::future::poll_fn(|cx| self.poll_answer(cx)).await.is_some() {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn events_count_in_the_share_of_their_broker() {
-        let (handlers, budgets) = (Handlers::default(), Budgets::new(0, 20 << 20));
-        let [first, second] = [1, 2].map(|broker| handlers.of(&State::default(), &budgets, BrokerId(broker)));
-        let waiting: Vec<_> = std::iter::from_fn(|| handlers.admit(&first, 1 << 20)).collect();
-        assert_eq!(waiting.len(), 10);
-        assert!(handlers.admit(&first, 100).is_some(), "the end of a connection is still told");
-        assert!(handlers.admit(&second, 1 << 20).is_some());
-        drop(waiting);
-        assert_eq!(budgets.stats().clients, 0);
     }
 }

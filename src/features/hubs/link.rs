@@ -6,15 +6,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use rookery_broker::Mail;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::metadata::State;
-use rookery_webpubsub::events::Source;
+use rookery_webpubsub::events::{Event, Source};
 use tokio::sync::watch;
 use tokio::time::{Sleep, sleep};
 
-use super::handlers::Events;
+use super::address::OwnMessages;
+use super::events::Events;
+use super::fields;
 use super::members::{Command, Membership, Reply};
+use super::notes::OwnNote;
 use super::session::{BATCH_BYTES, Effect, Input, KEPT_EFFECTS, Step, Wants};
 use super::socket::Socket;
 use crate::local::Client;
@@ -25,7 +27,7 @@ const BEHIND_BYTES: usize = 8 << 20;
 /// What has happened to a connection.
 pub(super) enum Next {
     Input(Input),
-    /// Any command but a change of groups.
+    /// Any command but a change of groups or permissions.
     Command(Command),
 }
 
@@ -35,6 +37,7 @@ pub(super) struct Link {
     pub client: Client,
     pub socket: Socket,
     pub events: Events,
+    own_messages: OwnMessages,
     effects: Vec<Effect>,
     /// The orders that wait for the session, by number.
     orders: BTreeMap<u64, Reply>,
@@ -48,8 +51,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(member: Membership, client: Client, source: Source) -> Self {
-        let (events, mut views) = (Events::new(&member, source), member.hubs.parts.state.clone());
+    pub fn new(member: Membership, client: Client, source: Source, note: Option<OwnNote>) -> Self {
+        let (events, mut views) = (Events::new(&member, source, note), member.hubs.parts.state.clone());
         views.mark_changed();
         let ((socket, effects, orders, timer), limits) = (Default::default(), ((0, 0), views));
         let mut link = Self {
@@ -59,6 +62,7 @@ impl Link {
             events,
             effects,
             orders,
+            own_messages: OwnMessages::default(),
             memory_fits: (true, true),
             limits,
             timer,
@@ -84,14 +88,20 @@ impl Link {
                 Effect::Send(frame) => self.socket.push(frame),
                 Effect::Detach => self.socket = Socket::default(),
                 Effect::Event(event) => self.events.push(event),
-                Effect::Group(group, qos) => self.member.set_group(&group, qos),
+                Effect::Group(group, qos) => match (self.member.set_group(&group, qos), qos) {
+                    (false, Some(_)) => self.events.push(Event::joined(&group)),
+                    (true, None) => self.events.push(Event::left(&group)),
+                    _ => {}
+                },
                 // The caller may have given up.
                 Effect::Reply(order, outcome) => _ = self.orders.remove(&order).map(|reply| reply.send(outcome)),
                 Effect::Keep(bytes) => self.memory_fits.0 = self.member.kept.set(bytes),
                 Effect::Buffer(bytes) => self.memory_fits.0 = self.socket.hold_input(bytes).is_ok(),
-                Effect::Address(packet, qos) => {
-                    let (broker, to) = (self.member.broker, vec![(self.member.id.clone(), qos)]);
-                    self.client.worker.post(Mail::Address { broker, to, packet, answer: Box::new(drop) });
+                Effect::Address(packet) => self.own_messages.push(packet),
+                Effect::Store(done) => {
+                    if let Some(note) = self.events.note().cloned() {
+                        self.member.hubs.spawn(async move { note.edit(fields::done(&done)).await });
+                    }
                 }
             }
         }
@@ -120,6 +130,13 @@ impl Link {
         next
     }
 
+    /// Ends the connection to the worker. Returns what is left.
+    pub async fn disconnect(mut self) -> (Membership, Events) {
+        while poll_fn(|cx| self.own_messages.poll_send(cx, &self.member)).await.is_some() {}
+        self.client.finish().await;
+        (self.member, self.events)
+    }
+
     fn update_limits(&mut self) {
         let (limits, views) = &mut self.limits;
         if views.has_changed().unwrap_or(false) {
@@ -131,14 +148,23 @@ impl Link {
 
     /// Whether the effects of another request can be taken.
     fn has_room(&self) -> bool {
-        self.client.has_room() && self.events.has_room() && self.socket.waiting() < BEHIND_BYTES
+        self.client.has_room()
+            && self.own_messages.has_room()
+            && self.events.has_room()
+            && self.socket.waiting() < BEHIND_BYTES
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>, wants: Wants) -> Poll<Next> {
         let ready = |input| Poll::Ready(Next::Input(input));
         // The reason for the end comes behind the packets that wait.
-        let takes_packets = |it: &Self| it.client.is_closed() || wants.packets > 0 && it.socket.waiting() < BATCH_BYTES;
+        let takes_packets = |it: &Self| {
+            it.client.is_closed()
+                || wants.packets > 0 && it.socket.waiting() < BATCH_BYTES && it.own_messages.has_room()
+        };
         loop {
+            if let Poll::Ready(Some(why)) = self.own_messages.poll_send(cx, &self.member) {
+                return ready(Input::Undelivered(why));
+            }
             if takes_packets(self) {
                 let bytes = BATCH_BYTES.saturating_sub(self.socket.waiting());
                 if let Some(publishes) = self.client.take_publishes(wants.packets.max(1), bytes) {
@@ -192,12 +218,16 @@ impl Link {
     }
 
     fn poll_others(&mut self, cx: &mut Context<'_>, wants: Wants) -> Poll<Next> {
-        if wants.orders
+        while wants.orders
             && let Poll::Ready(Some(command)) = self.member.inbox.poll_recv(cx)
         {
             return Poll::Ready(match command {
                 Command::Join(groups, reply) => Next::Input(Input::Join(self.number(reply), groups)),
                 Command::Leave(groups, reply) => Next::Input(Input::Leave(self.number(reply), groups)),
+                Command::Permit(permission, group, allow, _reply) => {
+                    self.member.profile.lock().grants.force(permission, group.as_deref(), allow);
+                    continue;
+                }
                 other => Next::Command(other),
             });
         }

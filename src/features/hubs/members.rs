@@ -11,10 +11,12 @@ use rookery_broker::budgets::{Hold, Payer};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_webpubsub::profile::{Profile, Scope};
 use rookery_webpubsub::reliable::{Done, Unacknowledged};
+use rookery_webpubsub::roles::Permission;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Hubs;
+use super::notes::Claim;
 use super::socket::WebSocket;
 
 /// Commands that may wait for one connection. Further senders wait.
@@ -30,6 +32,8 @@ pub(super) struct Member {
     pub id: ClientId,
     /// The worker that has its MQTT session.
     pub worker: Arc<Mailbox>,
+    /// Set if its session is stored. The REST API then finds it in its shard.
+    pub claim: Option<Claim>,
     /// The highest QoS of messages from the server.
     pub qos: u8,
     /// When the connection began, in milliseconds.
@@ -48,6 +52,10 @@ pub(super) enum Command {
     Leave(Option<Vec<String>>, Reply),
     /// With the reason. The reply is dropped when the connection is gone.
     Close(String, Reply),
+    /// The shard has stored this change of a permission. The reply is dropped when it holds.
+    Permit(Permission, Option<String>, bool, Reply),
+    /// The shard has ended the session, because its queue was full.
+    Overflow,
     /// The client has a newer connection. The reply is dropped if that gets nothing of this one.
     Yield(Successor, oneshot::Sender<SessionState>),
     /// Gives a JSON connection or a simple one its socket.
@@ -66,10 +74,15 @@ pub(super) enum Successor {
 }
 
 impl Successor {
-    /// Whether it follows a connection that began at `since`. Nobody waits for the news of a new session, so the client
-    /// may have connected once more before it arrives.
-    pub fn follows(&self, since: u64) -> bool {
-        !matches!(self, Self::Fresh(began) if *began < since)
+    /// Whether `member` must know of it.
+    pub fn follows(&self, member: &Member) -> bool {
+        match self {
+            Self::Recovers => true,
+            _ if member.claim.is_some() => false,
+            // Nobody waits for the news of a new session, so the client may have connected once more before it arrives.
+            Self::Fresh(began) => *began >= member.since,
+            Self::Resumes { .. } => true,
+        }
     }
 }
 
@@ -117,6 +130,11 @@ impl OfHub {
     }
 
     fn add(&mut self, member: Arc<Member>) {
+        // Two tasks of one client may start in another order than their claims.
+        let claims = self.all.get(&member.id).and_then(|known| known.claim).zip(member.claim);
+        if claims.is_some_and(|(known, new)| known.epoch > new.epoch) {
+            return;
+        }
         self.remove(&member.id);
         let profile = member.profile.lock();
         profile.user.iter().for_each(|user| self.users.add(user, &member.id));
@@ -138,23 +156,30 @@ impl Members {
         hubs.iter().map(|hub| hub.lock().all.len()).sum()
     }
 
-    /// At most `most` connections of a scope with IDs `after` this one, sorted by ID.
-    pub fn find(&self, broker: BrokerId, scope: &Scope, after: &str, most: usize) -> Vec<Arc<Member>> {
+    /// At most `most` wanted connections of a scope with IDs `after` this one, sorted by ID.
+    pub fn find(
+        &self,
+        broker: BrokerId,
+        scope: &Scope,
+        (after, most): (&str, usize),
+        is_wanted: impl Fn(&Member) -> bool,
+    ) -> Vec<Arc<Member>> {
         let Some(hub) = self.0.lock().get(&broker).cloned() else { return Vec::new() };
         let (hub, range) = (hub.lock(), (Bound::Excluded(after), Bound::Unbounded));
+        let wanted = |member: &Arc<Member>| is_wanted(member).then(|| member.clone());
         let ids = match scope {
-            Scope::Hub => return hub.all.range::<str, _>(range).take(most).map(|(_, it)| it.clone()).collect(),
-            Scope::Connection(id) => return hub.all.get(id.as_str()).cloned().into_iter().collect(),
+            Scope::Hub => return hub.all.range::<str, _>(range).filter_map(|(_, it)| wanted(it)).take(most).collect(),
+            Scope::Connection(id) => return hub.all.get(id.as_str()).and_then(wanted).into_iter().collect(),
             Scope::User(user) => hub.users.0.get(user),
             Scope::Group(group) => hub.groups.0.get(group),
         };
-        let ids = ids.into_iter().flat_map(|ids| ids.range::<str, _>(range)).take(most);
-        ids.filter_map(|id| hub.all.get(id).cloned()).collect()
+        let ids = ids.into_iter().flat_map(|ids| ids.range::<str, _>(range));
+        ids.filter_map(|id| wanted(hub.all.get(id)?)).take(most).collect()
     }
 
     /// The connection with this ID.
     pub fn one(&self, broker: BrokerId, id: &str) -> Option<Arc<Member>> {
-        self.find(broker, &Scope::Connection(id.to_owned()), "", 1).pop()
+        self.find(broker, &Scope::Connection(id.to_owned()), ("", 1), |_| true).pop()
     }
 }
 
@@ -206,10 +231,16 @@ impl Deref for Membership {
 
 impl Membership {
     /// Adds a connection. It replaces an older one with its ID.
-    pub fn add(hubs: &Arc<Hubs>, key: (BrokerId, ClientId), worker: Arc<Mailbox>, qos: u8, profile: Profile) -> Self {
+    pub fn add(
+        hubs: &Arc<Hubs>,
+        key: (BrokerId, ClientId),
+        (worker, claim): (Arc<Mailbox>, Option<Claim>),
+        qos: u8,
+        profile: Profile,
+    ) -> Self {
         let ((broker, id), (commands, inbox)) = (key, mpsc::channel(COMMANDS));
         let since = hubs.parts.clock.wall().0;
-        let member = Arc::new(Member { broker, id, worker, qos, since, profile: Mutex::new(profile), commands });
+        let member = Arc::new(Member { broker, id, worker, claim, qos, since, profile: Mutex::new(profile), commands });
         let hub = {
             let mut all = hubs.members.0.lock();
             if !all.contains_key(&broker) {
@@ -223,18 +254,32 @@ impl Membership {
         Self { hubs: hubs.clone(), shared: member, inbox, stops: hubs.stops.subscribe(), hub, kept }
     }
 
-    /// Notes that the connection is in a group with this highest QoS, or is not (`None`).
-    pub fn set_group(&self, group: &str, qos: Option<u8>) {
+    /// Notes that the connection is in a group with this highest QoS, or is not (`None`). Returns whether it was.
+    pub fn set_group(&self, group: &str, qos: Option<u8>) -> bool {
         let mut hub = self.hub.lock();
         let (is_listed, mut profile) = (hub.has(&self.shared), self.profile.lock());
-        match qos {
-            Some(qos) => _ = profile.groups.insert(group.to_owned(), qos),
-            None => _ = profile.groups.remove(group),
-        }
+        let before = match qos {
+            Some(qos) => profile.groups.insert(group.to_owned(), qos),
+            None => profile.groups.remove(group),
+        };
         match qos {
             _ if !is_listed => {}
             Some(_) => hub.groups.add(group, &self.id),
             None => hub.groups.remove(group, &self.id),
+        }
+        before.is_some()
+    }
+
+    /// Replaces what is known of the connection.
+    pub fn set_profile(&self, profile: Profile) {
+        let mut hub = self.hub.lock();
+        let is_listed = hub.has(&self.shared);
+        if is_listed {
+            hub.remove(&self.id);
+        }
+        *self.profile.lock() = profile;
+        if is_listed {
+            hub.add(self.shared.clone());
         }
     }
 

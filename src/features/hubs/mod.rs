@@ -5,29 +5,38 @@
 //!
 //! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
 //! - `members` knows this node's connections. `orders` carries out the REST calls of any node on them. `select`
-//!   applies the filters of those calls.
+//!   applies the filters of those calls, and `address` delivers their messages.
+//! - `notes` stores the `fields` of a connection in its shard. `search` finds such stored sessions, and `stored` carries
+//!   out REST calls on them. `leftovers` finishes those that have ended.
 //! - `mqtt` and `json` admit clients and run their tasks. A pure `session` translates between a client's `socket` and its
 //!   worker, and `link` drives it.
-//! - `handlers` sends events to tenants' servers.
+//! - `handlers` sends events to tenants' servers, and `events` orders those of one connection.
 
 pub(crate) mod actions;
+mod address;
 mod admit;
 pub(crate) mod api;
 pub(crate) mod cli;
+mod events;
 pub(crate) mod feature;
+mod fields;
 mod handlers;
 mod json;
+mod leftovers;
 mod link;
 mod members;
 mod mqtt;
+mod notes;
 mod orders;
 mod properties;
 mod records;
 mod rest;
+mod search;
 mod select;
 mod serve;
 mod session;
 mod socket;
+mod stored;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,8 +46,9 @@ use rookery_broker::Mailbox;
 use rookery_broker::budgets::Budgets;
 use rookery_broker::core::{HookMessage, Settings};
 use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::ids::NodeId;
+use rookery_cluster::consensus::{BoxFuture, SharedConsensus};
+use rookery_cluster::feeds::Sources;
+use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, NodeId};
 use rookery_cluster::metadata::{Broker, State};
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::threads::LazyHandle;
@@ -69,6 +79,12 @@ pub trait Peers: Send + Sync + 'static {
 pub struct Parts {
     /// This node.
     pub node: NodeId,
+    /// Its incarnation in the cluster.
+    pub incarnation: Incarnation,
+    /// The way to the shards.
+    pub consensus: SharedConsensus,
+    /// Its replicas of them.
+    pub replicas: Sources,
     /// The metadata, which has the hubs.
     pub state: watch::Receiver<Arc<State>>,
     /// The limits of a broker.
@@ -105,6 +121,8 @@ pub struct Hubs {
     records: records::Records,
     selector: select::Selector,
     orders: orders::Quotas,
+    proposals: notes::Proposals,
+    terms: search::Terms,
     /// Becomes `true` when the node stops. Each connection's task has a receiver.
     stops: watch::Sender<bool>,
 }
@@ -112,9 +130,9 @@ pub struct Hubs {
 impl Hubs {
     /// Has no connections yet.
     pub fn new(parts: Parts) -> Arc<Self> {
-        let (members, handlers, records, orders, stops) = Default::default();
+        let (members, handlers, records, orders, proposals, terms, stops) = Default::default();
         let selector = select::Selector::new(parts.clock.clone());
-        Arc::new(Self { parts, members, handlers, records, selector, orders, stops })
+        Arc::new(Self { parts, members, handlers, records, selector, orders, proposals, terms, stops })
     }
 
     /// Ends what is left of the connections after the workers have stopped, and tells the event handlers.
@@ -126,7 +144,7 @@ impl Hubs {
 
     /// The connections and the waiting sessions of all hubs on this node.
     pub fn connections(&self) -> usize {
-        self.members.count()
+        self.members.count() + self.waiting_sessions()
     }
 
     /// A counter's values by label.
@@ -136,6 +154,16 @@ impl Hubs {
 
     fn state(&self) -> Arc<State> {
         self.parts.state.borrow().clone()
+    }
+
+    fn serves(&self) -> bool {
+        self.parts.local.node().worker(BrokerId(0), &ClientId::default()).is_some()
+    }
+
+    fn has_ended(&self, incarnation: Incarnation) -> bool {
+        let state = self.state();
+        state.is_expired(incarnation)
+            || state.was_removed(incarnation.node) && !state.live_set().contains_key(&incarnation.node)
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

@@ -1,6 +1,7 @@
-//! Admits MQTT clients, continues their sessions, and runs their tasks. `away` waits for them after a break.
+//! Admits MQTT clients, and runs their tasks. `join` gives them their sessions, and `away` follows their connections.
 
 mod away;
+mod join;
 
 use std::future::poll_fn;
 use std::num::NonZeroU32;
@@ -9,16 +10,14 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use hyper::upgrade::OnUpgrade;
-use rookery_broker::core::Admitted;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, ConnectReturnCode, Dialect, Packet, ReasonCode, Sender, Version, decode, encode_within, split,
 };
 use rookery_broker::{ClientsAnswer, Mail};
-use rookery_cluster::handle::{ClientsAsked, ClientsFound};
+use rookery_cluster::handle::{ClientsFound, Subscription};
 use rookery_cluster::limits::{CONNECT_DEADLINE, USUAL_PACKET_BYTES};
 use rookery_webpubsub::events::{MqttConnect, Source};
 use rookery_webpubsub::ids::is_alias;
-use rookery_webpubsub::profile::Profile;
 use rookery_webpubsub::rest::Problem;
 use rookery_webpubsub::token::is_unsigned_token;
 use tokio::sync::oneshot;
@@ -26,19 +25,19 @@ use tokio::time::timeout;
 use tokio_tungstenite::tungstenite::Message;
 
 use self::away::{Away, Fate};
+use self::join::{Joined, Newcomer};
 use super::Hubs;
 use super::json::is_connection_id;
 use super::link::{Link, Next};
-use super::members::{Command, Member, Membership, Successor};
-use super::orders::Order;
+use super::members::{Command, Member};
 use super::properties::{self, HubProperties};
 use super::records::Counter;
 use super::serve::{Arrival, Unwelcome, Welcome};
-use super::session::mqtt::{Exit, GROUP_QOS, Terms};
+use super::session::mqtt::{Exit, Terms};
 use super::session::{Input, MqttSession, NO_MEMORY, code, may_publish};
 use super::socket::{Socket, websocket};
 use crate::auth::new_client_id;
-use crate::local::{Client, Refused};
+use crate::local::Refused;
 
 const SUBPROTOCOL: &str = "mqtt";
 /// How long a worker may take to answer about a session. To end one, it claims the client ID.
@@ -132,6 +131,8 @@ struct Admission {
     connack: Connack,
     /// Its first groups.
     groups: Vec<String>,
+    /// Those that its worker has.
+    subscriptions: Vec<Subscription>,
 }
 
 /// Asks the connect handler, then a worker. A refusal is noted, and has the CONNACK.
@@ -162,6 +163,14 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     };
     let welcome = arrival.welcome(hubs, &source, Some(mqtt)).await;
     let Welcome { mut profile, groups, verdict } = welcome.map_err(|unwelcome| refusal(unwelcome, version))?;
+    let (allowed, clean_start) = (profile.clone(), connect.clean_start);
+    let refuse = |label, why: Refused| {
+        // Otherwise the client may have a session, which has its own `disconnected`.
+        if clean_start {
+            hubs.retract(arrival.pass.hub.broker, &source, &allowed, &why.what);
+        }
+        refuse(label, why)
+    };
     if let Some(will) = &mut connect.will {
         if !may_publish(&profile, &will.topic) {
             let why = "the connection does not have the permission sendToGroup for the topic of its will";
@@ -187,20 +196,16 @@ async fn admit(hubs: &Arc<Hubs>, arrival: &Arrival, mut connect: Connect) -> Res
     connect.properties.topic_alias_maximum = None;
     let (max_packet, expiry) =
         (packet_limit(&connect), by.settings.session_expiry(connect.properties.session_expiry.unwrap_or(0)));
-    let (client, mut connack, earlier) =
-        open(hubs, arrival, &by, connect, &profile).await.map_err(|why| refuse("broker", why))?;
-    let is_new = earlier.is_none();
-    profile.session = Some(new_id());
-    if let Some(earlier) = earlier {
-        profile = profile.continuing(earlier, &groups);
-    }
     let added = profile.user.as_ref().map_or(0, |user| user.len() + properties::FROM.len() + 8);
+    profile.session = Some(new_id());
+    let newcomer = Newcomer { hubs, arrival, by: &by, source: &source, first: &groups, expiry };
+    let Joined { link, mut connack, subscriptions, is_new, is_same_client } =
+        newcomer.join(connect, profile).await.map_err(|why| refuse("broker", why))?;
     connack.properties.maximum_packet_size = NonZeroU32::new(by.settings.max_packet.saturating_sub(added) as u32);
     connack.properties.user_properties = verdict.mqtt.unwrap_or_default().user_properties();
-    let member = Membership::add(hubs, (by.broker, by.client), client.worker.clone(), GROUP_QOS as u8, profile);
-    let (settings, is_present) = (by.settings, connack.session_present);
+    let (settings, is_present) = (by.settings, connack.session_present && !is_same_client);
     let terms = Terms { version, settings, max_packet, expiry, max_publishes, is_present, is_new };
-    Ok(Admission { link: Link::new(member, client, source), terms, connack, groups })
+    Ok(Admission { link, terms, connack, groups, subscriptions })
 }
 
 /// The CONNACK for what the connect handler has refused.
@@ -220,49 +225,13 @@ fn refusal(Unwelcome { problem, verdict }: Unwelcome, version: Version) -> Box<C
     connack
 }
 
-/// Connects to a worker. Also returns what a node knows of the session, if the client continues one. A session of
-/// another user is not continued.
-async fn open(
-    hubs: &Arc<Hubs>,
-    arrival: &Arrival,
-    by: &Admitted,
-    connect: Connect,
-    profile: &Profile,
-) -> Result<(Client, Connack, Option<Profile>), Refused> {
-    let (broker, id) = (by.broker, by.client.to_string());
-    let send = |connect| hubs.parts.local.connect(by.clone(), (arrival.from, arrival.transport), connect);
-    let (client, connack) = send(connect.clone()).await?;
-    if !connack.session_present {
-        let order = Order::Yield(id, Successor::Fresh(hubs.parts.clock.wall().0));
-        if !hubs.here(broker, &order).await.found && !connect.client_id.is_empty() {
-            hubs.announce(broker, order);
-        }
-        return Ok((client, connack, None));
-    }
-    let successor = Successor::Resumes { user: profile.user.clone(), has_token: profile.has_token };
-    let report = hubs.everywhere(broker, Order::Yield(id, successor)).await;
-    if report.session.is_none() && (report.found || report.failure.is_some()) {
-        client.disconnect().await;
-        if !report.found {
-            let why = "a node that may know the user of this session does not answer";
-            return Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, why));
-        }
-        let (client, connack) = send(Connect { clean_start: true, ..connect }).await?;
-        return Ok((client, connack, None));
-    }
-    Ok((client, connack, report.session.map(|state| state.profile)))
-}
-
 /// Starts the session. `input` is what the client has sent behind its CONNECT.
 async fn start(admission: Admission, socket: Socket, input: BytesMut) -> Box<(Link, MqttSession)> {
-    let Admission { mut link, terms, connack, groups } = admission;
+    let Admission { mut link, terms, connack, groups, subscriptions } = admission;
+    link.events.awaits_connected = terms.is_new;
     let mut session = MqttSession::new(terms, input);
     link.socket = socket;
     if connack.session_present {
-        let asked = Arc::new(ClientsAsked::Describe((link.member.broker, link.member.id.clone())));
-        let found = ask_worker(&link.member, |answer| Mail::Clients { asked, answer }).await;
-        let subscriptions: Vec<_> =
-            found.into_iter().flat_map(|it| it.clients).flat_map(|it| it.subscriptions).collect();
         link.step(|step| session.reconcile(step, &subscriptions, &groups));
     }
     link.step(|step| session.start(step, connack, &groups));
@@ -290,12 +259,22 @@ async fn run(mut parts: Box<(Link, MqttSession)>) {
             break exit;
         }
     };
-    let (link, _) = { *parts };
-    let Link { member, client, socket, events, .. } = link;
-    member.hubs.records.count(Counter::Ended, end.cause);
+    let (mut link, _) = { *parts };
+    link.member.hubs.records.count(Counter::Ended, end.cause);
+    if let Some(note) = link.events.note().filter(|_| discard) {
+        Box::pin(note.end_session()).await;
+    }
+    let socket = std::mem::take(&mut link.socket);
     let close = Box::pin(async move { socket.close(end.code, &end.reason).await });
-    let away = Away { member, events, fate: if discard { Fate::Closed(None) } else { fate }, last_event: event };
-    tokio::join!(close, away.run(client, expiry));
+    let rest = Box::pin(async move {
+        let (member, events) = Box::pin(link.disconnect()).await;
+        // A stored session waits in its shard, and needs no task.
+        let expiry = if member.claim.is_some() { 0 } else { expiry };
+        Away { member, events, fate: if discard { Fate::Closed(None) } else { fate }, last_event: event }
+            .run(expiry)
+            .await;
+    });
+    tokio::join!(close, rest);
 }
 
 async fn ask_worker(member: &Member, mail: impl FnOnce(ClientsAnswer) -> Mail) -> Option<ClientsFound> {

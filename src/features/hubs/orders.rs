@@ -1,5 +1,5 @@
 //! Acts on connections wherever they are. No node knows the connections of another, so all live nodes get the order,
-//! and each carries it out for its own.
+//! and each carries it out for its own. `stored` adds the sessions that are in shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,22 +7,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};
-use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_broker::{Mail, Mailbox};
-use rookery_cluster::ids::{BrokerId, ClientId, NodeId};
+use rookery_cluster::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId};
 use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::metadata::State;
 use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
-use rookery_webpubsub::profile::{Scope, Selection};
+use rookery_webpubsub::profile::{Profile, Scope, Selection};
 use rookery_webpubsub::roles::{MAX_TARGETS, Permission};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::Hubs;
 use super::members::{Command, Member, Reply, SessionState, Successor};
 use super::records::{REFUSALS, Refusal};
-use super::{Hubs, properties};
+use super::search::{Search, ShardAnswer, confirmed};
+use super::stored::Change;
 
+pub(super) const STOPPING: &str = "a node is stopping";
 /// Most bytes of large orders on their way to other nodes. They share a connection with leases and claims, which must not
 /// wait behind them for long (R18).
 const ORDER_BYTES: Limits = Limits { node: 8 << 20, ..Limits::NONE };
@@ -31,6 +32,8 @@ const LARGEST_BYTES: u64 = ORDER_BYTES.node / 8;
 /// Most orders on their way that nobody waits for. Without one, the older session of a client ends for its event handler
 /// only when it expires.
 const ANNOUNCEMENTS: Limits = Limits { node: 8192, ..Limits::NONE };
+/// Most REST calls that change connections at a time. Further ones wait.
+const CHANGES: Limits = Limits { node: 2048, ..Limits::NONE };
 /// Orders up to this size do not count.
 const SMALL_BYTES: usize = 16 << 10;
 /// How long a node may take for an order. A subscription waits for a dead node as long as a publish does.
@@ -41,18 +44,17 @@ const REPORT: Duration = CARRY_OUT.saturating_add(Duration::from_secs(1));
 const HANDOVER: Duration = Duration::from_secs(3);
 /// Connections of one node that carry out one order at a time.
 const AT_ONCE: usize = 1024;
-/// If a filter chooses at most so many connections of a node, each MQTT session gets a copy that names its addressee.
-const PRIVATE: usize = 32;
 
 /// What the orders of all hubs to other nodes compete for.
 pub(super) struct Quotas {
     bytes: Quota,
     announcements: Quota,
+    pub changes: Quota,
 }
 
 impl Default for Quotas {
     fn default() -> Self {
-        Self { bytes: Quota::new(ORDER_BYTES), announcements: Quota::new(ANNOUNCEMENTS) }
+        Self { bytes: Quota::new(ORDER_BYTES), announcements: Quota::new(ANNOUNCEMENTS), changes: Quota::new(CHANGES) }
     }
 }
 
@@ -85,6 +87,12 @@ pub(super) enum Order {
     },
     Yield(String, Successor),
     Refusals,
+    /// An order of the REST API, and the search for its stored sessions. This and all later orders are since level 11.
+    WithSearch(Box<Order>, Search),
+    /// A linearizable read of one shard.
+    SearchShard(GroupId, Search),
+    /// For the tasks of these stored sessions.
+    Changed(Vec<(ClientId, SessionId)>, Change),
 }
 
 /// What became of an order, on one node or on all.
@@ -97,14 +105,17 @@ pub(super) struct Report {
     /// IDs and users.
     pub connections: Vec<(String, Option<String>)>,
     pub session: Option<SessionState>,
-    refusals: Vec<Refusal>,
+    pub refusals: Vec<Refusal>,
+    /// It travels behind the report, where 0.1.0 neither writes nor reads anything.
+    #[serde(skip)]
+    pub shards: Vec<ShardAnswer>,
 }
 
 impl Order {
     fn selection(&self) -> Option<&Selection> {
         match self {
             Self::Send(which, _) | Self::Close(which, _) | Self::Join(which, _) | Self::Leave(which, _) => Some(which),
-            Self::List { .. } | Self::Permit { .. } | Self::Yield(..) | Self::Refusals => None,
+            _ => None,
         }
     }
 
@@ -116,14 +127,45 @@ impl Order {
             }
             Self::List { most, .. } => *most == 1,
             Self::Permit { .. } | Self::Yield(..) => true,
-            Self::Refusals => false,
+            Self::WithSearch(order, _) => order.needs_one(),
+            _ => false,
         }
     }
 }
 
 impl Report {
-    fn failed(why: &str) -> Self {
+    pub fn of(found: bool) -> Self {
+        Self { found, ..Self::default() }
+    }
+
+    pub fn add(&mut self, other: Self) {
+        self.found |= other.found;
+        self.failure = self.failure.take().or(other.failure);
+        self.session = self.session.take().or(other.session);
+        self.connections.extend(other.connections);
+        self.shards.extend(other.shards);
+    }
+
+    /// Whether the reports of further nodes would change nothing.
+    pub fn is_enough_for(&self, order: &Order) -> bool {
+        order.needs_one() && (self.found || confirmed(&self.shards).values().any(|found| !found.is_empty()))
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (report, rest) = postcard::take_from_bytes(bytes).ok()?;
+        Some(Self { shards: postcard::from_bytes(rest).unwrap_or_default(), ..report })
+    }
+
+    pub fn failed(why: &str) -> Self {
         Self { failure: Some(why.to_owned()), ..Self::default() }
+    }
+}
+
+impl FromIterator<Report> for Report {
+    fn from_iter<I: IntoIterator<Item = Self>>(reports: I) -> Self {
+        let mut all = Self::default();
+        reports.into_iter().for_each(|report| all.add(report));
+        all
     }
 }
 
@@ -156,25 +198,14 @@ pub(crate) fn report_of(refusal: Refusal) -> Bytes {
     encoded(&Report { refusals: vec![refusal], ..Report::default() })
 }
 
-/// Delivers `packet` to clients of one worker. Resolves once they or their sessions have it, or with why they may not.
-async fn address(worker: &Mailbox, broker: BrokerId, to: Vec<(ClientId, QoS)>, packet: Bytes) -> Option<&'static str> {
-    let (tell, told) = oneshot::channel();
-    worker.post(Mail::Address { broker, to, packet, answer: Box::new(|reason| _ = tell.send(reason)) });
-    match told.await {
-        Ok(ReasonCode::SUCCESS) => None,
-        Ok(ReasonCode::QUOTA_EXCEEDED) => Some("the queues of the hub, or a node's disk, are full"),
-        Ok(_) => Some("the sessions of some clients cannot store the message now"),
-        Err(_) => Some("a node is stopping"),
-    }
-}
-
 impl Hubs {
     /// Carries out an encoded order of another node. `None`: this version does not know it.
     pub async fn answer(self: Arc<Self>, order: Bytes) -> Option<Bytes> {
         let threads = self.parts.threads.clone();
         let work = async move {
             let (broker, order): (BrokerId, Order) = postcard::from_bytes(&order).ok()?;
-            Some(encoded(&self.here(broker, &order).await))
+            let report = self.here(broker, &order).await;
+            Some(encoded(&(&report, &report.shards)))
         };
         threads.spawn(work).await.ok().flatten()
     }
@@ -183,11 +214,11 @@ impl Hubs {
     pub(super) async fn everywhere(&self, broker: BrokerId, order: Order) -> Report {
         if order.needs_one() {
             let own = self.here(broker, &order).await;
-            return if own.found || own.failure.is_some() { own } else { self.elsewhere(broker, &order).await };
+            let is_done = own.is_enough_for(&order) || own.failure.is_some();
+            return if is_done { own } else { self.add_others(broker, &order, own).await };
         }
-        let (own, mut all) = tokio::join!(self.here(broker, &order), self.elsewhere(broker, &order));
-        all.connections.extend(own.connections);
-        Report { found: all.found || own.found, failure: all.failure.or(own.failure), ..all }
+        let (own, others) = tokio::join!(self.here(broker, &order), self.elsewhere(broker, &order));
+        Report::from_iter([others, own])
     }
 
     /// Gives the other nodes an order, and does not wait.
@@ -200,107 +231,120 @@ impl Hubs {
     }
 
     pub(super) async fn elsewhere(&self, broker: BrokerId, order: &Order) -> Report {
+        self.add_others(broker, order, Report::default()).await
+    }
+
+    async fn add_others(&self, broker: BrokerId, order: &Order, mut all: Report) -> Report {
         let (state, bytes) = (self.state(), encoded(&(broker, order)));
-        let within = if matches!(order, Order::Yield(..)) { HANDOVER } else { REPORT };
         let others = state.live_set().keys().filter(|node| **node != self.parts.node);
-        let ask = |node: &NodeId| timeout(within, self.ask(*node, &state, broker, bytes.clone(), within));
-        let (mut reports, mut all): (FuturesUnordered<_>, _) = (others.map(ask).collect(), Report::default());
+        let mut reports =
+            FuturesUnordered::from_iter(others.map(|node| self.ask(*node, &state, broker, (order, bytes.clone()))));
         while let Some(report) = reports.next().await {
-            let report = report.unwrap_or_else(|_| Report::failed("another node does not answer"));
-            if report.found && order.needs_one() {
-                return report;
+            all.add(report);
+            if all.is_enough_for(order) {
+                break;
             }
-            all.connections.extend(report.connections);
-            (all.found, all.failure) = (all.found || report.found, all.failure.or(report.failure));
         }
         all
     }
 
+    /// Carries out an order on one node.
+    pub(super) async fn at(&self, node: NodeId, broker: BrokerId, order: &Order) -> Report {
+        if node == self.parts.node {
+            return self.here(broker, order).await;
+        }
+        self.ask(node, &self.state(), broker, (order, encoded(&(broker, order)))).await
+    }
+
     /// The report of another node. If it has none, waits until the node's incarnation has ended: then it has no connections.
-    async fn ask(&self, node: NodeId, state: &State, broker: BrokerId, order: Bytes, within: Duration) -> Report {
+    async fn ask(&self, node: NodeId, state: &State, broker: BrokerId, (order, bytes): (&Order, Bytes)) -> Report {
+        let within = if matches!(order, Order::Yield(..)) { HANDOVER } else { REPORT };
         let answered = async {
-            let _turn = self.orders.turn(state.holder(broker), order.len()).await;
-            postcard::from_bytes(&self.parts.peers.ask(node, order, within).await?).ok()
+            let _turn = self.orders.turn(state.holder(broker), bytes.len()).await;
+            Report::decode(&self.parts.peers.ask(node, bytes, within).await?)
         };
         let (incarnation, mut views) = (state.live_set().get(&node), self.parts.state.clone());
+        // An incarnation may be too new for this node's metadata.
+        let has_ended = |view: &Arc<State>| incarnation.is_some() && view.live_set().get(&node) != incarnation;
         tokio::select! {
             Some(report) = answered => report,
-            ended = async { views.wait_for(|view| view.live_set().get(&node) != incarnation).await.is_ok() } => {
-                if ended { Report::default() } else { Report::failed("this node is stopping") }
-            }
+            ended = timeout(within, async { views.wait_for(has_ended).await.is_ok() }) => match ended {
+                Ok(true) => Report::default(),
+                Ok(false) => Report::failed("this node is stopping"),
+                Err(_) => Report::failed("another node does not answer"),
+            },
         }
     }
 
     /// Carries out an order on this node.
     pub(super) async fn here(&self, broker: BrokerId, order: &Order) -> Report {
         let late = |_| Report::failed("a node has not finished in time");
-        timeout(CARRY_OUT, self.carry_out(broker, order)).await.unwrap_or_else(late)
+        let work = async {
+            let Order::WithSearch(order, search) = order else { return self.carry_out(broker, order).await };
+            let (report, shards) = tokio::join!(self.carry_out(broker, order), self.search_here(broker, search));
+            Report { shards, ..report }
+        };
+        timeout(CARRY_OUT, Box::pin(work)).await.unwrap_or_else(late)
     }
 
     async fn carry_out(&self, broker: BrokerId, order: &Order) -> Report {
         let selected = match order.selection() {
             Some(which) => {
-                self.selector.select(broker, which, || self.members.find(broker, &which.scope, "", usize::MAX)).await
+                // No queue takes a message of QoS 0, so that goes straight to the connection of a stored session.
+                let is_wanted = |member: &Member| member.claim.is_none() || matches!(order, Order::Send(..));
+                self.selector
+                    .select(broker, which, || self.members.find(broker, &which.scope, ("", usize::MAX), is_wanted))
+                    .await
             }
             None => Some(Vec::new()),
         };
-        let Some(selected) = selected else { return Report::failed("a node is stopping") };
+        let Some(selected) = selected else { return Report::failed(STOPPING) };
         match order {
-            Order::Send(to, packet) => send(broker, &selected, to, packet).await,
+            Order::Send(to, packet) => self.send_to(broker, &selected, to, packet).await,
             Order::Close(_, why) => command(selected, |reply| Command::Close(why.clone(), reply)).await,
             Order::Join(_, groups) => command(selected, |reply| Command::Join(groups.clone(), reply)).await,
             Order::Leave(_, groups) => command(selected, |reply| Command::Leave(groups.clone(), reply)).await,
             Order::List { scope, after, most } => {
-                let members = self.members.find(broker, scope, after, *most);
+                let members = self.members.find(broker, scope, (after, *most), |member| member.claim.is_none());
                 let connections =
                     members.iter().map(|it| (it.id.to_string(), it.profile.lock().user.clone())).collect();
                 Report { found: !members.is_empty(), connections, ..Report::default() }
             }
             Order::Permit { connection, permission, group, allow } => {
-                let Some(member) = self.members.one(broker, connection) else { return Report::default() };
-                let (mut profile, group) = (member.profile.lock(), group.as_deref());
-                let fits = allow.is_none_or(|allow| profile.grants.set(*permission, group, allow));
-                let failure = (!fits).then(|| format!("a permission can name at most {MAX_TARGETS} groups"));
-                Report { found: allow.is_some() || profile.may(*permission, group), failure, ..Report::default() }
+                let member = self.members.one(broker, connection).filter(|member| member.claim.is_none());
+                member
+                    .map(|it| permit(&mut it.profile.lock(), *permission, group.as_deref(), *allow))
+                    .unwrap_or_default()
             }
             Order::Yield(id, successor) => {
-                let member = self.members.one(broker, id).filter(|member| successor.follows(member.since));
+                let member = self.members.one(broker, id).filter(|member| successor.follows(member));
                 let Some(member) = member else { return Report::default() };
                 let (tell, told) = oneshot::channel();
                 // If the connection has just ended, the command is dropped with `tell`.
                 let _ = member.commands.send(Command::Yield(successor.clone(), tell)).await;
                 Report { found: true, session: told.await.ok(), ..Report::default() }
             }
+            Order::WithSearch(..) => Report::failed("an order has two searches"),
+            Order::SearchShard(shard, search) => Report {
+                shards: Vec::from_iter(self.search_replica(*shard, broker, search).await),
+                ..Report::default()
+            },
+            Order::Changed(sessions, change) => self.tell_tasks(broker, sessions, change).await,
             Order::Refusals => Report { refusals: self.records.refusals(broker), ..Report::default() },
         }
     }
 }
 
-async fn send(broker: BrokerId, members: &[Arc<Member>], which: &Selection, packet: &Bytes) -> Report {
-    let (scope, mut workers, mut own) = (&which.scope, Vec::<(&Arc<Mailbox>, Vec<_>)>::new(), Vec::new());
-    let is_private = match scope {
-        Scope::Connection(_) => true,
-        // The message names its user already.
-        Scope::User(_) => false,
-        Scope::Hub | Scope::Group(_) => which.filter.is_some() && members.len() <= PRIVATE,
-    };
-    for member in members {
-        let of_group =
-            if let Scope::Group(group) = scope { member.profile.lock().groups.get(group).copied() } else { None };
-        let to = (member.id.clone(), QoS::from_u8(of_group.unwrap_or(member.qos)).unwrap_or_default());
-        let addressee = is_private.then(|| member.profile.lock().addressee().map(str::to_owned)).flatten();
-        if let Some(packet) = addressee.and_then(|addressee| properties::only_for(packet, addressee)) {
-            own.push(address(&member.worker, broker, vec![to], packet));
-            continue;
-        }
-        match workers.iter_mut().find(|(worker, _)| Arc::ptr_eq(worker, &member.worker)) {
-            Some((_, all)) => all.push(to),
-            None => workers.push((&member.worker, vec![to])),
-        }
-    }
-    let sent = workers.into_iter().map(|(worker, to)| address(worker, broker, to, packet.clone())).chain(own);
-    let failure = futures_util::future::join_all(sent).await.into_iter().flatten().next().map(str::to_owned);
-    Report { found: !members.is_empty(), failure, ..Report::default() }
+/// Carries out [`Order::Permit`] on a profile.
+pub(super) fn permit(
+    profile: &mut Profile,
+    permission: Permission,
+    group: Option<&str>,
+    allow: Option<bool>,
+) -> Report {
+    let fits = allow.is_none_or(|allow| profile.grants.set(permission, group, allow));
+    let failure = (!fits).then(|| format!("a permission can name at most {MAX_TARGETS} groups"));
+    Report { found: allow.is_some() || profile.may(permission, group), failure, ..Report::default() }
 }
 
 /// Gives each connection the command that `make` makes. A connection that ends meanwhile is no failure.

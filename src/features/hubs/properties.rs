@@ -85,3 +85,8 @@ pub fn addressed(publish: Publish, most: usize) -> Result<Bytes, Problem> {
         Err(why) => Err(Problem::new(400, format!("not a message that MQTT can carry: {why}"))),
     }
 }
+
+/// The QoS of an encoded PUBLISH.
+pub fn qos_of(packet: &[u8]) -> u8 {
+    packet.first().map_or(0, |first| first >> 1 & 0b11)
+}

@@ -11,7 +11,6 @@ use hyper::{Request, header};
 use rookery_broker::core::{Admitted, HookMessage, Verdict};
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_broker::{Mail, Mailbox};
-use rookery_cluster::ids::BrokerId;
 use rookery_webpubsub::data::{Data, MAX_MESSAGE_BYTES, metadata_of};
 use rookery_webpubsub::names::{SERVER_MESSAGES, topic_of};
 use rookery_webpubsub::profile::{Scope, Selection};
@@ -51,14 +50,13 @@ pub(super) fn problem(refused: &Refused) -> Problem {
 impl Hubs {
     /// Answers a request whose path has `path` behind `/api/`.
     pub(super) async fn answer_call(
-        &self,
+        self: &Arc<Self>,
         request: Request<Incoming>,
         by: &Caller,
         path: &str,
     ) -> Result<Response, Problem> {
         if path == "health" {
-            let serves = self.parts.local.node().worker(BrokerId(0), &PUBLISHER.into()).is_some();
-            return Ok(last(response(if serves { 200 } else { 503 }, None)));
+            return Ok(last(response(if self.serves() { 200 } else { 503 }, None)));
         }
         let (has_token, answer) = match self.admit_call(&request, by, path) {
             Ok((pass, path)) => (true, self.read_call(request, by, &pass, path).await),
@@ -88,7 +86,7 @@ impl Hubs {
     }
 
     async fn read_call(
-        &self,
+        self: &Arc<Self>,
         request: Request<Incoming>,
         by: &Caller,
         pass: &Pass,
@@ -107,13 +105,13 @@ impl Hubs {
         self.call(pass, by, request.call()?).await
     }
 
-    async fn call(&self, pass: &Pass, by: &Caller, call: Call) -> Result<Response, Problem> {
+    async fn call(self: &Arc<Self>, pass: &Pass, by: &Caller, call: Call) -> Result<Response, Problem> {
         // The key may have been replaced while the body arrived, or while the hook was asked (P2).
         let check_key = || self.has_key_of(pass).then_some(()).ok_or_else(hub_gone);
         check_key()?;
         let order = async |order| {
             check_key()?;
-            let report = self.everywhere(pass.hub.broker, order).await;
+            let report = self.execute_whole(pass.hub.broker, order).await;
             let unsure = |why| Problem::new(503, format!("{why}; the request may be carried out in part"));
             report.failure.as_ref().map(unsure).map_or(Ok(report), Err)
         };

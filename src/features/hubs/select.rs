@@ -22,6 +22,12 @@ const SLICE: Duration = Duration::from_millis(2);
 /// A filter of up to so many bytes is quick enough to be evaluated under the lock of a connection's profile.
 const SHORT_BYTES: usize = 128;
 
+/// A connection, or a stored session.
+pub(super) trait Candidate: Send + 'static {
+    fn id(&self) -> &str;
+    fn is_among(&self, which: &Selection) -> bool;
+}
+
 /// The turns of all hubs on one node.
 pub(super) struct Selector {
     clock: SharedClock,
@@ -36,15 +42,15 @@ impl Selector {
     }
 
     /// Those of the connections of `scope` that `which` selects. `None`: the node stops.
-    pub async fn select(
+    pub async fn select<T: Candidate>(
         &self,
         broker: BrokerId,
         which: &Selection,
-        scope: impl FnOnce() -> Vec<Arc<Member>>,
-    ) -> Option<Vec<Arc<Member>>> {
+        scope: impl FnOnce() -> Vec<T>,
+    ) -> Option<Vec<T>> {
         if which.filter.is_none() {
             let mut members = scope();
-            members.retain(|member| !which.excluded.contains(&*member.id));
+            members.retain(|member| !which.excluded.contains(member.id()));
             return Some(members);
         }
         let turn = self.turn_of(broker).acquire_owned().await.ok()?;
@@ -55,7 +61,7 @@ impl Selector {
             let slice = move || {
                 let (_thread, until, (rest, selected, which, _)) = (thread, clock.now() + SLICE, &mut work);
                 for member in rest {
-                    selected.extend(takes(which, &member).then_some(member));
+                    selected.extend(member.is_among(which).then_some(member));
                     if clock.now() >= until {
                         break;
                     }
@@ -78,15 +84,21 @@ impl Selector {
     }
 }
 
-fn takes(which: &Selection, member: &Member) -> bool {
-    let profile = member.profile.lock();
-    if which.filter.as_ref().is_none_or(|filter| filter.bytes() <= SHORT_BYTES) {
-        return which.takes(&member.id, &profile);
+impl Candidate for Arc<Member> {
+    fn id(&self) -> &str {
+        &self.id
     }
-    // The connection's task would wait for the lock, and with it all clients of its thread.
-    let copy = Profile { user: profile.user.clone(), groups: profile.groups.clone(), ..Profile::default() };
-    drop(profile);
-    which.takes(&member.id, &copy)
+
+    fn is_among(&self, which: &Selection) -> bool {
+        let profile = self.profile.lock();
+        if which.filter.as_ref().is_none_or(|filter| filter.bytes() <= SHORT_BYTES) {
+            return which.takes(&self.id, &profile);
+        }
+        // The connection's task would wait for the lock, and with it all clients of its thread.
+        let copy = Profile { user: profile.user.clone(), groups: profile.groups.clone(), ..Profile::default() };
+        drop(profile);
+        which.takes(&self.id, &copy)
+    }
 }
 
 #[cfg(test)]

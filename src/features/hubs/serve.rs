@@ -253,7 +253,7 @@ impl Arrival {
     /// Asks the connect handler, if the hub has one. A refusal is noted.
     pub async fn welcome(
         &self,
-        hubs: &Hubs,
+        hubs: &Arc<Hubs>,
         source: &Source,
         mqtt: Option<MqttConnect<'_>>,
     ) -> Result<Welcome, Unwelcome> {
@@ -292,6 +292,9 @@ impl Arrival {
             return Ok(Welcome { profile, groups: identity.groups, verdict });
         };
         self.refuse(hubs, &source.connection, "request", &mistake);
+        if mqtt.is_none_or(|mqtt| mqtt.clean_start) {
+            hubs.retract(self.pass.hub.broker, source, &profile, &mistake);
+        }
         Err(Unwelcome { problem: Problem::new(400, mistake), verdict: Verdict::default() })
     }
 }

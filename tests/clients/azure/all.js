@@ -1,2 +1,4 @@
 // The tests of hubs, one after another. tests/real/features/hubs.rs starts the cluster, and limits their time.
-for (const name of ["chat", "protocols", "service", "programs", "limits", "frames", "guards", "handlers"]) require(`./${name}.js`);
+// The last one leaves two nodes.
+const names = ["chat", "protocols", "service", "programs", "limits", "frames", "guards", "handlers", "sessions"];
+for (const name of names) require(`./${name}.js`);

@@ -4,7 +4,7 @@ const { X509Certificate, createHmac } = require("node:crypto");
 const { readFileSync } = require("node:fs");
 const { test } = require("node:test");
 const express = require("express");
-const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket, until } = require("./support.js");
+const { Inbox, RELIABLE, connect, dev, hub, listen, node, rookery, socket } = require("./support.js");
 
 /** A hub whose handler puts each event into an inbox. The test answers user events. */
 async function handled(t, name) {
@@ -133,37 +133,4 @@ test("no message of a client or of the REST API gets around the on-publish hook"
   await service.group("g").sendToAll("b", { ...text, excludedConnections: ["other"] });
   await service.sendToConnection(ws.id, "c", text);
   for (const data of "ABC") assert.equal((await ws.frames.next()).data, data);
-});
-
-// The last test: the cluster has two nodes afterwards.
-test("a node that stops says so, and the others go on", async (t) => {
-  const made = await handled(t, "faults");
-  const leaving = await made.json(3, {}, RELIABLE);
-  await made.next("connect", "connected");
-  const staying = await made.json(2);
-  await made.next("connect", "connected");
-  // The hub forgets the users of these sessions.
-  const { device, service } = await hub(t, "forgotten");
-  const kept = (clientId) => ({ clientId, clean: false, properties: { sessionExpiryInterval: 600 } });
-  const claims = (userId) => ({ userId, roles: [], groups: ["lobby"] });
-  for (const id of ["a", "b"]) {
-    await (await device(3, claims("ann"), kept(id))).endAsync();
-    await service(3).sendToConnection(id, 1);
-  }
-  await service(3).sendToAll(2, { filter: "userId eq 'ann'" });
-  await service(3).group("lobby").sendToAll(3);
-  process.kill(node(3).pid, "SIGTERM");
-  assert.equal((await leaving.closed)[0], 1001);
-  await made.service(1).sendToAll("still here");
-  assert.equal((await staying.frames.next()).data, "still here");
-  assert.equal((await made.next("disconnected"))[0].headers["ce-connectionid"], leaving.id);
-  assert.equal(await made.service(1).connectionExists(leaving.id), false);
-  await until(async () => !(await service(1).userExists("ann")));
-  for (const [id, user, texts] of [["a", "ann", "1234"], ["b", "eve", "34"]]) {
-    const client = await device(1, claims(user), kept(id));
-    await service(2).sendToConnection(id, 4);
-    let got = "";
-    while (!got.endsWith("4")) got += (await client.messages.next()).text;
-    assert.deepEqual([client.connack.sessionPresent, got], [true, texts]);
-  }
 });

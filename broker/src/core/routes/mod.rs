@@ -156,9 +156,13 @@ impl Routes {
         if let Holder::Fanout(shard, queues) = self.holder(fanout)
             && let Some(route) = self.find(Holder::Shard(shard))
         {
-            let weight = (queues as usize).saturating_mul(FANOUT_BYTES).min(FORWARD_WINDOW_BYTES);
-            self.at_mut(route).add_weight(broker, weight);
+            self.weigh_queues(route, broker, queues as usize);
         }
+    }
+
+    /// The broker's last message on the route to a shard goes into so many queues.
+    pub fn weigh_queues(&mut self, route: RouteIndex, broker: BrokerId, queues: usize) {
+        self.at_mut(route).add_weight(broker, queues.saturating_mul(FANOUT_BYTES).min(FORWARD_WINDOW_BYTES));
     }
 
     /// Queues the end of a publisher's QoS 2 handshake.

@@ -35,6 +35,9 @@ pub struct Reading {
 /// The user property that has a message's position in its queue. It is the message's last property.
 pub const POSITION: &str = "rookery-position";
 
+/// The user property in the CONNACK for a hub's task, if its session has a queue in its shard: the session's ID, a dot,
+/// and the epoch of the claim.
+pub const CLAIM: &str = "rookery-claim";
 /// The user property by which a CONNECT says that its client is a link. With the value `2`, the client gets all queued
 /// messages with QoS 2. In CONNACK, it has the broker's ID.
 pub const LINK: &str = "rookery-link";

@@ -43,7 +43,7 @@ pub use ack::{Owed, PendingAcks};
 pub use content::{Dequeued, Marks};
 pub use copies::StoredCopies;
 pub use deliver::{Capacity, Delivery, Dropped};
-pub use deliver_queued::{FedTerms, LINK, POSITION, Reading};
+pub use deliver_queued::{CLAIM, FedTerms, LINK, POSITION, Reading};
 pub use feed::Feed;
 pub use group::GroupDelivery;
 pub use handshakes::{Handshakes, Remembering};

@@ -1,5 +1,5 @@
-//! The task of an MQTT session whose connection has ended. For the REST API and for event handlers, the session is the
-//! connection.
+//! The task of an MQTT session whose connection has ended. A session that began below level 13 has no note, so this task
+//! stands for it until its client returns.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,9 +12,8 @@ use tokio::time::sleep;
 
 use super::ask_worker;
 use crate::features::hubs::Hubs;
-use crate::features::hubs::handlers::Events;
+use crate::features::hubs::events::Events;
 use crate::features::hubs::members::{Command, Member, Membership, Reply, SessionState, Successor};
-use crate::local::Client;
 
 /// How often the task checks whether the session still exists. An administrator may end it.
 const LOOK_EVERY: Duration = Duration::from_secs(3600);
@@ -57,15 +56,14 @@ pub(super) struct Away {
 }
 
 impl Away {
-    /// Ends the connection to the worker, then waits for up to `expiry` seconds.
-    pub async fn run(mut self, client: Client, expiry: u32) {
-        Box::pin(client.finish()).await;
+    /// Waits for up to `expiry` seconds.
+    pub async fn run(mut self, expiry: u32) {
         let (mut stops, mut expires) = (self.member.stops.clone(), Box::pin(sleep(Duration::from_secs(expiry.into()))));
         let mut vanished = Box::pin(vanished(self.member.hubs.clone(), self.member.shared.clone()));
         while matches!(self.fate, Fate::Open) && expiry > 0 {
             tokio::select! {
                 Some(command) = self.member.inbox.recv() => self.obey(command),
-                () = async { self.events.finish().await; vanished.as_mut().await } => break,
+                () = async { self.events.flush().await; vanished.as_mut().await } => break,
                 () = &mut expires => break,
                 // The node forgets the session when it stops, so the handler is told now.
                 () = async { drop(stops.wait_for(|stops| *stops).await) } => break,
@@ -83,7 +81,7 @@ impl Away {
             let outcome = has_ended.then_some(()).ok_or_else(|| "a session could not be ended".to_owned());
             let _ = reply.map(|reply| reply.send(outcome));
         }
-        self.events.finish().await;
+        self.events.finish(None).await;
     }
 
     /// Changes of groups become subscriptions when the client is back.
@@ -94,15 +92,15 @@ impl Away {
             }
             Command::Join(mut groups, _) => {
                 groups.retain(|group| !self.member.profile.lock().groups.contains_key(group));
-                groups.iter().for_each(|group| self.member.set_group(group, Some(self.member.qos)));
+                groups.iter().for_each(|group| _ = self.member.set_group(group, Some(self.member.qos)));
             }
             Command::Leave(groups, _) => {
                 let groups = groups.unwrap_or_else(|| self.member.profile.lock().groups.keys().cloned().collect());
-                groups.iter().for_each(|group| self.member.set_group(group, None));
+                groups.iter().for_each(|group| _ = self.member.set_group(group, None));
             }
             Command::Close(_, reply) => self.fate = Fate::Closed(Some(reply)),
             Command::Yield(successor, reply) => self.fate = Fate::of(&self.member, &successor, reply),
-            Command::Attach(_) => {}
+            Command::Attach(_) | Command::Permit(..) | Command::Overflow => {}
         }
     }
 }

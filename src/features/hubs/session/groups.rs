@@ -2,18 +2,22 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use rookery_broker::mqtt::codec::{
     EncodeError, Packet, PacketId, QoS, ReasonCode, RetainHandling, Subscribe, SubscribeFilter, Unsubscribe,
 };
 use rookery_webpubsub::names::{group_of, topic_of};
 
+use super::rights::may_subscribe;
 use super::{Effect, Step, next_id};
 
 /// Changes that may wait for the worker before nothing more is read from the client. At twice as many, orders wait too.
 const CHANGES: usize = 64;
 /// Most filters in a packet of the node's own. So many of the longest groups are within the usual limit of a packet.
 const FILTERS: usize = 32;
+/// In place of the options of a subscription that the shard has ended.
+const REMOVED: u64 = u64::MAX;
 
 /// Who has asked for a change of groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,8 +51,28 @@ pub(super) struct Groups {
 }
 
 /// The group that a topic or a filter stands for, if it stands for one.
-pub(super) fn group_in(filter: &str) -> Option<Cow<'_, str>> {
+pub fn group_in(filter: &str) -> Option<Cow<'_, str>> {
     Some(group_of(filter)).filter(|group| topic_of(group) == filter)
+}
+
+/// A filter, and the options of the subscription to it.
+type Subscription = (Arc<str>, u64);
+
+/// The QoS in the options of a subscription.
+pub fn qos_in(options: u64) -> u8 {
+    (options & 0b11) as u8
+}
+
+/// The groups among subscriptions, each with its QoS.
+pub fn groups_in(all: &[Subscription]) -> BTreeMap<String, u8> {
+    all.iter().filter_map(|(filter, options)| Some((group_in(filter)?.into_owned(), qos_in(*options)))).collect()
+}
+
+/// The subscriptions that a worker has if it has missed the changes of the `unseen` filters among the `stored` ones.
+pub fn seen_by_worker(stored: Vec<Subscription>, unseen: &BTreeSet<Arc<str>>) -> Vec<Subscription> {
+    let (mut removed, mut seen) = (unseen.clone(), stored);
+    seen.retain(|(filter, _)| !removed.remove(filter));
+    seen.into_iter().chain(removed.into_iter().map(|filter| (filter, REMOVED))).collect()
 }
 
 /// What an order or a client is told about a group that the worker has refused.
@@ -71,6 +95,26 @@ impl Groups {
 
     pub fn takes_orders(&self) -> bool {
         self.changes.len() < 2 * CHANGES
+    }
+
+    /// Makes the worker's `subscriptions` agree with the groups in the profile. A session that is new to the hub has its
+    /// `first` groups instead, and keeps the subscriptions that its roles allow.
+    pub fn reconcile(&mut self, step: &mut Step<'_>, subscriptions: &[Subscription], first: Option<&BTreeSet<&str>>) {
+        let (mut missing, mut ended) = (step.profile.groups.clone(), Vec::new());
+        for (filter, options) in subscriptions {
+            let stays = match (group_in(filter), first) {
+                _ if *options == REMOVED => false,
+                (Some(group), None) => missing.remove(&*group).is_some(),
+                (Some(group), Some(first)) if first.contains(&*group) => true,
+                _ => may_subscribe(step.profile, filter),
+            };
+            match stays {
+                true => self.note(step, filter, Some(qos_in(*options))),
+                false => ended.push(filter.to_string()),
+            }
+        }
+        self.change(step, false, ended, Asker::Session);
+        self.change(step, true, missing.keys().map(|group| topic_of(group).into_owned()).collect(), Asker::Session);
     }
 
     /// Subscribes to groups.

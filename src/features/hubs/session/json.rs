@@ -3,6 +3,7 @@
 
 mod encoding;
 mod invocations;
+mod queue;
 mod requests;
 mod streams;
 
@@ -12,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_broker::mqtt::codec::{Ack, Disconnect, Packet, PacketId, PublishRef, QoS, ReasonCode};
+use rookery_broker::mqtt::codec::{Disconnect, Packet, PacketId, PublishRef, QoS, ReasonCode};
 use rookery_broker::mqtt::session::Settings;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::ClientId;
@@ -21,11 +22,12 @@ use rookery_webpubsub::events::Event;
 use rookery_webpubsub::frames::{Encoding, Reply};
 use rookery_webpubsub::json;
 use rookery_webpubsub::names::{SERVER_MESSAGES, group_of};
-use rookery_webpubsub::reliable::{Done, RECOVERY, Unacknowledged};
+use rookery_webpubsub::reliable::{Done, OVERFLOWED, RECOVERY, Unacknowledged};
 use rookery_webpubsub::streams::Position;
 use tokio_tungstenite::tungstenite::Message;
 
 use self::invocations::Waiter;
+use self::queue::{Queue, confirm};
 use self::requests::outcome;
 use self::streams::Streams;
 use super::groups::{Asker, Groups};
@@ -39,7 +41,7 @@ const START: Duration = Duration::from_secs(15);
 const FULL: Duration = Duration::from_secs(5);
 /// How long a connection that is to move waits for the outcome of its requests.
 const SETTLE: Duration = Duration::from_secs(1);
-/// Most bytes of unacknowledged messages that move to another node. They must fit into one message between nodes.
+/// Most bytes of unacknowledged messages that move to another node below level 13. They travel in one message.
 const MOVED_BYTES: usize = 4 << 20;
 /// Most publishes that wait for the worker's answer, unless the broker allows fewer.
 const PUBLISHES: usize = 1024;
@@ -70,6 +72,8 @@ impl Dialect {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Exit {
     Closed(End),
+    /// This node cannot go on, but the stored session waits for its client.
+    Interrupted(End, Done),
     /// Another node continues it with this state. Messages that the session has not taken come again there.
     Moved(Unacknowledged, Done),
 }
@@ -90,6 +94,8 @@ pub struct JsonSession {
     /// When it stops waiting: for the outcome of its requests, for an acknowledgement, or for a socket.
     deadline: Option<Moment>,
     unacknowledged: Unacknowledged,
+    /// Set if the session is stored.
+    queue: Option<Box<Queue>>,
     lacks_memory: bool,
     /// Requests that came before their turn, the oldest first. While messages wait, the worker's answers wait behind them.
     held: VecDeque<Bytes>,
@@ -130,6 +136,7 @@ impl JsonSession {
     pub fn wants(&self) -> Wants {
         let takes_requests = self.may_publish() && self.groups.takes_requests() && !self.is_moving;
         let (reads, is_full) = (!self.throttle.is_paused(), self.is_full());
+        let store_at = self.queue.as_ref().and_then(|queue| queue.store_at);
         Wants {
             frames: reads && takes_requests,
             ahead: reads && is_full && !self.lacks_memory && self.held_bytes < HELD_BYTES && !self.is_moving,
@@ -138,7 +145,10 @@ impl JsonSession {
             packets: if self.is_reliable() || is_full { usize::from(!is_full) } else { KEPT_EFFECTS },
             orders: self.groups.takes_orders(),
             corked: false,
-            deadline: self.deadline.into_iter().chain(self.throttle.paused_until).chain(self.streams.deadline).min(),
+            deadline: [self.deadline, self.throttle.paused_until, self.streams.deadline, store_at]
+                .into_iter()
+                .flatten()
+                .min(),
         }
     }
 
@@ -150,6 +160,10 @@ impl JsonSession {
     pub fn handle(&mut self, step: &mut Step<'_>, input: Input) -> Option<Exit> {
         let was_full = self.is_full();
         if let Err(end) = self.on_input(step, input) {
+            if self.queue.is_some() && self.has_begun && [code::GOING_AWAY, code::TRY_AGAIN].contains(&end.code) {
+                self.leave_worker(step);
+                return Some(Exit::Interrupted(end, take(&mut self.done)));
+            }
             self.close(step, &end);
             return Some(Exit::Closed(end));
         }
@@ -157,8 +171,7 @@ impl JsonSession {
             self.set_deadline(step);
         }
         (self.is_moving && self.doing.is_empty()).then(|| {
-            self.cancel_streams(step);
-            let _ = step.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
+            self.leave_worker(step);
             Exit::Moved(take(&mut self.unacknowledged), take(&mut self.done))
         })
     }
@@ -187,7 +200,9 @@ impl JsonSession {
             Input::Join(order, groups) => self.groups.join(step, &groups, Asker::Order(order)),
             Input::Leave(order, groups) => self.groups.leave(step, groups, Asker::Order(order)),
             Input::Close(reason) => return Err(end(code::NORMAL, "closed", reason)),
-            Input::Yield if self.unacknowledged.bytes() > MOVED_BYTES => {
+            Input::Overflow => return Err(end(code::POLICY, "full", OVERFLOWED)),
+            Input::Undelivered(why) => return Err(end(code::TRY_AGAIN, "broker", why)),
+            Input::Yield if self.queue.is_none() && self.unacknowledged.bytes() > MOVED_BYTES => {
                 return Err(end(code::POLICY, "full", "too many messages are unacknowledged to move to another node"));
             }
             Input::Yield if self.is_reliable() => (self.is_moving, self.deadline) = (true, Some(step.now + SETTLE)),
@@ -224,6 +239,7 @@ impl JsonSession {
 
     fn on_timeout(&mut self, step: &mut Step<'_>) -> Result<(), End> {
         self.expire_streams(step);
+        self.store_if_due(step);
         let is_unread = self.is_attached && self.throttle.is_paused();
         self.throttle.check(step);
         if self.deadline.is_none_or(|deadline| step.now < deadline) {
@@ -267,6 +283,12 @@ impl JsonSession {
         self.set_deadline(step);
     }
 
+    /// Ends the connection to the worker, but not the MQTT session.
+    fn leave_worker(&mut self, step: &mut Step<'_>) {
+        self.cancel_streams(step);
+        let _ = step.send(&Packet::Disconnect(Disconnect::new(ReasonCode::NORMAL_DISCONNECTION)));
+    }
+
     fn close(&mut self, step: &mut Step<'_>, end: &End) {
         self.cancel_streams(step);
         if self.is_json() && end.cause != "client" {
@@ -276,7 +298,7 @@ impl JsonSession {
         goodbye.properties.session_expiry = Some(0);
         let _ = step.send(&Packet::Disconnect(goodbye));
         step.effects.push(Effect::Keep(0));
-        step.effects.extend(self.has_begun.then(|| Effect::Event(Event::disconnected(&end.reason, None))));
+        step.effects.push(Effect::Event(Event::disconnected(&end.reason, None)));
     }
 
     fn on_packet(&mut self, step: &mut Step<'_>, packet: Packet) -> Result<(), End> {
@@ -293,9 +315,17 @@ impl JsonSession {
                 self.on_stream_puback(step, &answer);
             }
             Packet::Disconnect(packet) => {
-                let stops = [ReasonCode::SERVER_SHUTTING_DOWN, ReasonCode::USE_ANOTHER_SERVER].contains(&packet.reason);
+                let code = match packet.reason {
+                    ReasonCode::SERVER_SHUTTING_DOWN | ReasonCode::USE_ANOTHER_SERVER => code::GOING_AWAY,
+                    ReasonCode::SERVER_UNAVAILABLE | ReasonCode::SERVER_BUSY | ReasonCode::SESSION_TAKEN_OVER
+                        if self.queue.is_some() =>
+                    {
+                        code::TRY_AGAIN
+                    }
+                    _ => code::POLICY,
+                };
                 let reason = packet.properties.reason_string.unwrap_or_else(|| packet.reason.name().to_owned());
-                return Err(end(if stops { code::GOING_AWAY } else { code::POLICY }, "broker", reason));
+                return Err(end(code, "broker", reason));
             }
             _ => {}
         }
@@ -303,23 +333,24 @@ impl JsonSession {
     }
 
     fn on_publish(&mut self, step: &mut Step<'_>, publish: &PublishRef<'_>) {
-        if let Some(id) = publish.packet_id {
-            // From now on, this session keeps the message. An acknowledgement can always be encoded.
-            let _ = step.send(&Packet::Puback(Ack::new(id, ReasonCode::SUCCESS)));
-        }
         let (own, group) = (HubProperties::of(publish), group_of(publish.topic));
-        if own.not_to != Some(&self.id) {
-            let from = (publish.topic != SERVER_MESSAGES).then_some((&*group, own.from));
-            let data = Checked::new(publish.properties.content_type, publish.payload);
-            self.deliver(step, json::Message { from, data, metadata: own.metadata, stream: own.stream });
+        if own.not_to == Some(&self.id) {
+            return publish.packet_id.into_iter().for_each(|id| confirm(step, id));
+        }
+        let Some(sequence) = self.number(step, publish) else { return };
+        let from = (publish.topic != SERVER_MESSAGES).then_some((&*group, own.from));
+        let data = Checked::new(publish.properties.content_type, publish.payload);
+        self.deliver(step, json::Message { from, data, metadata: own.metadata, stream: own.stream }, sequence);
+        if from.is_none() {
+            self.finish_event(step, publish);
         }
     }
 
-    fn deliver(&mut self, step: &mut Step<'_>, message: json::Message<'_>) {
+    fn deliver(&mut self, step: &mut Step<'_>, message: json::Message<'_>, sequence: u64) {
         match (&self.dialect, message.data) {
             (Dialect::Json, _) => self.say(step, self.frame(&message, None)),
             (Dialect::Reliable(_), _) => {
-                let frame = self.frame(&message, Some(self.unacknowledged.next_sequence()));
+                let frame = self.frame(&message, Some(sequence));
                 self.unacknowledged.push(frame.clone().into_data());
                 self.say(step, frame);
                 self.count_memory(step);

@@ -18,14 +18,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{
-    EncodeError, MAX_PACKET, Packet, PacketId, PublishRef, QoS, Sender, Version, decode_publish, encode, split,
+    EncodeError, MAX_PACKET, Packet, PacketId, PublishRef, Sender, Version, decode_publish, encode, split,
 };
 use rookery_broker::mqtt::session::{Ending, Rates};
 use rookery_cluster::clock::Moment;
 use rookery_webpubsub::events::Event;
 use rookery_webpubsub::profile::Profile;
+use rookery_webpubsub::reliable::Done;
 use tokio_tungstenite::tungstenite::Message;
 
+pub use self::groups::{group_in, groups_in, qos_in, seen_by_worker};
 pub use self::json::JsonSession;
 pub use self::mqtt::MqttSession;
 pub use self::rights::may_publish;
@@ -79,6 +81,10 @@ pub enum Input {
     Leave(u64, Option<Vec<String>>),
     /// An order closes the connection, with this reason.
     Close(String),
+    /// The shard has ended the session, because its queue was full.
+    Overflow,
+    /// An [`Effect::Address`] has failed, for this reason.
+    Undelivered(String),
     /// The client wants to recover the connection at another node.
     Yield,
     /// Whether the session may keep more bytes. See [`Effect::Keep`] and [`Effect::Buffer`].
@@ -120,7 +126,9 @@ pub enum Effect {
     /// The session now buffers so many bytes of the socket. [`Input::Memory`] comes next if they do not fit.
     Buffer(usize),
     /// Has the worker queue an encoded PUBLISH for this client alone.
-    Address(Bytes, QoS),
+    Address(Bytes),
+    /// Stores the `ackId`s in the note of the session.
+    Store(Done),
 }
 
 /// Which inputs a session takes now.

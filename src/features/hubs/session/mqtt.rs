@@ -10,10 +10,10 @@ use rookery_broker::mqtt::codec::{
 };
 use rookery_broker::mqtt::session::Settings;
 use rookery_webpubsub::events::{Event, MQTT_HEADER, MqttEnd};
-use rookery_webpubsub::names::{EVENTS, is_event, topic_of};
+use rookery_webpubsub::names::{EVENTS, is_event};
 use tokio_tungstenite::tungstenite::Message;
 
-use super::groups::{Asker, Groups, group_in, refusal};
+use super::groups::{Asker, Groups, refusal};
 use super::rights::{may_publish, may_receive, may_subscribe};
 use super::{BATCH_BYTES, Broken, Effect, End, Input, NO_MEMORY, Step, Throttle, Wants, code, cut, end, publishes};
 use crate::features::hubs::properties::{HubProperties, addressed};
@@ -39,7 +39,7 @@ pub struct Terms {
     pub expiry: u32,
     /// Most publishes that may wait for the worker's answer.
     pub max_publishes: usize,
-    /// Whether the worker had the session. It may then have messages for which the client has no permission.
+    /// Whether the session may have messages for which the client has no permission.
     pub is_present: bool,
     /// Whether the session is new to the hub, so that it joins its first groups and the event handler gets `connected`.
     pub is_new: bool,
@@ -113,26 +113,7 @@ impl MqttSession {
     /// subscriptions that its roles allow.
     pub fn reconcile(&mut self, step: &mut Step<'_>, subscriptions: &[(Arc<str>, u64)], first: &[String]) {
         let first: BTreeSet<&str> = first.iter().map(String::as_str).collect();
-        let (mut missing, mut ended) = (step.profile.groups.clone(), Vec::new());
-        for (filter, options) in subscriptions {
-            let stays = match group_in(filter) {
-                Some(group) if !self.terms.is_new => missing.remove(&*group).is_some(),
-                Some(group) if first.contains(&*group) => true,
-                _ => may_subscribe(step.profile, filter),
-            };
-            match stays {
-                // The lowest two bits of the options are the QoS.
-                true => self.groups.note(step, filter, Some((options & 0b11) as u8)),
-                false => ended.push(filter.to_string()),
-            }
-        }
-        self.groups.change(step, false, ended, Asker::Session);
-        self.groups.change(
-            step,
-            true,
-            missing.keys().map(|group| topic_of(group).into_owned()).collect(),
-            Asker::Session,
-        );
+        self.groups.reconcile(step, subscriptions, self.terms.is_new.then_some(&first));
     }
 
     /// Queues the CONNACK. A session that is new to the hub joins its `first` groups.
@@ -210,7 +191,7 @@ impl MqttSession {
                 self.ping(step);
                 self.throttle.check(step);
             }
-            Input::Memory(true) | Input::Attached | Input::Yield => {}
+            Input::Memory(true) | Input::Attached | Input::Yield | Input::Overflow | Input::Undelivered(_) => {}
         }
         Ok(())
     }
@@ -380,7 +361,7 @@ impl MqttSession {
         });
         // One for each event of this client, so the worker's mailbox cannot grow faster than the handler answers.
         let packet = packet.or_else(|why| reply(false, 500, Some("text/plain"), Vec::new(), why.into()));
-        step.effects.extend(packet.map(|packet| Effect::Address(packet, qos)));
+        step.effects.extend(packet.map(Effect::Address));
     }
 
     fn deliver(&self, step: &mut Step<'_>, publish: PublishRef<'_>, bytes: &[u8]) {

@@ -189,7 +189,8 @@ impl Registry {
                 | Outcome::Appended { .. }
                 | Outcome::Subscribed { .. }
                 | Outcome::Resumed(_)
-                | Outcome::NoQueuesYet,
+                | Outcome::NoQueuesYet
+                | Outcome::Note(_),
             ) => {
                 return Vec::from_iter(self.propose_claim(by));
             }

@@ -50,7 +50,7 @@ impl JsonSession {
         match request {
             Request::Ping => self.reply(step, Reply::Pong),
             Request::SequenceAck(sequence) => {
-                self.unacknowledged.acknowledge(sequence);
+                self.acknowledge(step, sequence);
                 self.count_memory(step);
             }
             Request::Invoke { id, name, data } => self.raise(step, name, data, Waiter::Invocation(Some(id))),
@@ -166,10 +166,15 @@ impl JsonSession {
             Some(Waiter::Invocation(None)) | None => return Ok(()),
         };
         let why = match answer {
+            Ok(answer) if self.queue.is_some() && !answer.body.is_empty() => {
+                self.enqueue_reply(step, &answer, ack);
+                return Ok(());
+            }
             Ok(answer) => {
                 if let Some(data) = content(&answer) {
                     let metadata = metadata(&answer);
-                    self.deliver(step, json::Message { from: None, data, metadata: metadata.as_deref(), stream: None });
+                    let reply = json::Message { from: None, data, metadata: metadata.as_deref(), stream: None };
+                    self.deliver(step, reply, self.unacknowledged.next_sequence());
                 }
                 self.finish(step, ack, Ok(()));
                 return Ok(());
@@ -188,7 +193,7 @@ impl JsonSession {
         let Some(id) = ack else { return };
         self.doing.remove(&id);
         if outcome.is_ok() {
-            self.done.add(id);
+            self.remember(step, id);
         }
         self.reply(step, Reply::Ack(id, outcome.as_ref().map(|_| ()).map_err(|(name, why)| (*name, why.as_str()))));
     }

@@ -1,9 +1,10 @@
 mod json;
 mod mqtt;
+mod queue;
 mod streams;
 
 use rookery_broker::mqtt::codec::{
-    Ack, Disconnect, Publish, ReasonCode, RetainHandling, Suback, Subscribe, SubscribeFilter, Unsubscribe, decode,
+    Ack, Disconnect, Publish, QoS, ReasonCode, RetainHandling, Suback, Subscribe, SubscribeFilter, Unsubscribe, decode,
 };
 
 use super::*;
