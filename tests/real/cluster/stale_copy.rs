@@ -28,6 +28,12 @@ async fn put_back(cluster: &mut Running, nodes: &[u64]) {
         fs::remove_dir_all(data).expect("removes");
         fs::rename(copy, data).expect("puts back");
     }
+    if nodes.len() > 1 {
+        // As long as node 1 leads, the others would simply catch up.
+        let at = &cluster.info().node(1).http;
+        let is_alone = async || get(at, "/readyz").await.is_some_and(|said| said.contains("not ready"));
+        until("node 1 has lost its majority", is_alone).await.unwrap_or_else(|error| panic!("{error}"));
+    }
     start(cluster, nodes).await;
 }
 
