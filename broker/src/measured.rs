@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use bytes::BufMut as _;
 use rookery_cluster::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep, sleep};
+use tokio::time::{Sleep, sleep};
 
 use crate::budgets::{Charge, Hold, NoMemory};
 use crate::pings::PERIOD;
@@ -213,7 +213,7 @@ impl<S: AsyncWrite + Unpin> Measured<S> {
     pub fn poll_pings(&mut self, cx: &mut Context<'_>) {
         let Some(period) = &mut self.period else { return };
         while period.as_mut().poll(cx).is_ready() {
-            period.as_mut().reset(Instant::now() + PERIOD);
+            period.set(sleep(PERIOD));
             if std::mem::replace(&mut self.is_idle, true) && self.output.is_empty() && !self.is_closed {
                 self.output.put_slice(&[FINAL | PING, 0]);
                 self.is_pinging = true;

@@ -10,7 +10,8 @@ use std::time::Duration;
 use bytes::{Buf as _, BytesMut};
 use rookery_broker::core::{Admitted, Transport};
 use rookery_broker::mqtt::codec::{
-    Connack, Connect, DecodeError, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode, encode, split,
+    Connack, Connect, DecodeError, Disconnect, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode,
+    encode, split,
 };
 use rookery_broker::{Mail, Mailbox};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream};
@@ -158,6 +159,14 @@ impl Client {
         let write = async { writing.write_all(&output).await.and(writing.shutdown().await) };
         // Errors mean that the worker has ended the connection itself.
         let _ = timeout(PATIENCE, async { tokio::join!(write, tokio::io::copy(&mut reading, &mut nowhere)) }).await;
+    }
+
+    /// As [`Client::disconnect`], and ends the session too.
+    pub async fn end_session(mut self) {
+        let mut goodbye = Disconnect::new(ReasonCode::NORMAL_DISCONNECTION);
+        goodbye.properties.session_expiry = Some(0);
+        let _ = self.send(&Packet::Disconnect(goodbye));
+        self.finish().await;
     }
 
     /// Ends the connection with a DISCONNECT, so that no will is published.

@@ -903,6 +903,8 @@ pub const MODULES: &[Module] = &[
         "src/features/context",
         &[],
         &[
+            CONSENSUS,
+            FEEDS,
             "src/features/hooks",
             CLOCK,
             CONTROL,

@@ -224,8 +224,8 @@ impl Link {
             return Poll::Ready(match command {
                 Command::Join(groups, reply) => Next::Input(Input::Join(self.number(reply), groups)),
                 Command::Leave(groups, reply) => Next::Input(Input::Leave(self.number(reply), groups)),
-                Command::Permit(permission, group, allow, _reply) => {
-                    self.member.profile.lock().grants.force(permission, group.as_deref(), allow);
+                Command::Permit(grants, _reply) => {
+                    self.member.profile.lock().grants = *grants;
                     continue;
                 }
                 other => Next::Command(other),

@@ -11,7 +11,7 @@ use rookery_broker::budgets::{Hold, Payer};
 use rookery_cluster::ids::{BrokerId, ClientId};
 use rookery_webpubsub::profile::{Profile, Scope};
 use rookery_webpubsub::reliable::{Done, Unacknowledged};
-use rookery_webpubsub::roles::Permission;
+use rookery_webpubsub::roles::Grants;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -40,6 +40,8 @@ pub(super) struct Member {
     pub since: u64,
     pub profile: Mutex<Profile>,
     pub commands: mpsc::Sender<Command>,
+    /// Held while its permissions are read from its note, so that the newest reading comes last.
+    pub rereading: tokio::sync::Mutex<()>,
 }
 
 /// Tells how a command has ended. An error says why, for people.
@@ -52,8 +54,8 @@ pub(super) enum Command {
     Leave(Option<Vec<String>>, Reply),
     /// With the reason. The reply is dropped when the connection is gone.
     Close(String, Reply),
-    /// The shard has stored this change of a permission. The reply is dropped when it holds.
-    Permit(Permission, Option<String>, bool, Reply),
+    /// The shard has these permissions now. The reply is dropped when they hold.
+    Permit(Box<Grants>, Reply),
     /// The shard has ended the session, because its queue was full.
     Overflow,
     /// The client has a newer connection. The reply is dropped if that gets nothing of this one.
@@ -74,13 +76,13 @@ pub(super) enum Successor {
 }
 
 impl Successor {
-    /// Whether `member` must know of it.
-    pub fn follows(&self, member: &Member) -> bool {
+    /// Whether a connection that began at `since` must know of it.
+    pub fn follows(&self, since: u64, is_stored: bool) -> bool {
         match self {
             Self::Recovers => true,
-            _ if member.claim.is_some() => false,
+            _ if is_stored => false,
             // Nobody waits for the news of a new session, so the client may have connected once more before it arrives.
-            Self::Fresh(began) => *began >= member.since,
+            Self::Fresh(began) => *began >= since,
             Self::Resumes { .. } => true,
         }
     }
@@ -240,7 +242,17 @@ impl Membership {
     ) -> Self {
         let ((broker, id), (commands, inbox)) = (key, mpsc::channel(COMMANDS));
         let since = hubs.parts.clock.wall().0;
-        let member = Arc::new(Member { broker, id, worker, claim, qos, since, profile: Mutex::new(profile), commands });
+        let member = Arc::new(Member {
+            broker,
+            id,
+            worker,
+            claim,
+            qos,
+            since,
+            profile: Mutex::new(profile),
+            commands,
+            rereading: <_>::default(),
+        });
         let hub = {
             let mut all = hubs.members.0.lock();
             if !all.contains_key(&broker) {
@@ -324,7 +336,7 @@ mod tests {
 
     #[test]
     fn late_news_of_a_new_session_spares_a_newer_connection() {
-        assert_eq!([9, 10, 11].map(|since| Successor::Fresh(10).follows(since)), [true, true, false]);
-        assert!(Successor::Recovers.follows(u64::MAX));
+        assert_eq!([9, 10, 11].map(|since| Successor::Fresh(10).follows(since, false)), [true, true, false]);
+        assert!(Successor::Recovers.follows(u64::MAX, true) && !Successor::Fresh(10).follows(9, true));
     }
 }

@@ -317,7 +317,10 @@ impl Hubs {
                     .unwrap_or_default()
             }
             Order::Yield(id, successor) => {
-                let member = self.members.one(broker, id).filter(|member| successor.follows(member));
+                let member = self
+                    .members
+                    .one(broker, id)
+                    .filter(|member| successor.follows(member.since, member.claim.is_some()));
                 let Some(member) = member else { return Report::default() };
                 let (tell, told) = oneshot::channel();
                 // If the connection has just ended, the command is dropped with `tell`.

@@ -112,7 +112,17 @@ mod tests {
     fn member(broker: BrokerId, user: &str) -> Arc<Member> {
         let profile = Mutex::new(Profile { user: Some(user.to_owned()), ..Profile::default() });
         let (worker, commands) = (Arc::default(), mpsc::channel(1).0);
-        Arc::new(Member { broker, id: user.into(), worker, qos: 0, since: 0, profile, commands })
+        Arc::new(Member {
+            broker,
+            id: user.into(),
+            worker,
+            claim: None,
+            qos: 0,
+            since: 0,
+            profile,
+            commands,
+            rereading: <_>::default(),
+        })
     }
 
     /// The test has one thread for both hubs. A profile that stays locked stands for a filter that takes long.

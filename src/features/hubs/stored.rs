@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use rookery_broker::mqtt::codec::QoS;
+use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::ids::{BrokerId, ClientId, GroupId, NodeId, SessionId, SessionName};
 use rookery_cluster::level::Level;
 use rookery_cluster::sessions::{NoteAction, NoteOutcome, SessionChange, ShardLimits, Subscribing, UNREAD};
 use rookery_webpubsub::names::topic_of;
 use rookery_webpubsub::profile::{Scope, Selection};
-use rookery_webpubsub::roles::Permission;
 use serde::{Deserialize, Serialize};
 
-use super::members::{Command, Reply};
+use super::members::{Command, Member};
 use super::notes::{about_notes, unavailable};
 use super::orders::{Order, Report, STOPPING, command, permit};
 use super::search::{Found, Search, Wanted, confirmed};
@@ -28,21 +28,10 @@ pub(super) enum Change {
     Close(String),
     Join(Vec<String>),
     Leave(Option<Vec<String>>),
-    Permit(Permission, Option<String>, bool),
+    /// The orders of concurrent calls may overtake each other, so the permissions are read from the note.
+    Permit,
     /// Only the shard makes this change.
     Overflow,
-}
-
-impl Change {
-    fn command(&self, reply: Reply) -> Command {
-        match self.clone() {
-            Self::Close(reason) => Command::Close(reason, reply),
-            Self::Join(groups) => Command::Join(groups, reply),
-            Self::Leave(groups) => Command::Leave(groups, reply),
-            Self::Permit(permission, group, allow) => Command::Permit(permission, group, allow, reply),
-            Self::Overflow => Command::Overflow,
-        }
-    }
 }
 
 fn filters(groups: &[String]) -> Vec<Arc<str>> {
@@ -114,10 +103,7 @@ impl Hubs {
                 let mut profile = notes.first().map(|note| fields::profile_in(note)).unwrap_or_default();
                 let trial = permit(&mut profile, permission, group.as_deref(), allow);
                 let Some(allow) = allow.filter(|_| trial.failure.is_none()) else { return trial };
-                (
-                    SessionChange::Edit(fields::grant(permission, group.as_deref(), allow)),
-                    Change::Permit(permission, group, allow),
-                )
+                (SessionChange::Edit(fields::grant(permission, group.as_deref(), allow)), Change::Permit)
             }
             _ => {
                 let names =
@@ -191,6 +177,29 @@ impl Hubs {
         let member = |(client, id): &(ClientId, SessionId)| {
             self.members.one(broker, client).filter(|it| it.claim.is_some_and(|claim| claim.session.id == *id))
         };
-        command(sessions.iter().filter_map(member).collect(), |reply| change.command(reply)).await
+        let members: Vec<_> = sessions.iter().filter_map(member).collect();
+        match change {
+            Change::Close(reason) => command(members, |reply| Command::Close(reason.clone(), reply)).await,
+            Change::Join(groups) => command(members, |reply| Command::Join(groups.clone(), reply)).await,
+            Change::Leave(groups) => command(members, |reply| Command::Leave(groups.clone(), reply)).await,
+            Change::Overflow => command(members, |_| Command::Overflow).await,
+            Change::Permit => {
+                join_all(members.into_iter().map(|member| self.reread_permissions(member))).await.into_iter().collect()
+            }
+        }
+    }
+
+    fn reread_permissions(&self, member: Arc<Member>) -> BoxFuture<'_, Report> {
+        Box::pin(async move {
+            let _turn = member.rereading.lock().await;
+            match self.find_note(member.broker, &member.id).await {
+                Ok(Some((id, note))) if member.claim.is_some_and(|claim| claim.session.id == id) => {
+                    let grants = Box::new(fields::profile_in(&note).grants);
+                    command(vec![member.clone()], |reply| Command::Permit(grants.clone(), reply)).await
+                }
+                Ok(_) => Report::default(),
+                Err(why) => Report::failed(&why.what),
+            }
+        })
     }
 }

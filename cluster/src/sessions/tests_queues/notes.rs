@@ -67,9 +67,9 @@ impl Shard {
 #[test]
 fn a_session_whose_node_has_died_is_found_changed_and_addressed() {
     let mut shard = Shard::new();
-    let (a, b, _) = (shard.connect_at(B, "a", false), shard.noted("b", false), shard.subscriber("c", &[("g", 1)]));
+    let (a, b, _) = (shard.connect_at(A, "a", false), shard.noted("b", false), shard.subscriber("c", &[("g", 1)]));
     shard.open(&a, false);
-    shard.apply(&Command::Expire { incarnation: B }.encode());
+    shard.apply(&Command::Expire { incarnation: A }.encode());
     assert_eq!(shard.change(&a, join("g")), (vec![a.keeper()], false));
     assert_eq!(shard.found(Among::Label("ann".into())), ["a", "b"]);
     assert_eq!([Among::Filter("g".into()), Among::Client("b".into())].map(|it| shard.found(it)), [["a"], ["b"]]);

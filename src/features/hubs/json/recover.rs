@@ -127,7 +127,7 @@ impl Connection {
         self.pass.key = fields::key_in(note);
         let opened = self.open(false).await?;
         if opened.claim.is_none_or(|claim| claim.session.id != session) {
-            opened.discard().await;
+            opened.client.end_session().await;
             return Err(ended());
         }
         let member = self.add(&opened, fields::profile_in(note));

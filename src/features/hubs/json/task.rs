@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::core::{Settings, Transport};
-use rookery_broker::mqtt::codec::{Connect, Disconnect, Packet, ReasonCode, Version};
+use rookery_broker::mqtt::codec::{Connect, ReasonCode, Version};
 use rookery_broker::mqtt::session::POSITION;
 use rookery_cluster::handle::Subscription;
 use rookery_webpubsub::events::{Event, Source};
@@ -41,7 +41,7 @@ pub(super) struct Connection {
 
 /// Its connection to a worker.
 pub(super) struct Opened {
-    client: Client,
+    pub client: Client,
     settings: Arc<Settings>,
     pub claim: Option<Claim>,
     /// Whether the worker has found a session.
@@ -56,16 +56,6 @@ pub(super) struct Recovered {
     pub subscriptions: Vec<Subscription>,
 }
 
-impl Opened {
-    /// Disconnects, and ends the session.
-    pub async fn discard(mut self) {
-        let mut goodbye = Disconnect::new(ReasonCode::NORMAL_DISCONNECTION);
-        goodbye.properties.session_expiry = Some(0);
-        let _ = self.client.send(&Packet::Disconnect(goodbye));
-        self.client.finish().await;
-    }
-}
-
 impl Connection {
     /// Starts the task of a new connection.
     pub async fn begin(&self, profile: Profile) -> Result<Arc<Member>, Refused> {
@@ -75,7 +65,7 @@ impl Connection {
         if let Some(note) = &note {
             let edits = fields::connection(&member.profile.lock(), &self.source, self.pass.key);
             if let Err(why) = note.open(edits, true, None).await {
-                opened.discard().await;
+                opened.client.end_session().await;
                 return Err(why);
             }
         }
@@ -205,7 +195,7 @@ async fn finish(
         }
         Exit::Moved(_, done) if is_stored => {
             let (stored, is_stored) = oneshot::channel();
-            let reply = async { successor.map(|successor| successor.send(SessionState::default())) };
+            let reply = async { successor.map(|successor| successor.send(SessionState::default()).is_ok()) };
             drop(socket);
             tokio::join!(hand_over(link.disconnect().await, &done, stored), after(is_stored, reply));
         }

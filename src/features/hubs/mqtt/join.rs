@@ -75,7 +75,12 @@ impl Newcomer<'_> {
                 Ok(Joined { link, connack, subscriptions, is_new, is_same_client })
             }
             Err(why) => {
-                client.disconnect().await;
+                // If a new session stayed with its note, the next attempt would make no `connected`.
+                if connack.session_present {
+                    client.disconnect().await
+                } else {
+                    client.end_session().await
+                }
                 Err(why)
             }
         }

@@ -47,6 +47,7 @@ const MOVED_BYTES: usize = 4 << 20;
 const PUBLISHES: usize = 1024;
 /// Most bytes of requests that are held to find a `sequenceAck` behind them; the last one may exceed it.
 const HELD_BYTES: usize = 16 << 20;
+const NOT_BACK: &str = "the client has not come back in time";
 
 /// How a client that is no MQTT client speaks. `Json` and `Reliable` exist in each [`Encoding`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -250,10 +251,14 @@ impl JsonSession {
         if take(&mut self.is_moving) || is_unread {
             self.set_deadline(step);
             Ok(())
+        } else if self.is_full() && !self.is_attached && self.queue.is_some() {
+            // The client still has time, and its messages can wait in the shard.
+            step.effects.push(Effect::Event(Event::disconnected(NOT_BACK, None)));
+            Err(end(code::TRY_AGAIN, "lost", NOT_BACK))
         } else if self.is_full() {
             Err(end(code::POLICY, "full", "the client has too many unacknowledged messages"))
         } else {
-            Err(end(code::POLICY, "lost", "the client has not come back in time"))
+            Err(end(code::POLICY, "lost", NOT_BACK))
         }
     }
 

@@ -68,7 +68,7 @@ impl JsonSession {
             return Some(number);
         }
         // What was decoded can be encoded.
-        let _ = enqueue(step, Publish::from(publish.clone()));
+        let _ = enqueue(step, Publish::from(*publish));
         None
     }
 

@@ -76,13 +76,14 @@ fn goodbye() -> Out {
 }
 
 #[test]
-fn a_connection_that_never_gets_its_socket_has_no_events() {
+fn a_connection_that_never_gets_its_socket_has_only_disconnected() {
     let (mut driver, terms) = (Driver::new(), ("c".into(), Dialect::Json, Encoding::Json, Arc::default()));
     let (session, out) = driver.step(|step| JsonSession::start(step, terms, None));
     assert_eq!((out, session.wants().deadline), (vec![say(json::connected("c", Some("ann"), None))], Some(at(15_000))));
     let (mut test, why) = (Test { driver, session }, "the client has not come back in time");
     test.driver.now = at(15_000);
-    let out = vec![goodbye(), say(json::disconnected(why)), Out::Do(Effect::Keep(0))];
+    let event = Out::Do(Effect::Event(Event::disconnected(why, None)));
+    let out = vec![goodbye(), say(json::disconnected(why)), Out::Do(Effect::Keep(0)), event];
     assert_eq!(test.last(Input::Timeout), (closed(code::POLICY, "lost", why), out));
 }
 

@@ -85,3 +85,12 @@ fn its_worker_catches_up_with_the_groups_that_changed_after_the_claim() {
     let ((), out) = test.driver.step(|step| test.session.use_queue(step, &seen));
     assert_eq!(for_worker(out), [unsubscribe(1, "removed"), subscribe(2, "added", QoS::AtLeastOnce)]);
 }
+
+#[test]
+fn a_backlog_does_not_end_it_while_its_client_is_away() {
+    let mut test = stored();
+    test.input(Input::Broken(Broken::Lost));
+    (1..=1000).for_each(|id| _ = test.input(from_worker(&message("g", id, &[(POSITION, &id.to_string())]))));
+    test.driver.now = test.session.wants().deadline.unwrap();
+    assert!(matches!(test.last(Input::Timeout).0, Some(Exit::Interrupted(..))));
+}
