@@ -101,6 +101,13 @@ fn expected(mut rest: &[u8]) -> Brought {
     let mut begun: Option<Vec<u8>> = None;
     let ends = |brought: Brought, end| Brought { end: Some(end), ..brought };
     loop {
+        // The one exception: an empty pong needs no mask. Any other frame without one is refused at its second byte.
+        while let Some(behind) = rest.strip_prefix(&[0x80 | PONG, 0]) {
+            rest = behind;
+        }
+        if rest.get(1).is_some_and(|second| second & 0x80 == 0) {
+            return ends(brought, End::Offence);
+        }
         let Some(frame) = Frame::read(rest) else { return ends(brought, End::Gone) };
         let Some(payload) = frame.payload(rest) else {
             let end = if frame.is_sound(begun.is_some()) { End::Gone } else { End::Any };
