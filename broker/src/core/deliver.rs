@@ -109,8 +109,8 @@ impl Core {
         }
     }
 
-    /// Delivers a message to those of the named clients that are here, and queues it for their sessions. Returns for how
-    /// many commits `waiter` waits.
+    /// Delivers a message to the named clients on this worker. Clients with a session get it through their shards.
+    /// Returns the number of commits that `waiter` waits for.
     fn address_clients(
         &mut self,
         broker: BrokerId,

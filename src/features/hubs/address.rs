@@ -102,7 +102,7 @@ impl Hubs {
     }
 }
 
-/// The messages that a task addresses to its own client. One batch is on its way at a time, so they keep their order.
+/// The messages that a task addresses to its own client. To keep the order, only one batch is in flight.
 #[derive(Default)]
 pub(super) struct OwnMessages {
     waiting: VecDeque<Bytes>,

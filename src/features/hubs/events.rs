@@ -1,5 +1,5 @@
-//! The events of one connection. Its user events are sent one after another, and so are its system events. Neither kind
-//! waits for the other, but `disconnected` comes after all.
+//! The events of one connection. User events and system events have separate queues, and each queue sends one event at a
+//! time. `disconnected` waits until both queues are empty.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -45,7 +45,7 @@ struct Line {
 }
 
 impl Sender {
-    /// The client gets the answer only when the note has the state that the handler has set.
+    /// If the handler sets a new state, this tries to store it in the note before the client gets the answer.
     async fn send(self: Arc<Self>, event: Reserved) -> Answer {
         let Self { hubs, member, source, note } = &*self;
         let state = || note.as_ref().and_then(|_| fields::state(&member.profile.lock()));

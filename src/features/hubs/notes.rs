@@ -34,7 +34,7 @@ pub(super) const PATIENCE: Duration = PUBLISH_TIMEOUT;
 #[derive(Default)]
 pub(super) struct Proposals(Mutex<BTreeMap<GroupId, Quota>>);
 
-/// A connection's claim on a stored session: one that has its queue and its note in its shard.
+/// A connection's claim on a stored session. The shard holds that session's queue and note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     pub session: SessionName,
@@ -160,7 +160,7 @@ impl OwnNote {
         Ok((note, all))
     }
 
-    /// If this fails, the task goes on with what it knows, and stores that when it leaves.
+    /// Changes a field. A failure is only logged: the task keeps the value in memory, and writes it again at its end.
     pub async fn edit(&self, edit: Edit) {
         if let Err(why) = self.propose(NoteAction::Edit { id: self.id, by: self.by, edits: vec![edit] }).await {
             tracing::debug!(broker = %self.member.broker, %why, "the note of a hub's connection was not changed");

@@ -53,8 +53,8 @@ fn search_for(order: &Order) -> Option<Search> {
 }
 
 impl Hubs {
-    /// Carries out the order of a REST call, on connections and on stored sessions. A change goes on if its caller hangs
-    /// up, so that tasks learn what their shards have committed.
+    /// Carries out the order of a REST call, on connections and on stored sessions. A change runs to the end even if the
+    /// HTTP client disconnects. Otherwise a shard could commit the change without the connection being told.
     pub(super) async fn execute_whole(self: &Arc<Self>, broker: BrokerId, order: Order) -> Report {
         if matches!(order, Order::Send(..) | Order::List { .. }) {
             return self.execute(broker, order).await;

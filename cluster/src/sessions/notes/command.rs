@@ -1,4 +1,5 @@
-//! The commands about notes, and their outcomes. Each may be repeated. Variants and fields are only ever appended.
+//! The commands about notes, and their outcomes. All but `Change` may be retried.
+//! Variants and fields are only ever appended.
 
 use std::sync::Arc;
 

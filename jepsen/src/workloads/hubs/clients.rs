@@ -1,4 +1,5 @@
-//! The clients of the hub. Each has one connection after another, and each connection has one socket after another.
+//! The clients of the hub. A client opens a new connection when the last one ends. A connection may use several sockets
+//! in turn.
 
 use std::rc::Rc;
 use std::time::{Duration, Instant};

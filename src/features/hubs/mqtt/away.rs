@@ -1,5 +1,5 @@
 //! The task of an MQTT session whose connection has ended. A session that began below level 13 has no note, so this task
-//! stands for it until its client returns.
+//! keeps the user and the groups in memory until the client returns.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -43,7 +43,7 @@ pub struct Connection<'a> {
     user: &'a str,
     groups: &'a [String],
     pub began: Seen<'a>,
-    /// Its steps, as long as they are certain to be those of one session.
+    /// The connection's steps, up to the point where a different session may have begun.
     pub steps: Vec<Seen<'a>>,
     /// The step after which the client no longer used it.
     pub ended: Option<Seen<'a>>,
