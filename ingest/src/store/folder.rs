@@ -1,13 +1,14 @@
 //! A folder as a destination. Other programs read the files, so only the umask restricts their permissions.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rookery_cluster::disk::{SystemDisk, replace};
 
-use super::Store;
+use super::{Listing, Store};
 use crate::render::Object;
 
 /// The folder at this path. It is created with the first object.
@@ -21,6 +22,40 @@ impl Store for Folder {
     fn has(&self, key: String) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(on_disk(self.0.join(key), "look for", Path::try_exists))
     }
+
+    fn get(&self, key: String, most: u64) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        Box::pin(on_disk(self.0.join(key), "read", move |path| if_there(read(path, most))))
+    }
+
+    fn list(&self, folder: String, after: String) -> BoxFuture<'_, Result<Listing, String>> {
+        Box::pin(on_disk(self.0.join(folder), "list", move |path| {
+            let mut listing = Listing::default();
+            for entry in if_there(fs::read_dir(path))?.into_iter().flatten() {
+                listing.add(&entry?.file_name().to_string_lossy(), &after);
+            }
+            Ok(listing)
+        }))
+    }
+
+    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(on_disk(self.0.join(key), "remove", |path| if_there(fs::remove_file(path)).map(drop)))
+    }
+}
+
+fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn read(path: &Path, most: u64) -> io::Result<Bytes> {
+    let file = File::open(path)?;
+    let mut bytes = Vec::with_capacity(file.metadata()?.len().min(most) as usize);
+    if file.take(most.saturating_add(1)).read_to_end(&mut bytes)? as u64 > most {
+        return Err(io::Error::other(format!("it has more than {most} bytes")));
+    }
+    Ok(bytes.into())
 }
 
 async fn on_disk<T: Send + 'static>(

@@ -3,22 +3,29 @@
 use std::env;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting, AwsCredential};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
 use object_store::{
-    Attribute, Attributes, Error, ObjectStore as _, ObjectStoreExt as _, RetryConfig, StaticCredentialProvider,
+    Attribute, Attributes, Error, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+    StaticCredentialProvider,
 };
 use rookery_cluster::metadata::Bucket;
 
-use super::web::Through;
-use super::{Store, Web, profile};
+use super::web::{LargeAnswer, Through};
+use super::{Listing, MAX_NAMES, Store, Web, profile};
 use crate::render::Object;
 
 /// A larger object is uploaded in parts of this size, bytes. S3 wants at least 5 MiB.
 const PART_BYTES: usize = 8 << 20;
 /// Characters of an error that are kept. It may contain a whole page of the server.
 const MAX_ERROR_CHARS: usize = 600;
+/// Most bytes of a page of a listing. A key has up to 1,024 bytes, before XML escapes it.
+const MAX_PAGE_BYTES: usize = 8 << 20;
+/// Pages without a new name that a listing reads. S3 sends such pages where many objects were deleted.
+const MAX_EMPTY_PAGES: usize = 100;
 
 /// What signs the requests to a bucket.
 pub enum Credentials<'a> {
@@ -61,7 +68,8 @@ impl S3 {
         // One more try at once bridges a connection that the server has closed. The delivery has the longer pauses.
         let retry = RetryConfig { max_retries: 1, ..RetryConfig::default() };
         let builder = builder.with_bucket_name(&bucket.name).with_retry(retry).with_http_connector(Through(web));
-        builder.build().map(Self).map_err(short)
+        // Not every store has the request that deletes many objects.
+        builder.with_disable_bulk_delete(true).build().map(Self).map_err(short)
     }
 
     async fn upload(&self, Object { key, content_type, metadata, bytes }: Object) -> Result<(), Error> {
@@ -99,6 +107,48 @@ impl Store for S3 {
                 // S3 answers 403 for a missing object unless the credentials may list the bucket.
                 Err(Error::NotFound { .. } | Error::PermissionDenied { .. }) => Ok(false),
                 Err(error) => Err(short(error)),
+            }
+        })
+    }
+
+    fn get(&self, key: String, most: u64) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        Box::pin(async move {
+            let mut options = GetOptions::default();
+            options.extensions.insert(LargeAnswer(most as usize));
+            match async { self.0.get_opts(&Path::parse(&key)?, options).await?.bytes().await }.await {
+                Ok(bytes) if bytes.len() as u64 > most => Err(format!("{key} has more than {most} bytes")),
+                Err(Error::NotFound { .. }) => Ok(None),
+                read => read.map(Some).map_err(short),
+            }
+        })
+    }
+
+    fn list(&self, folder: String, after: String) -> BoxFuture<'_, Result<Listing, String>> {
+        Box::pin(async move {
+            let prefix = if folder.is_empty() { folder } else { folder + "/" };
+            let offset = (!after.is_empty()).then(|| format!("{prefix}{after}"));
+            let (delimiter, max_keys) = (Some("/".into()), Some(MAX_NAMES));
+            let mut options = PaginatedListOptions { offset, delimiter, max_keys, ..<_>::default() };
+            options.extensions.insert(LargeAnswer(MAX_PAGE_BYTES));
+            for _ in 0..MAX_EMPTY_PAGES {
+                let page = self.0.list_paginated(Some(&prefix), options.clone()).await.map_err(short)?;
+                options.page_token = page.page_token.filter(|token| !token.is_empty());
+                let mut listing = Listing { names: Vec::new(), has_more: options.page_token.is_some() };
+                let keys = page.result.objects.iter().map(|it| &it.location).chain(&page.result.common_prefixes);
+                keys.filter_map(|key| key.as_ref().strip_prefix(&prefix)).for_each(|name| listing.add(name, &after));
+                if !listing.has_more || !listing.names.is_empty() {
+                    return Ok(listing);
+                }
+            }
+            Err(format!("cannot list {prefix}: the store has sent {MAX_EMPTY_PAGES} empty pages"))
+        })
+    }
+
+    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            match async { self.0.delete(&Path::parse(key)?).await }.await {
+                Err(Error::NotFound { .. }) => Ok(()),
+                removed => removed.map_err(short),
             }
         })
     }

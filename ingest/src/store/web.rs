@@ -12,6 +12,13 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
 
+/// Most bytes of an answer that is neither an object nor a listing.
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+
+/// An extension of a request: its answer may have this many bytes.
+#[derive(Clone, Copy)]
+pub(super) struct LargeAnswer(pub usize);
+
 /// Sends HTTP requests, each within a time limit.
 pub trait Web: Send + Sync + 'static {
     /// The whole answer, whatever its status, or why there is none.
@@ -26,6 +33,8 @@ pub struct WebRequest {
     /// Without `host` and `content-length`.
     pub headers: Vec<(String, String)>,
     pub body: Bytes,
+    /// Most bytes of the answer's body.
+    pub most: usize,
 }
 
 /// An answer.
@@ -58,7 +67,8 @@ impl HttpService for Through {
         let headers = parts.headers.iter().filter(|(name, _)| ![HOST, CONTENT_LENGTH].contains(name));
         let headers = headers.map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into()));
         let (url, headers, body) = (parts.uri.to_string(), headers.collect(), body.collect().await?.to_bytes());
-        let answer = self.0.send(WebRequest { method: parts.method, url, headers, body }).await;
+        let most = parts.extensions.get().map_or(0, |LargeAnswer(most)| *most).max(MAX_ANSWER_BYTES);
+        let answer = self.0.send(WebRequest { method: parts.method, url, headers, body, most }).await;
         let answer = answer.map_err(|why| HttpError::new_boxed(HttpErrorKind::Interrupted, why.into()))?;
         let start = http::Response::builder().status(answer.status);
         let response = answer.headers.into_iter().fold(start, |response, (name, value)| response.header(name, value));

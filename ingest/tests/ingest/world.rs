@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rookery_cluster::clock::{SystemClock, UnixMillis};
@@ -16,7 +17,7 @@ use rookery_cluster::rng::SystemRng;
 use rookery_ingest::log::{Log, Logs, Node, Parts, Refused};
 use rookery_ingest::record::Segment;
 use rookery_ingest::render::Object;
-use rookery_ingest::store::{Folder, Store};
+use rookery_ingest::store::{Folder, Listing, Store};
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -270,5 +271,17 @@ impl Store for World {
 
     fn has(&self, key: String) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(async { Folder(self.destination.path().into()).has(key).await })
+    }
+
+    fn get(&self, key: String, most: u64) -> BoxFuture<'_, Result<Option<Bytes>, String>> {
+        Box::pin(async move { Folder(self.destination.path().into()).get(key, most).await })
+    }
+
+    fn list(&self, folder: String, after: String) -> BoxFuture<'_, Result<Listing, String>> {
+        Box::pin(async { Folder(self.destination.path().into()).list(folder, after).await })
+    }
+
+    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Folder(self.destination.path().into()).remove(key).await })
     }
 }

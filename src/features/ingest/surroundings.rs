@@ -22,8 +22,6 @@ use crate::outbound::{Outbound, Request, Response, SystemNames};
 
 /// Time limit for a request to a store. One has at most 8 MiB.
 const REQUEST: Duration = Duration::from_secs(60);
-/// Most bytes of a store's answer.
-const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// Made when an ingest first needs it.
 type LazyWeb = OnceLock<Result<Arc<dyn Web>, String>>;
@@ -117,10 +115,12 @@ impl Node for Surroundings {
 }
 
 impl Web for Outbound {
-    fn send(&self, WebRequest { method, url, headers, body }: WebRequest) -> BoxFuture<'_, Result<WebAnswer, String>> {
+    fn send(
+        &self,
+        WebRequest { method, url, headers, body, most }: WebRequest,
+    ) -> BoxFuture<'_, Result<WebAnswer, String>> {
         Box::pin(async move {
-            let request =
-                Request { url, method, headers, body, timeout: REQUEST, most: MAX_ANSWER_BYTES, holder: None };
+            let request = Request { url, method, headers, body, timeout: REQUEST, most, holder: None };
             let Response { status, headers, body } = self.send(request).await.map_err(|error| error.to_string())?;
             Ok(WebAnswer { status, headers, body })
         })
