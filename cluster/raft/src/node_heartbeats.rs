@@ -116,7 +116,7 @@ impl NodeHeartbeats {
     }
 
     pub(crate) fn hand_over(&self, group: GroupId, term: u64) {
-        self.pulse.lock().hand_over(group, term);
+        self.pulse.lock().hand_over(group, term, self.clock.now());
     }
 
     /// Takes in a peer's node heartbeat and answers it.
@@ -153,6 +153,7 @@ pub(crate) async fn run(groups: Weak<Inner>, node_heartbeats: Arc<NodeHeartbeats
                 .for_each(|(peer, claims)| answers.push(node_heartbeat(&inner, peer, &claims)));
             due.heartbeats.into_iter().for_each(|group| heartbeat(&inner, group));
             due.elections.into_iter().for_each(|group| elect(&inner, group));
+            due.step_downs.into_iter().for_each(|(group, term)| step_down(&inner, group, term));
             due.next
         };
         let pause = sleep(next.since(node_heartbeats.clock.now()));
@@ -211,6 +212,13 @@ pub(crate) fn transfer(inner: &Inner, group: GroupId, to: NodeId) {
     if let Some(replica) = inner.replica(group) {
         tracing::info!(%group, "this node keeps losing contact; it gives up the leadership of a group");
         inner.peers().threads(group).spawn(async move { replica.raft.trigger().transfer_leader(to.0).await });
+    }
+}
+
+fn step_down(inner: &Inner, group: GroupId, term: u64) {
+    if let Some(replica) = inner.replica(group) {
+        tracing::info!(%group, "no other node has taken over the leadership of a group; this node stands for election too");
+        inner.peers().threads(group).spawn(async move { replica.step_down(term).await });
     }
 }
 

@@ -7,6 +7,7 @@
 //! never correctness.
 
 mod flapping;
+mod succession;
 mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,6 +89,8 @@ pub(crate) struct Due {
     pub(crate) heartbeats: Vec<GroupId>,
     /// Groups whose replica here stands for election.
     pub(crate) elections: Vec<GroupId>,
+    /// Groups in which no successor has taken over, each with the term that the replica here stops leading.
+    pub(crate) step_downs: Vec<(GroupId, u64)>,
     /// When to look again, at the latest.
     pub(crate) next: Moment,
 }
@@ -103,8 +106,8 @@ struct Group {
     unanswered: Option<Moment>,
     /// The last proposal or read.
     used: Moment,
-    /// The term in which the leadership was handed to another node.
-    handed_over: Option<u64>,
+    /// The term in which the leadership was handed to another node, and when.
+    handed_over: Option<(u64, Moment)>,
     /// Whose entries were accepted last.
     follows: Option<Leader>,
     /// When that one was last heard. None if it gave up.
@@ -257,6 +260,9 @@ impl Pulse {
                 if let Some(last) = group.heartbeat.filter(|_| old) {
                     due.next = due.next.min(last + group.times.heartbeat);
                 }
+                if group.handed_over_at().is_some_and(|at| now.since(at) >= group.times.succession(self.far)) {
+                    due.step_downs.push((*id, group.standing.term));
+                }
                 let claim = Claim { group: *id, term: group.standing.term, holds };
                 others.iter().for_each(|peer| due.node_heartbeats.entry(*peer).or_default().push(claim));
                 if group.times.node_heartbeat() == META_NODE_HEARTBEAT {
@@ -370,12 +376,6 @@ impl Pulse {
         self.peers.get(&peer).and_then(|peer| peer.asked).is_none_or(|asked| now.since(asked) < SILENT + self.far)
             && !self.flaps(peer, now)
     }
-
-    /// The leadership goes to another node. If that one does not take it, the followers have to elect somebody.
-    pub(crate) fn hand_over(&mut self, group: GroupId, term: u64) {
-        let group = self.groups.get_mut(&group);
-        group.into_iter().for_each(|group| group.handed_over = Some(term));
-    }
 }
 
 /// Whether the time `at` is reached. If so, sets `at` to the next multiple of `every`.
@@ -417,7 +417,7 @@ impl Group {
 
     /// Whether it leads, a majority answers this node, and the replica itself.
     fn holds(&self, me: NodeId, peers: &BTreeMap<NodeId, Peer>, now: Moment) -> bool {
-        if self.handed_over == Some(self.standing.term) {
+        if self.handed_over_at().is_some() {
             return false;
         }
         let (led, within) = (now.since(self.led_since), self.times.alone());

@@ -64,7 +64,7 @@ impl Pulse {
             if voters.len() >= 3 && voters.contains(&peer) && voters.iter().all(|it| *it == self.me || is_silent(it)) {
                 group.gaps.add(now, gap);
                 if group.gaps.sum(now) >= LOSES_LEAD {
-                    group.handed_over = Some(group.standing.term);
+                    group.hand_over(group.standing.term, now);
                     given_up.push(*id);
                 }
             }

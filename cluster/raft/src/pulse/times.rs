@@ -22,6 +22,12 @@ impl Times {
         self.election_min + self.election_max
     }
 
+    /// A leader that has handed its group over waits this long for a successor. That is enough for the followers to
+    /// hear of it and to hold an election, if the longest round trip is `far`.
+    pub(super) fn succession(&self, far: Duration) -> Duration {
+        2 * self.election_max + 3 * far
+    }
+
     /// Between two node heartbeats of the leader. Followers trust it for longer than three of them take.
     pub(super) fn node_heartbeat(&self) -> Duration {
         if 3 * SHARD_NODE_HEARTBEAT < self.election_max { SHARD_NODE_HEARTBEAT } else { META_NODE_HEARTBEAT }

@@ -7,12 +7,14 @@ use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::SnapshotResponse;
-use openraft::vote::RaftLeaderId;
+use openraft::vote::{RaftLeaderId, RaftVote};
 use rookery_cluster::ids::NodeId;
 
 use super::Replica;
 use crate::pulse::{Leader, Standing};
-use crate::types::{AppendRequest, AppendResponse, Snapshot, TransferRequest, Types, Vote, VoteRequest, VoteResponse};
+use crate::types::{
+    AppendRequest, AppendResponse, LeaderId, Snapshot, TransferRequest, Types, Vote, VoteRequest, VoteResponse,
+};
 
 /// No node has this id.
 pub(super) const NOBODY: u64 = u64::MAX;
@@ -108,6 +110,15 @@ impl Replica {
             VoteResponse::new(vote, last.copied(), granted)
         });
         Ok(judged.await?)
+    }
+
+    /// Ends the replica's leadership of `term`. openraft has no call for that, so the replica votes for a candidate that
+    /// does not exist. That vote outranks the others of `term`, and does not disturb the leader of a later term.
+    pub(crate) async fn step_down(&self, term: u64) {
+        // Both calls fail only if the replica has stopped.
+        let Ok(last_log_id) = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await else { return };
+        let vote = Vote::from_leader_id(LeaderId::new(term, NOBODY), false);
+        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
     }
 
     /// Asks the others whether they would vote for this replica, and if a majority would, for their votes.

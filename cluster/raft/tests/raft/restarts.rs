@@ -1,6 +1,7 @@
 use std::fs;
 
 use rookery_cluster::consensus::Consensus;
+use rookery_cluster::ids::NodeId;
 use rookery_raft::StartError;
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};
@@ -49,4 +50,26 @@ fn a_purged_log_without_its_snapshot_is_refused() {
     fs::remove_file(cluster.nodes[0].dir.join("1.snap")).unwrap();
     let refused = cluster.nodes[0].add(GROUP).unwrap_err();
     assert!(matches!(refused, StartError::Gap { snapshot: None, .. }), "{refused}");
+}
+
+/// A leader that has handed its group over sends no heartbeats, so it never learns that a follower has lost entries.
+#[test]
+fn a_leader_whose_successor_cannot_win_is_elected_again() {
+    let mut cluster = Cluster::of(3);
+    let leader = cluster.leader();
+    cluster.node(leader).on(async |groups| groups.propose(GROUP, command(1, 1, 1, 0)).await).unwrap();
+    cluster.settled();
+    let [successor, follower] = [0, 1].map(|step| NodeId((leader.0 + step) % 3 + 1));
+    cluster.node(successor).kill();
+    // After this round trip no append is unanswered. The leader would repeat one, and so find the loss.
+    cluster.node(follower).on(async |groups| groups.linearize(GROUP).await).unwrap();
+    cluster.node(follower).kill();
+    cluster.node(leader).on(async |groups| groups.resign(GROUP, successor));
+    eventually("the leader has given up", || !cluster.node(leader).groups().hears_leader(GROUP));
+
+    cluster.node(follower).kept.insert(GROUP, Kept::default());
+    cluster.node(follower).restart();
+    eventually("the group has a leader again", || cluster.node(leader).groups().hears_leader(GROUP));
+    cluster.node(leader).on(async |groups| while groups.propose(GROUP, command(1, 1, 2, 0)).await.is_err() {});
+    assert_eq!(cluster.settled().order.len(), 2);
 }
