@@ -66,6 +66,8 @@ impl Level {
     pub const QUEUES_IN_USE: Level = Level(13);
     /// Brokers have named queues.
     pub const NAMED_QUEUES: Level = Level(13);
+    /// The endpoint of an ingest may have `{bucket}` in its host name.
+    pub const BUCKETS_IN_HOSTS: Level = Level(13);
     /// Brokers have links to other brokers.
     pub const LINKS: Level = Level(13);
     /// Publishes for another region go by way of one of its nodes.

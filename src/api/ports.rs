@@ -11,6 +11,7 @@ use rookery_cluster::handle::{ClientsAsked, ClientsFound, HookActivity, Refusals
 use rookery_cluster::ids::{BrokerId, CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
+use rookery_cluster::metadata::Ingest;
 use rookery_cluster::topics::NamedQueue;
 use rookery_ingest::log::Log;
 use rookery_ingest::status::Progress;
@@ -99,6 +100,8 @@ pub trait IngestPort: Send + Sync {
     fn serves(&self) -> bool;
     /// This node's log of an ingest. `None` if the ingest was deleted, or the node stops.
     fn log(&self, id: IngestId) -> Option<Arc<Log>>;
+    /// Tries the destination of `record` from this node, within a time limit. The ingest need not exist.
+    fn try_destination(&self, record: Arc<Ingest>) -> BoxFuture<'_, Result<(), String>>;
     /// How an ingest goes on `node`. `None` if the node does not answer in time.
     fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>>;
 }

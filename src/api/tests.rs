@@ -41,6 +41,7 @@ mod client_auth;
 mod clients;
 mod console;
 mod crowded;
+mod destinations;
 mod hooks;
 mod ineffective;
 mod ingests;

@@ -11,6 +11,7 @@ mod error;
 mod names;
 mod shown;
 mod streams;
+mod transfers;
 
 #[cfg(test)]
 pub mod testing;
@@ -18,11 +19,12 @@ pub mod testing;
 mod tests;
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, Url, redirect};
 use rookery_cluster::quota::{Holder, Quota};
 use rookery_cluster::threads::Threads;
@@ -33,11 +35,13 @@ pub use error::OutboundError;
 pub use names::{Names, SystemNames};
 pub use reqwest::Method;
 pub use shown::without_secrets;
+pub use transfers::Transfers;
 
 use crate::config::OutboundConfig;
 use crate::text::tidy_pem;
 use body::Body;
 use names::CheckedNames;
+use transfers::Progress;
 
 /// Requests at a time, of all tenants together: each may need a connection, and so a file descriptor. Further requests
 /// wait. The quotas of hooks, logins and hubs add up to less, so none of them waits for another.
@@ -107,6 +111,9 @@ enum Wanted {
     Status,
 }
 
+/// Changes the usual settings of the HTTP client.
+type Tune = fn(ClientBuilder) -> ClientBuilder;
+
 /// Sends requests to URLs that tenants gave. It has a thread of its own for them.
 pub struct Outbound {
     plain: Client,
@@ -115,6 +122,7 @@ pub struct Outbound {
     plain_names: CheckedNames,
     secure_names: CheckedNames,
     authorities: Vec<Certificate>,
+    tune: Tune,
     permits: Semaphore,
     large_answers: Quota,
     thread: Threads,
@@ -126,17 +134,22 @@ impl Outbound {
     /// # Errors
     /// What is wrong with the settings.
     pub fn start(config: &OutboundConfig, names: Arc<dyn Names>) -> Result<Self, String> {
+        Self::tuned(config, names, |client| client)
+    }
+
+    fn tuned(config: &OutboundConfig, names: Arc<dyn Names>, tune: Tune) -> Result<Self, String> {
         let authorities = authorities(config)?;
         let plain_names = CheckedNames { names, allowed: config.allow.clone().into(), secure: false };
         let secure_names = CheckedNames { secure: true, ..plain_names.clone() };
         // Without the system's authorities, which take a while to read: this client does not use TLS.
-        let plain = client(&plain_names).tls_certs_only([]).build().map_err(|error| error.to_string())?;
+        let plain = tune(client(&plain_names)).tls_certs_only([]).build().map_err(|error| error.to_string())?;
         Ok(Self {
             plain,
             secure: OnceLock::new(),
             plain_names,
             secure_names,
             authorities,
+            tune,
             permits: Semaphore::new(REQUESTS),
             large_answers: Quota::new(body::LARGE_ANSWERS),
             thread: Threads::on_demand("outbound", 1),
@@ -163,30 +176,49 @@ impl Outbound {
     /// # Errors
     /// Why there is no answer. Unless it is about the URL or the headers, the server may have got the request.
     pub async fn send(&self, request: Request) -> Result<Response, OutboundError> {
-        self.perform(request, Wanted::Answer).await
+        self.perform(request, Wanted::Answer, None).await
     }
 
-    async fn perform(&self, request: Request, wanted: Wanted) -> Result<Response, OutboundError> {
+    async fn perform(
+        &self,
+        request: Request,
+        wanted: Wanted,
+        progress: Option<Progress>,
+    ) -> Result<Response, OutboundError> {
         let url = self.parse(&request.url)?;
         let at = url.origin().ascii_serialization();
-        let headers = headers(&request.headers)?;
+        let mut headers = headers(&request.headers)?;
+        if request.body.is_empty() && [Method::POST, Method::PUT].contains(&request.method) {
+            // Without it, some servers answer 411.
+            headers.insert(CONTENT_LENGTH, 0.into());
+        }
         let client = if url.scheme() == "https" { self.secure()? } else { &self.plain };
         let Request { method, body, timeout, most, holder, .. } = request;
         let kept = Body::new(holder.map(|holder| self.large_answers.permit(holder)));
         let mut call = reqwest::Request::new(method, url);
         *call.headers_mut() = headers;
-        *call.body_mut() = (!body.is_empty()).then(|| body.into());
+        *call.body_mut() = (!body.is_empty()).then(|| match &progress {
+            Some(progress) => progress.sending(body),
+            None => body.into(),
+        });
         let answer = async {
             // The semaphore is never closed.
             let _permit = if wanted == Wanted::Answer { Some(self.permits.acquire().await) } else { None };
             // Dropping the set ends the request.
             let mut task = JoinSet::new();
-            task.spawn_on(exchange(client.clone(), call, wanted, (kept, most), at.clone()), &self.thread.handle());
+            let exchange = exchange(client.clone(), call, wanted, (kept, most), at.clone(), progress.clone());
+            task.spawn_on(exchange, &self.thread.handle());
             let ended = || OutboundError::Failed { at: at.clone(), error: "this node is stopping".to_owned() };
             task.join_next().await.and_then(Result::ok).unwrap_or_else(|| Err(ended()))
         };
-        let late = |_| Err(OutboundError::TimedOut { at: at.clone(), within: timeout });
-        tokio::time::timeout(timeout, answer).await.unwrap_or_else(late)
+        let late = |within| Err(OutboundError::TimedOut { at: at.clone(), within });
+        match &progress {
+            None => tokio::time::timeout(timeout, answer).await.unwrap_or_else(|_| late(timeout)),
+            Some(progress) => tokio::select! {
+                answer = answer => answer,
+                within = progress.stalled(timeout) => late(within),
+            },
+        }
     }
 
     fn parse(&self, url: &str) -> Result<Url, OutboundError> {
@@ -215,7 +247,8 @@ impl Outbound {
         if let Some(client) = self.secure.get() {
             return Ok(client);
         }
-        let made = client(&self.secure_names).https_only(true).tls_certs_merge(self.authorities.clone()).build();
+        let made =
+            (self.tune)(client(&self.secure_names)).https_only(true).tls_certs_merge(self.authorities.clone()).build();
         let made = made.map_err(|error| match OutboundError::of(&error, "") {
             OutboundError::Failed { error, .. } => OutboundError::NoAuthorities(error),
             other => other,
@@ -243,7 +276,7 @@ impl Notifier {
     /// # Errors
     /// As [`Outbound::send`].
     pub async fn notify(&self, request: Request) -> Result<u16, OutboundError> {
-        self.0.perform(request, Wanted::Status).await.map(|answer| answer.status)
+        self.0.perform(request, Wanted::Status, None).await.map(|answer| answer.status)
     }
 }
 
@@ -252,8 +285,11 @@ impl Notifier {
 /// # Errors
 /// What is wrong with that file.
 pub fn authorities(config: &OutboundConfig) -> Result<Vec<Certificate>, String> {
-    let Some(file) = &config.ca else { return Ok(Vec::new()) };
-    let refuse = |problem: String| format!("outbound.ca: {}: {problem}", file.display());
+    config.ca.as_ref().map_or(Ok(Vec::new()), |file| certificates("outbound.ca", file))
+}
+
+fn certificates(setting: &str, file: &Path) -> Result<Vec<Certificate>, String> {
+    let refuse = |problem: String| format!("{setting}: {}: {problem}", file.display());
     let pem = std::fs::read(file).map_err(|error| refuse(error.to_string()))?;
     let found = Certificate::from_pem_bundle(tidy_pem(&String::from_utf8_lossy(&pem)).as_bytes()).unwrap_or_default();
     let usable = !found.is_empty() && Client::builder().tls_certs_only(found.clone()).build().is_ok();
@@ -306,11 +342,13 @@ async fn exchange(
     wanted: Wanted,
     (mut body, most): (Body, usize),
     at: String,
+    progress: Option<Progress>,
 ) -> Result<Response, OutboundError> {
     let mut answer = client.execute(call).await.map_err(|error| OutboundError::of(&error, &at))?;
     let length = answer.content_length().and_then(|length| usize::try_from(length).ok());
     let (expected, mut read) = (length.map_or(most, |length| length.min(most)), 0);
     while let Some(part) = answer.chunk().await.map_err(|error| OutboundError::of(&error, &at))? {
+        progress.iter().for_each(|progress| progress.received(read, part.len()));
         read += part.len();
         match wanted {
             Wanted::Answer if read > most => return Err(OutboundError::TooLarge { at, most }),

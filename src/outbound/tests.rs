@@ -207,7 +207,7 @@ async fn a_notification_has_the_status_of_an_answer_that_is_too_large_to_be_read
 #[tokio::test]
 async fn the_answer_to_a_notification_is_not_kept() {
     let (notifier, (at, _, _server)) = (testing::notifier(), server(testing::ok("unused")).await);
-    let answer = notifier.0.perform(get(format!("http://{at}")), Wanted::Status).await.unwrap();
+    let answer = notifier.0.perform(get(format!("http://{at}")), Wanted::Status, None).await.unwrap();
     assert_eq!((answer.status, answer.body.len()), (200, 0));
 }
 

@@ -527,7 +527,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/outbound",
-        &["futures_util", "reqwest", "rustix", "tokio"],
+        &["futures_util", "hyper", "reqwest", "rustix", "tokio"],
         &[PKI, QUOTA, THREADS, "src/config", "src/text"],
     ),
     // Clients inside the node.
@@ -623,13 +623,23 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         INGEST_STORE,
-        &["async_trait", "futures_util", "http", "http_body_util", "object_store", "tokio"],
+        &[
+            "async_trait",
+            "futures_util",
+            "http",
+            "http_body_util",
+            "object_store",
+            "ring",
+            "serde_json",
+            "time",
+            "tokio",
+        ],
         &[DISK, METADATA, INGEST],
     ),
     driver(
         INGEST_LOG,
         &["futures_util", "parking_lot", "postcard", "tokio"],
-        &[BACKOFF, CLOCK, DISK, IDS, INGEST, INGEST_STORE, METADATA, NAMES, PROTO, QUOTA, RNG, THREADS],
+        &[BACKOFF, CLOCK, DISK, IDS, INGEST, INGEST_STORE, METADATA, NAMES, PANICS, PROTO, QUOTA, RNG, THREADS],
     ),
     // Azure Web PubSub.
     pure(JWT, &["base64", "serde_json"], &[]),

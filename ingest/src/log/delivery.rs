@@ -10,12 +10,13 @@ use futures_util::{StreamExt as _, stream};
 use rookery_cluster::backoff::Backoff;
 use rookery_cluster::ids::NodeId;
 use rookery_cluster::metadata::{Destination, Ingest};
+use rookery_cluster::panics::{catch, catch_in};
 use rookery_cluster::quota::Permit;
 use rookery_proto::ingest::CopyRequest;
 
-use super::Log;
 use super::files::{SegmentId, Stage};
 use super::state::Sealed;
+use super::{Log, Parts};
 use crate::record::Segment;
 use crate::render::{KeyParts, Marker, Object};
 use crate::store::Store;
@@ -28,7 +29,9 @@ const SEGMENTS_BYTES: u64 = 16 << 20;
 /// Objects of one segment that are uploaded at a time.
 const OBJECTS: usize = 4;
 /// Pauses after deliveries that failed.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(30));
+/// The error after a panic.
+pub(super) const PANICKED: &str = "the delivery has met a bug; the node's log has the details, please report them";
 
 /// Objects, with the memory that they take.
 type Charged = (Vec<Object>, Permit);
@@ -52,7 +55,7 @@ pub async fn run(log: Arc<Log>) {
             break;
         } else if batch.is_empty() {
             log.to_deliver.notified().await;
-        } else if let Err(error) = deliver(&log, &mut opened, &batch).await {
+        } else if let Err(error) = catch_in(deliver(&log, &mut opened, &batch)).await.unwrap_or(Err(PANICKED.into())) {
             tracing::warn!(ingest = %log.record().name, %error, "a segment of an ingest is not delivered; it stays on the disk, and this node tries again");
             log.update(|state| {
                 state.counted.delivery_errors += 1;
@@ -97,6 +100,7 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
         let uploaded = uploaded?;
         if let Some(marker) = &uploaded.marker {
             request(log, store.put(marker.object(place))).await?;
+            log.trials.note(&record, Ok(()));
         }
         finish(log, sealed.clone(), uploaded).await?;
     }
@@ -104,13 +108,17 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
 }
 
 fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> KeyParts {
-    let mut base = format!("{}/node-{}/{}", log.shared.parts.region, id.node, id.epoch);
-    if let Destination::Bucket(bucket) = &record.settings.destination
-        && !bucket.prefix.is_empty()
-    {
-        base = format!("{}/{base}", bucket.prefix);
-    }
+    let base = format!("{}/{}", folder_of_node(&log.shared.parts, record, id.node), id.epoch);
     KeyParts { base, segment: format!("seg-{:08}", id.number) }
+}
+
+/// What the keys of all epochs of `node` begin with.
+pub(super) fn folder_of_node(parts: &Parts, record: &Ingest, node: NodeId) -> String {
+    let folder = format!("{}/node-{node}", parts.region);
+    match &record.settings.destination {
+        Destination::Bucket(bucket) if !bucket.prefix.is_empty() => format!("{}/{folder}", bucket.prefix),
+        _ => folder,
+    }
 }
 
 /// Stores all objects of a segment but its marker. The segment is read again for each view, so that a slow destination
@@ -269,5 +277,6 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&Log) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let log = log.clone();
-    tokio::task::spawn_blocking(move || work(&log)).await.map_err(|error| error.to_string())?
+    let work = move || catch(|| work(&log)).map_err(|_| PANICKED)?;
+    tokio::task::spawn_blocking(work).await.map_err(|error| error.to_string())?
 }

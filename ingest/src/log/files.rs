@@ -148,6 +148,14 @@ impl Files {
         read_all(&*self.open(id, stage)?).map(Bytes::from)
     }
 
+    /// When the first frame of a segment entered the log.
+    pub fn first_time(&self, id: SegmentId, stage: Stage) -> Option<UnixMillis> {
+        let mut header = [0; frame::HEADER_BYTES];
+        self.open(id, stage).and_then(|file| file.read_at(0, &mut header)).ok()?;
+        // The header ends with the time. A power failure may have left zeros there.
+        header.last_chunk().map(|time| UnixMillis(u64::from_be_bytes(*time))).filter(|time| time.0 > 0)
+    }
+
     /// Cuts off what a crash has left after the last whole frame of an open segment. Returns its new length.
     /// A rest that may have acknowledged frames stays, so that the delivery treats the segment as damaged.
     pub fn mend(&self, id: SegmentId) -> io::Result<u64> {

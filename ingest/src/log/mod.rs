@@ -2,6 +2,7 @@
 //!
 //! Each log has a thread that writes (`writer`) and a task that delivers (`delivery`). They meet in `state`. `files`
 //! has the names on the disk, `copies` what the node keeps for other nodes, and `quotas` what tenants share.
+//! `trial` tries destinations while there is nothing to deliver.
 //!
 //! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
 
@@ -11,6 +12,7 @@ mod files;
 mod one;
 mod quotas;
 mod state;
+mod trial;
 mod writer;
 
 use std::collections::BTreeMap;

@@ -13,6 +13,7 @@ use tokio::sync::{Notify, oneshot};
 use super::files::{Found, SegmentId, Stage};
 use super::quotas::DiskBytes;
 use super::state::{Entry, Sealed, State};
+use super::trial::{self, Trials};
 use super::{Shared, copies, delivery, writer};
 use crate::frame::Frames;
 
@@ -40,6 +41,7 @@ pub struct Log {
     planning: Mutex<()>,
     /// Held while a copy is changed.
     pub(super) copying: Mutex<()>,
+    pub(super) trials: Trials,
 }
 
 /// Why a request was not accepted. Its sender should repeat it.
@@ -79,6 +81,7 @@ impl Log {
             changed: Notify::new(),
             planning: Mutex::new(()),
             copying: Mutex::new(()),
+            trials: Trials::default(),
         })
     }
 
@@ -86,7 +89,13 @@ impl Log {
     pub(super) fn start(self: Arc<Self>) -> io::Result<Arc<Self>> {
         let written = self.clone();
         std::thread::Builder::new().name("ingest-log".into()).spawn(move || writer::run(&written))?;
-        self.shared.parts.runtime.spawn(delivery::run(self.clone()));
+        let log = self.clone();
+        self.shared.parts.runtime.spawn(async move {
+            tokio::select! {
+                () = delivery::run(log.clone()) => {}
+                never = trial::run(&log) => match never {},
+            }
+        });
         Ok(self)
     }
 
@@ -299,14 +308,21 @@ impl Log {
     }
 
     pub(super) fn progress(&self) -> Progress {
+        let tried = self.trials.outcome(&self.record());
         let state = self.state.lock();
-        state.progress(self.shared.parts.clock.now(), self.lacks_room(&state))
+        let mut progress = state.progress(self.shared.parts.clock.now(), self.lacks_room(&state));
+        if let Some(Err(error)) = tried.filter(|_| progress.error.is_empty()) {
+            progress.error = error;
+        }
+        progress
     }
 }
 
 fn inherited(shared: &Shared, id: SegmentId, stage: Stage, bytes: u64, plan: Arc<Ingest>) -> Sealed {
     let is_copied = plan.settings.replicated && id.node == shared.parts.incarnation.node;
-    Sealed { id, stage, bytes, plan, since: shared.parts.clock.now(), is_inherited: true, is_copied }
+    let clock = &shared.parts.clock;
+    let age_ms = shared.files.first_time(id, stage).map_or(0, |first| clock.wall().0.saturating_sub(first.0));
+    Sealed { id, stage, bytes, plan, since: clock.now(), age_ms, is_inherited: true, is_copied }
 }
 
 impl Request {

@@ -11,6 +11,8 @@ const BYTES_FOR_CONVERSION: u64 = 128 << 20;
 const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };
 /// Requests to destinations at a time.
 const REQUESTS: Limits = Limits { node: 1024, account: 128, ..Limits::NONE };
+/// Trials of destinations at a time. A log has one, so this is twice the most ingests. Callers of the API get the rest.
+const TRIALS: Limits = Limits { node: 512, account: 128, ..Limits::NONE };
 /// Bytes of the bodies of requests in memory. Each ingest counts as a client.
 const BODY_BYTES: Limits = Limits { node: 512 << 20, account: 256 << 20, client: 64 << 20, ..Limits::NONE };
 /// What an account has on the disk when its logs are full, in multiples of the bytes that one log may have.
@@ -25,6 +27,7 @@ pub struct Quotas {
     /// namespaces.
     pub largest_objects: u64,
     pub requests: Quota,
+    pub trials: Quota,
     pub body_bytes: Quota,
     /// These two count the same bytes: of segments and copies, also of deleted ingests.
     full: Quota,
@@ -44,6 +47,7 @@ impl Quotas {
             object_bytes: Quota::new(OBJECT_BYTES.at_most(transfer_bytes)),
             largest_objects: OBJECT_BYTES.namespace.min(transfer_bytes / 2),
             requests: Quota::new(REQUESTS),
+            trials: Quota::new(TRIALS),
             body_bytes: Quota::new(BODY_BYTES.at_most(transfer_bytes)),
             full: disk(FULL_BACKLOGS),
             overfull: disk(OVERFULL_BACKLOGS),

@@ -34,6 +34,8 @@ pub struct Sealed {
     pub plan: Arc<Ingest>,
     /// When its first frame was written, or when it was found.
     pub since: Moment,
+    /// How old its first frame was at `since`.
+    pub age_ms: u64,
     /// Whether another run or another node has written it. Then it may have been delivered already.
     pub is_inherited: bool,
     /// Whether another node may have a copy.
@@ -108,9 +110,10 @@ impl State {
     }
 
     pub fn progress(&self, now: Moment, full: bool) -> Progress {
-        let oldest = self.sealed.front().map(|sealed| sealed.since).into_iter().chain(self.open_since).min();
+        let waited = |since| now.since(since).as_millis() as u64;
+        let sealed = self.sealed.front().map(|sealed| sealed.age_ms + waited(sealed.since));
         Progress {
-            lag_ms: oldest.map_or(0, |since| now.since(since).as_millis() as u64),
+            lag_ms: sealed.max(self.open_since.map(waited)).unwrap_or(0),
             full,
             error: self.write_error.as_ref().or(self.delivery_error.as_ref()).cloned().unwrap_or_default(),
             ..self.counted.clone()

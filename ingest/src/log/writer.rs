@@ -185,7 +185,7 @@ impl Writer<'_> {
         let plan = self.log.plan_to_seal();
         let (stage, is_copied) = (files.seal(id, &plan), holder.is_some());
         let mut state = self.log.state.lock();
-        state.sealed.push_back(Sealed { id, stage, bytes, plan, since, is_inherited: false, is_copied });
+        state.sealed.push_back(Sealed { id, stage, bytes, plan, since, age_ms: 0, is_inherited: false, is_copied });
         state.counted.sealed_bytes += bytes;
         state.open_since = None;
         self.log.to_deliver.notify_one();

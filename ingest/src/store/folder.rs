@@ -19,6 +19,16 @@ impl Store for Folder {
         Box::pin(on_disk(self.0.join(&object.key), "write", move |path| write(path, &object.bytes)))
     }
 
+    fn try_put(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
+        let path = self.0.join(key);
+        Box::pin(on_disk(self.0.clone(), "write to", move |_| {
+            // An empty folder, so that no reader finds a file. The destination itself is not created yet.
+            let existing = path.ancestors().find(|it| it.symlink_metadata().is_ok());
+            let (existing, name) = existing.zip(path.file_name()).ok_or(ErrorKind::NotFound)?;
+            fs::create_dir(existing.join(name)).and_then(|()| fs::remove_dir(existing.join(name)))
+        }))
+    }
+
     fn has(&self, key: String) -> BoxFuture<'_, Result<bool, String>> {
         Box::pin(on_disk(self.0.join(key), "look for", Path::try_exists))
     }

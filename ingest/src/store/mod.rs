@@ -1,6 +1,11 @@
 //! Where objects are stored: S3, or a folder.
 
+mod container;
+pub mod endpoint;
+mod environment;
+mod errors;
 mod folder;
+mod parts;
 mod profile;
 mod s3;
 mod web;
@@ -8,9 +13,10 @@ mod web;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
+pub use self::environment::Variables;
 pub use self::folder::Folder;
 pub use self::s3::{Credentials, S3};
-pub use self::web::{Web, WebAnswer, WebRequest, is_endpoint};
+pub use self::web::{Web, WebAnswer, WebRequest};
 use crate::render::Object;
 
 /// Most names in a [`Listing`].
@@ -43,6 +49,8 @@ impl Listing {
 pub trait Store: Send + Sync {
     /// Stores an object durably, in place of any other with its key. No reader sees a part of it.
     fn put(&self, object: Object) -> BoxFuture<'_, Result<(), String>>;
+    /// Finds out whether [`Store::put`] would work for this key, which no object has. It needs no further rights.
+    fn try_put(&self, key: String) -> BoxFuture<'_, Result<(), String>>;
     /// Whether an object is known to be there.
     fn has(&self, key: String) -> BoxFuture<'_, Result<bool, String>>;
     /// Reads an object. `None`: it is not there. An object with more than `most` bytes is an error.

@@ -4,15 +4,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::{env, fs};
 
+use super::Variables;
+
 /// The settings of a profile. Empty if neither file has it.
-pub fn read(name: &str) -> BTreeMap<String, String> {
+pub fn read(name: &str, variables: &Variables) -> BTreeMap<String, String> {
     let text = |variable, file| {
         let usual = || Some(env::home_dir()?.join(".aws").join(file));
-        let path = env::var_os(variable).map(PathBuf::from).or_else(usual);
+        let path = variables.get(variable).map(PathBuf::from).or_else(usual);
         path.and_then(|path| fs::read_to_string(path).ok()).unwrap_or_default()
     };
     let mut settings = section(&text("AWS_CONFIG_FILE", "config"), name);
     settings.append(&mut section(&text("AWS_SHARED_CREDENTIALS_FILE", "credentials"), name));
+    settings.retain(|_, value| !value.is_empty());
     settings
 }
 

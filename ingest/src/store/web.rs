@@ -13,13 +13,13 @@ use object_store::client::{
 };
 
 /// Most bytes of an answer that is neither an object nor a listing.
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+pub(super) const MAX_ANSWER_BYTES: usize = 64 << 10;
 
 /// An extension of a request: its answer may have this many bytes.
 #[derive(Clone, Copy)]
 pub(super) struct LargeAnswer(pub usize);
 
-/// Sends HTTP requests, each within a time limit.
+/// Sends HTTP requests. One that makes no progress ends with an error.
 pub trait Web: Send + Sync + 'static {
     /// The whole answer, whatever its status, or why there is none.
     fn send(&self, request: WebRequest) -> BoxFuture<'_, Result<WebAnswer, String>>;
@@ -74,13 +74,4 @@ impl HttpService for Through {
         let response = answer.headers.into_iter().fold(start, |response, (name, value)| response.header(name, value));
         response.body(answer.body.into()).map_err(|error| HttpError::new(HttpErrorKind::Decode, error))
     }
-}
-
-/// Whether the S3 client can use this URL as an endpoint.
-pub fn is_endpoint(url: &str) -> bool {
-    let has_host = |uri: &http::Uri| {
-        let Some(authority) = uri.authority() else { return false };
-        !authority.host().is_empty() && (authority.port().is_some() || authority.as_str() == authority.host())
-    };
-    url.parse().is_ok_and(|uri: http::Uri| matches!(uri.scheme_str(), Some("http" | "https")) && has_host(&uri))
 }

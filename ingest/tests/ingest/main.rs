@@ -3,5 +3,7 @@
 mod faults;
 mod formats;
 mod limits;
+mod stores;
+mod trials;
 mod views;
 mod world;

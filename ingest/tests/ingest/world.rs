@@ -38,6 +38,8 @@ pub struct Facts {
     pub uploads: (usize, usize),
     /// How many more objects the destination takes. `None`: all.
     pub puts_left: Option<u64>,
+    /// Opening the destination panics; an upload or a trial does.
+    pub panics: (bool, bool),
     pub removed: BTreeSet<NodeId>,
     /// These nodes store copies, but their answers are lost.
     pub mute: BTreeSet<NodeId>,
@@ -178,6 +180,11 @@ impl Run {
         self.runtime.block_on(request.commit())
     }
 
+    /// The progress, as the status of the ingest gets it.
+    pub fn status(&self) -> Progress {
+        self.runtime.block_on(self.log().tried_progress())
+    }
+
     pub fn until(&self, is: impl Fn(&Progress) -> bool) {
         until(|| is(&self.logs.progress().pop().unwrap_or_default().1));
     }
@@ -221,6 +228,7 @@ impl Node for Seen {
     }
 
     fn store(&self, _: &Ingest) -> Result<Arc<dyn Store>, String> {
+        assert!(!self.world.facts.lock().panics.0, "on purpose");
         Ok(Arc::new(self.world.clone()))
     }
 
@@ -254,6 +262,7 @@ impl Node for Seen {
 impl Store for World {
     fn put(&self, object: Object) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async {
+            assert!(!self.facts.lock().panics.1, "on purpose");
             let count = |change: fn(usize) -> usize| {
                 let (now, most) = &mut self.facts.lock().uploads;
                 *now = change(*now);
@@ -266,6 +275,15 @@ impl Store for World {
                 *left = left.checked_sub(1).ok_or("the destination is down")?;
             }
             Folder(self.destination.path().into()).put(object).await
+        })
+    }
+
+    fn try_put(&self, _: String) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async {
+            drop(self.store_works.lock().await);
+            let facts = self.facts.lock();
+            assert!(!facts.panics.1, "on purpose");
+            if facts.puts_left == Some(0) { Err("the destination is down".into()) } else { Ok(()) }
         })
     }
 

@@ -29,7 +29,8 @@ pub struct IngestRequest {
 pub struct ChangeIngestRequest {
     #[prost(message, optional, tag = "1")]
     pub ingest: ::core::option::Option<IngestRequest>,
-    /// Replaced as a whole. Default: a folder below the node's setting `ingest.folder`.
+    /// The node tries it, and the reply has a warning if that fails.
+    /// Default: a folder below the node's setting `ingest.folder`.
     #[prost(message, optional, tag = "2")]
     pub destination: ::core::option::Option<Destination>,
     /// From 100 to 3,600,000; default: 60,000.
@@ -44,19 +45,23 @@ pub struct ChangeIngestRequest {
     /// Some of `segments`, `parquet` and `views`; default: all.
     #[prost(string, repeated, tag = "6")]
     pub outputs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Try the new or the present destination first. If that fails, the call fails and changes nothing.
+    #[prost(bool, tag = "20")]
+    pub check: bool,
 }
 /// A folder, and a bucket without `access_key_id`, need an API token with the role admin for the whole cluster.
+/// In an update from one bucket or prefix to another, each empty field keeps its value.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Destination {
     /// `s3://BUCKET/PREFIX`, or an absolute path.
     #[prost(string, tag = "1")]
     pub url: ::prost::alloc::string::String,
-    /// The URL of a store other than Amazon's.
+    /// The URL of a store other than Amazon's. Its host name may begin with `{bucket}.`.
     #[prost(string, tag = "2")]
     pub endpoint: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub region: ::prost::alloc::string::String,
-    /// Empty: each node uses its own credentials.
+    /// Without one, each node uses its own credentials.
     #[prost(string, tag = "4")]
     pub access_key_id: ::prost::alloc::string::String,
     /// No reply has it.
@@ -65,6 +70,15 @@ pub struct Destination {
     /// The profile with the node's credentials.
     #[prost(string, tag = "6")]
     pub profile: ::prost::alloc::string::String,
+    /// In a request, each of these removes the value that an update would keep.
+    #[prost(bool, tag = "20")]
+    pub no_endpoint: bool,
+    #[prost(bool, tag = "21")]
+    pub no_region: bool,
+    #[prost(bool, tag = "22")]
+    pub no_access_key: bool,
+    #[prost(bool, tag = "23")]
+    pub no_profile: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Ingest {
@@ -92,6 +106,9 @@ pub struct Ingest {
     /// Only in the reply to Describe.
     #[prost(message, repeated, tag = "11")]
     pub nodes: ::prost::alloc::vec::Vec<NodeProgress>,
+    /// Only in the reply to a change, which was made all the same. Sentences for people.
+    #[prost(string, repeated, tag = "20")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListIngestsResponse {

@@ -117,6 +117,8 @@ impl Route {
     where
         F: Future<Output = ApiResult<T>> + Send + 'static,
     {
+        // One field of a request may set two of the message.
+        fields.dedup();
         fields.extend(PAGES.iter().filter(|_| T::PAGED));
         let shown = |done: ApiResult<T>| done.map(|reply| (reply.json(), reply.total()));
         Self {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use axum::http::Method;
 use rookery_cluster::ids::IngestId;
+use rookery_cluster::metadata::Ingest;
 use rookery_ingest::log::Log;
 use rookery_ingest::status::Progress;
 use serde_json::{Value, json};
@@ -28,6 +29,10 @@ impl IngestPort for Failing {
     fn log(&self, _: IngestId) -> Option<Arc<Log>> {
         None
     }
+    fn try_destination(&self, record: Arc<Ingest>) -> BoxFuture<'_, Result<(), String>> {
+        let is_missing = record.settings.destination.to_string().contains("missing");
+        Box::pin(async move { if is_missing { Err("no such bucket".into()) } else { Ok(()) } })
+    }
     fn progress(&self, _: NodeId, _: IngestId) -> BoxFuture<'_, Option<Progress>> {
         let error = format!("cannot write {SECRET}/segments/1");
         Box::pin(async { Some(Progress { backlog_bytes: 7, error, ..<_>::default() }) })
@@ -47,7 +52,7 @@ impl World {
     }
 }
 
-fn path(rest: &str) -> String {
+pub(super) fn path(rest: &str) -> String {
     format!("/demo/brokers/hello/ingests{rest}")
 }
 
@@ -66,9 +71,6 @@ async fn settings_views_and_status() {
     assert_eq!(json!(shown.map(|name| &changed[name])), json!(["s3://bucket/in", "eu", "id", null, ["parquet"], 500]));
     assert!(changed.get("api_key").is_none() && !changed.to_string().contains(SECRET), "{changed}");
     assert_eq!(world.done(get(&path(""))).await, json!([changed]));
-    let (status, refused) = world.rest(ask(Method::PATCH, &path("/i"), json!({"s3_region": "us"}))).await;
-    assert_eq!(status, 400, "{refused}");
-    assert!(refused.to_string().contains("replaced as a whole"), "{refused}");
 
     let views = world.done(ask(Method::POST, &path("/i/views"), json!({"definition": VIEW}))).await;
     assert_eq!(views, json!([{"name": "v", "version": 2, "definition": VIEW}]));

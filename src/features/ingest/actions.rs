@@ -2,6 +2,7 @@
 
 mod destination;
 pub mod keys;
+mod trial;
 
 use std::sync::Arc;
 
@@ -31,11 +32,16 @@ pub async fn create(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ing
     let default = || destination::default_folder(&caller, broker, &target.name);
     let mut settings = Box::new(IngestSettings::new(patch.destination.take().map_or_else(default, Ok)?));
     patch.apply_to(&mut settings);
+    if r.check {
+        trial::check(&caller, (broker, id, &target.name), &settings.destination).await?;
+    }
     let (text, key) = NewKey::parse("", &[], Vec::new())?.make(&caller, broker).await?;
     let change = IngestChange::Create { id, broker, name: target.name.clone(), settings, key };
     let now = caller.apply(|| Ok(CommandBody::Ingest(change))).await?;
     let record = target.find(&now)?;
-    Ok(ingest::Ingest { first_key: Some(keys::with_text(&now.state, record, text)?), ..message(&now, record) })
+    let mut reply = message(&now, record);
+    reply.warnings.extend(trial::warnings(&now, record, r.check).await);
+    Ok(ingest::Ingest { first_key: Some(keys::with_text(&now.state, record, text)?), ..reply })
 }
 
 pub async fn list(call: Call, r: IngestRequest) -> ApiResult<Listed<ingest::Ingest>> {
@@ -70,9 +76,19 @@ pub async fn describe(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
 pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ingest> {
     let (patch, target) = (patch(&r)?, IngestRef::parse(&r.ingest.clone().unwrap_or_default())?);
     let caller = target.change(call, "update ingest", &changes(&r, &patch)).await?;
-    let id = target.find(&caller)?.id;
-    let patch = Box::new(completed(&caller, id, patch, &r)?);
-    target.apply(&caller, IngestChange::Update { id, patch }).await
+    let old = target.find(&caller)?;
+    let (id, patch) = (old.id, Box::new(completed(&caller, old.id, patch, &r)?));
+    if r.check {
+        let destination = patch.destination.as_ref().unwrap_or(&old.settings.destination);
+        trial::check(&caller, (old.broker, id, &old.name), destination).await?;
+    }
+    let now = caller.apply(|| Ok(CommandBody::Ingest(IngestChange::Update { id, patch }))).await?;
+    let record = target.find(&now)?;
+    let mut reply = message(&now, record);
+    if r.destination.is_some() {
+        reply.warnings.extend(trial::warnings(&now, record, r.check).await);
+    }
+    Ok(reply)
 }
 
 pub async fn delete(call: Call, r: IngestRequest) -> ApiResult<()> {
@@ -158,7 +174,7 @@ fn completed(caller: &Caller, id: IngestId, patch: IngestPatch, r: &ChangeIngest
 /// What the audit log says of the settings.
 fn changes(r: &ChangeIngestRequest, patch: &IngestPatch) -> String {
     let set = [
-        r.destination.as_ref().map(|to| format!(" destination={}", to.url)),
+        r.destination.as_ref().map(|to| format!(" destination={}", if to.url.is_empty() { "edited" } else { &to.url })),
         patch.seal_age_ms.map(|age| format!(" seal_age_ms={age}")),
         patch.seal_bytes.map(|bytes| format!(" seal_bytes={bytes}")),
         patch.replicated.map(|is| format!(" replicated={is}")),
@@ -188,6 +204,7 @@ fn message(caller: &Caller, record: &Ingest) -> ingest::Ingest {
         modified_on: rfc3339(record.modified_on),
         first_key: None,
         nodes: Vec::new(),
+        warnings: Vec::new(),
     }
 }
 

@@ -9,12 +9,12 @@ use serde_json::{Map, Value, json};
 
 use super::actions::keys::{create_key, delete_key, list_keys};
 use super::actions::{create, delete, describe, list, remove_view, set_view, update};
-use crate::api::Catalog;
 use crate::api::grpc::grpc;
 use crate::api::parse::non_empty;
 use crate::api::rest::fields::{BROKER, Field, Kind, NAMESPACE, body, path, required};
 use crate::api::rest::{BROKER_PATH, routes};
 use crate::api::view::{Json, Omitted, OrNull, Time, View, view};
+use crate::api::{ApiResult, Catalog};
 
 view!(ingest::Ingest as "Ingest", |it| {
     name,
@@ -36,6 +36,8 @@ view!(ingest::Ingest as "Ingest", |it| {
     api_key = Omitted(it.first_key.clone().map(|key| key.api_key)),
     /// The ID of that key.
     api_key_id = Omitted(it.first_key.clone().map(|key| key.id)),
+    /// Only after a change that was made, but may not work as meant.
+    warnings = Omitted(Some(it.warnings.clone()).filter(|all| !all.is_empty())),
 });
 
 fn to(ingest: &ingest::Ingest) -> ingest::Destination {
@@ -90,14 +92,23 @@ const NAME: Field = path("ingest", Kind::Name, "The name of an ingest.");
 const DESTINATION: Field = body(
     "destination",
     Kind::Text,
-    "`s3://BUCKET/PREFIX`, or the absolute path of a folder on the nodes. It replaces all `s3_` fields too. Default: a folder \
+    "`s3://BUCKET/PREFIX`, or the absolute path of a folder on the nodes. Default: a folder \
      below the node's setting `ingest.folder`.",
 );
-const ENDPOINT: Field = body("s3_endpoint", Kind::Text, "The URL of a store other than Amazon's.");
+const ENDPOINT: Field = body(
+    "s3_endpoint",
+    Kind::Text,
+    "The URL of a store other than Amazon's. Its host name may begin with `{bucket}.`.",
+);
 const REGION: Field = body("s3_region", Kind::Text, "The region of the bucket.");
 const KEY_ID: Field = body("s3_access_key_id", Kind::Text, "Without it, each node uses its own credentials.");
 const SECRET: Field = body("s3_secret_access_key", Kind::Text, "The secret of that access key. No answer has it.");
 const PROFILE: Field = body("s3_profile", Kind::Text, "The profile with each node's own credentials.");
+const CHECK: Field = body(
+    "check",
+    Kind::Flag,
+    "Fail and change nothing if the destination does not work. Without it, that is a warning.",
+);
 const SEAL_AGE: Field = body(
     "seal_age_ms",
     Kind::Number { min: *SEAL_AGE_MS.start(), max: *SEAL_AGE_MS.end() },
@@ -111,6 +122,10 @@ const SEAL_SIZE: Field = body(
 const REPLICATED: Field =
     body("replicated", Kind::Flag, "Whether a second node has each frame before it is acknowledged.");
 const OUTPUTS: Field = body("outputs", Kind::Texts, "Some of `segments`, `parquet` and `views`. A new ingest has all.");
+
+fn is_empty(text: String) -> ApiResult<bool> {
+    Ok(text.trim().is_empty())
+}
 
 pub fn register(catalog: &mut Catalog) {
     catalog.endpoints.extend(by_key::endpoints());
@@ -135,17 +150,21 @@ pub fn register(catalog: &mut Catalog) {
             ingest.name: required(body("name", Kind::Name, "Unique in its broker.")),
             destination.url: DESTINATION, destination.endpoint: ENDPOINT, destination.region: REGION,
             destination.access_key_id: KEY_ID, destination.secret_access_key: SECRET, destination.profile: PROFILE,
-            seal_age_ms: SEAL_AGE, seal_bytes: SEAL_SIZE, replicated: REPLICATED, outputs: OUTPUTS,
+            seal_age_ms: SEAL_AGE, seal_bytes: SEAL_SIZE, replicated: REPLICATED, outputs: OUTPUTS, check: CHECK,
         });
         /// Describes the settings of an ingest.
         GET BROKER_PATH "/ingests/{ingest}", describeIngest:
         describe(IngestRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });
         /// Changes settings. What is not given stays as it is. A new destination also gets what waits for its delivery.
+        /// An `s3_` field that is null or empty is removed.
         PATCH BROKER_PATH "/ingests/{ingest}", updateIngest: update(ChangeIngestRequest {
-            ingest.namespace: NAMESPACE, ingest.broker: BROKER, ingest.name: NAME,
-            destination.url: DESTINATION, destination.endpoint: ENDPOINT, destination.region: REGION,
-            destination.access_key_id: KEY_ID, destination.secret_access_key: SECRET, destination.profile: PROFILE,
-            seal_age_ms: SEAL_AGE, seal_bytes: SEAL_SIZE, replicated: REPLICATED, outputs: OUTPUTS,
+            ingest.namespace: NAMESPACE, ingest.broker: BROKER, ingest.name: NAME, destination.url: DESTINATION,
+            destination.endpoint: ENDPOINT, destination.no_endpoint: ENDPOINT => is_empty,
+            destination.region: REGION, destination.no_region: REGION => is_empty,
+            destination.access_key_id: KEY_ID, destination.no_access_key: KEY_ID => is_empty,
+            destination.secret_access_key: SECRET,
+            destination.profile: PROFILE, destination.no_profile: PROFILE => is_empty,
+            seal_age_ms: SEAL_AGE, seal_bytes: SEAL_SIZE, replicated: REPLICATED, outputs: OUTPUTS, check: CHECK,
         });
         /// Deletes an ingest and its keys. What was accepted is still delivered, and stays in the destination.
         DELETE BROKER_PATH "/ingests/{ingest}", deleteIngest:

@@ -20,6 +20,7 @@ use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output::{self, Output};
 use crate::cli::pages::{Paging, read_pages};
 use crate::plain::plain;
+use crate::telemetry::tell;
 
 /// What people see of an ingest, in this order.
 const FIELDS: &[&str] = &[
@@ -165,6 +166,11 @@ fn show(output: Output, ingest: &Ingest) {
     let object = ingest.value();
     let fields: Vec<&str> = FIELDS.iter().copied().filter(|field| !object[field].is_null()).collect();
     output::object(output, &fields, &object);
+    warn(ingest);
+}
+
+fn warn(ingest: &Ingest) {
+    ingest.warnings.iter().for_each(|warning| tell(&format!("warning: {}", plain(warning))));
 }
 
 fn show_status(output: Output, ingest: Ingest) {

@@ -11,6 +11,7 @@ use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
+use rookery_cluster::metadata::Ingest;
 use rookery_cluster::threads::Threads;
 use rookery_ingest::frame::Frames;
 use rookery_ingest::log::{Log, Logs, Parts};
@@ -123,15 +124,17 @@ impl IngestFeature {
         self.running.write().take();
     }
 
-    pub(super) fn own_progress(&self, id: IngestId) -> Option<Progress> {
-        let own = self.logs()?.progress().into_iter().find(|(of, _)| *of == id);
-        Some(own.map(|(_, progress)| progress).unwrap_or_default())
+    pub(super) async fn own_progress(&self, id: IngestId) -> Option<Progress> {
+        let Some(log) = self.logs()?.of(id) else { return Some(Progress::default()) };
+        Some(log.tried_progress().await)
     }
 
     /// The metrics of the ingests that have a log on this node.
     pub fn metrics(&self, page: &mut Page) {
         let state = self.context.metadata.view();
+        let mut seal_ages = Vec::new();
         let labelled = |(id, progress)| {
+            seal_ages.push(state.ingest(id).map_or(0.0, |it| it.settings.seal_age_ms as f64 / 1000.0));
             let names = || {
                 let (ingest, broker) = state.ingest(id).and_then(|it| Some((it, state.broker(it.broker)?)))?;
                 Some([&state.namespace(broker.namespace)?.name, &broker.name, &ingest.name].map(ToString::to_string))
@@ -144,6 +147,8 @@ impl IngestFeature {
         for figure in FIGURES.iter().filter(|figure| figure.metric.ends_with("_total")) {
             page.counters(figure.metric, figure.help, all.iter().map(|(labels, it)| (labels.clone(), (figure.of)(it))));
         }
+        let seal_ages = all.iter().map(|(labels, _)| labels).zip(seal_ages);
+        page.gauges("rookery_ingest_seal_age_seconds", "How long a segment may stay open.", seal_ages);
         let mut gauges = |name, help, value: &dyn Fn(&Progress) -> f64| {
             page.gauges(name, help, all.iter().map(|(labels, progress)| (labels, value(progress))));
         };
@@ -176,10 +181,14 @@ impl IngestPort for IngestFeature {
         self.logs()?.of(id)
     }
 
+    fn try_destination(&self, record: Arc<Ingest>) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { self.logs().ok_or("this node is not ready yet")?.try_destination(record).await })
+    }
+
     fn progress(&self, node: NodeId, id: IngestId) -> BoxFuture<'_, Option<Progress>> {
         Box::pin(async move {
             if node == self.context.node {
-                self.own_progress(id)
+                self.own_progress(id).await
             } else {
                 peers::progress(&self.context.peers, node, id).await
             }

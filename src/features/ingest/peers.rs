@@ -60,7 +60,7 @@ fn starting() -> Status {
 impl IngestPeers for IngestFeature {
     async fn get_progress(&self, request: Request<ProgressRequest>) -> Result<Response<Progress>, Status> {
         caller(&request)?;
-        self.own_progress(IngestId(request.get_ref().ingest)).map(Response::new).ok_or_else(starting)
+        self.own_progress(IngestId(request.get_ref().ingest)).await.map(Response::new).ok_or_else(starting)
     }
 
     async fn copy(&self, request: Request<CopyRequest>) -> Result<Response<Done>, Status> {

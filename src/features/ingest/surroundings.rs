@@ -11,20 +11,22 @@ use rookery_cluster::metadata::{BucketAccess, Destination, Ingest, Metadata};
 use rookery_cluster::net::SharedPeers;
 use rookery_cluster::quota::Holder;
 use rookery_ingest::log::Node;
-use rookery_ingest::store::{Credentials, Folder, S3, Store, Web, WebAnswer, WebRequest};
+use rookery_ingest::store::{Credentials, Folder, S3, Store, Variables, Web, WebAnswer, WebRequest};
 use rookery_proto::ingest::{CopyRequest, SegmentName};
 
 use super::peers;
 use crate::auth::{Sealer, bucket_purpose};
 use crate::config::OutboundConfig;
 use crate::features::context::Context;
-use crate::outbound::{Outbound, Request, Response, SystemNames};
+use crate::outbound::{Request, Response, SystemNames, Transfers};
 
-/// Time limit for a request to a store. One has at most 8 MiB.
-const REQUEST: Duration = Duration::from_secs(60);
+/// How long a request to a store may make no progress.
+const NO_PROGRESS: Duration = Duration::from_secs(60);
+/// The variable with further authorities for the certificates of stores.
+const CA_BUNDLE: &str = "AWS_CA_BUNDLE";
 
 /// Made when an ingest first needs it.
-type LazyWeb = OnceLock<Result<Arc<dyn Web>, String>>;
+type LazyWeb = OnceLock<Arc<dyn Web>>;
 
 pub(super) struct Surroundings {
     own: NodeId,
@@ -33,6 +35,7 @@ pub(super) struct Surroundings {
     peers: SharedPeers,
     data: PathBuf,
     outbound: OutboundConfig,
+    variables: Variables,
     /// For buckets that tenants chose: it follows `outbound.allow`.
     of_tenants: LazyWeb,
     /// For buckets with the node's own credentials. Only operators choose them, and a role's credentials come from
@@ -49,14 +52,21 @@ impl Surroundings {
             peers: context.peers.clone(),
             data: context.config.node.data_dir.clone(),
             outbound: context.config.outbound.clone(),
+            variables: Variables::of_process(),
             of_tenants: OnceLock::new(),
             of_operators: OnceLock::new(),
         }
     }
-}
 
-fn web(lazy: &LazyWeb, config: &OutboundConfig) -> Result<Arc<dyn Web>, String> {
-    lazy.get_or_init(|| Ok(Arc::new(Outbound::start(config, Arc::new(SystemNames::default()))?))).clone()
+    /// A failure is not kept: the operator may repair a file of authorities while the node runs.
+    fn web(&self, lazy: &LazyWeb, config: &OutboundConfig) -> Result<Arc<dyn Web>, String> {
+        if let Some(web) = lazy.get() {
+            return Ok(web.clone());
+        }
+        let bundle = self.variables.get(CA_BUNDLE).map(|file| (CA_BUNDLE, file.as_ref()));
+        let web = Transfers::start(config, Arc::new(SystemNames::default()), bundle)?;
+        Ok(lazy.get_or_init(|| Arc::new(web)).clone())
+    }
 }
 
 impl Node for Surroundings {
@@ -73,16 +83,22 @@ impl Node for Surroundings {
             Destination::Folder(path) => return Ok(Arc::new(Folder(path.into()))),
             Destination::Bucket(bucket) => bucket,
         };
+        let notes = self.data.join("ingest/uploads");
         let store = match &bucket.access {
             BucketAccess::Key { id, sealed } => {
                 let secret = self.sealer.unseal(&bucket_purpose(ingest.id), sealed).map_err(|why| why.to_string())?;
                 let credentials = Credentials::Key { id, secret: &String::from_utf8_lossy(&secret) };
-                S3::open(bucket, &credentials, web(&self.of_tenants, &self.outbound)?)
+                S3::open(bucket, &credentials, self.web(&self.of_tenants, &self.outbound)?, notes)
             }
             BucketAccess::Node { profile } => {
                 let allow = ["0.0.0.0/0", "::/0"].iter().filter_map(|all| all.parse().ok()).collect();
-                let web = web(&self.of_operators, &OutboundConfig { allow, ..self.outbound.clone() })?;
-                S3::open(bucket, &Credentials::Node { profile: profile.as_deref() }, web)
+                let web = self.web(&self.of_operators, &OutboundConfig { allow, ..self.outbound.clone() })?;
+                S3::open(
+                    bucket,
+                    &Credentials::Node { profile: profile.as_deref(), variables: &self.variables },
+                    web,
+                    notes,
+                )
             }
         };
         Ok(Arc::new(store?))
@@ -114,14 +130,14 @@ impl Node for Surroundings {
     }
 }
 
-impl Web for Outbound {
+impl Web for Transfers {
     fn send(
         &self,
         WebRequest { method, url, headers, body, most }: WebRequest,
     ) -> BoxFuture<'_, Result<WebAnswer, String>> {
         Box::pin(async move {
-            let request = Request { url, method, headers, body, timeout: REQUEST, most, holder: None };
-            let Response { status, headers, body } = self.send(request).await.map_err(|error| error.to_string())?;
+            let request = Request { url, method, headers, body, timeout: NO_PROGRESS, most, holder: None };
+            let Response { status, headers, body } = self.transfer(request).await.map_err(|error| error.to_string())?;
             Ok(WebAnswer { status, headers, body })
         })
     }

@@ -102,6 +102,20 @@ test("each form does what its command does, and deleting asks first", async () =
   await sees(page.getByRole("row").nth(1), "update broker");
 });
 
+test("a destination that does not work is a warning, or with Check an error", async () => {
+  const page = await open();
+  await go(page, "Ingests");
+  await press(page, "New ingest");
+  const dialog = page.getByRole("dialog");
+  await dialog.getByLabel("Check", { exact: true }).check();
+  await assert.rejects(confirm(page, { Name: "lost", Destination: "/dev/null/in" }), /nothing was changed/i);
+  await dialog.getByLabel("Check", { exact: true }).uncheck();
+  await press(dialog, "Create");
+  await sees(dialog, "data will wait on the nodes");
+  await sees(row(page, "lost"), "retrying");
+  await shell("rookery ingest delete lost --broker hello");
+});
+
 test("the focus stays with its row, and settings can be taken back", async () => {
   await shell(
     "rookery user create zoe --password a --publish x --broker other; rookery ingest create lake --broker other; rookery broker update other --expiration 2d",

@@ -21,9 +21,9 @@ def of_folder(folder):
 
 
 def of_bucket(endpoint, bucket):
-    import boto3
+    from bucket import client
 
-    s3 = boto3.client("s3", "us-east-1", endpoint_url=endpoint, aws_access_key_id="test", aws_secret_access_key="test")
+    s3 = client(endpoint)
     objects = {}
     for page in s3.get_paginator("list_objects_v2").paginate(Bucket=bucket):
         for key in (listed["Key"] for listed in page.get("Contents", [])):

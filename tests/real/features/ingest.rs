@@ -16,29 +16,29 @@ use crate::harness::{
 };
 
 /// Runs `rookery ingest` for the cluster's broker.
-async fn try_ingest(cluster: &Cluster, words: &str) -> Result<Value, String> {
+pub async fn try_ingest(cluster: &Cluster, words: &str) -> Result<Value, String> {
     let info = cluster.info();
     let words = format!("ingest {words} --broker {} --namespace {} --output json", info.broker, info.namespace);
     let said = cluster.cli(1, &words.split(' ').collect::<Vec<_>>()).await.map_err(|error| error.to_string())?;
     Ok(serde_json::from_str(&said).expect("JSON"))
 }
 
-async fn ingest(cluster: &Cluster, words: &str) -> Value {
+pub async fn ingest(cluster: &Cluster, words: &str) -> Value {
     try_ingest(cluster, words).await.expect("succeeds")
 }
 
 /// Runs a command that makes a key.
-async fn key(cluster: &Cluster, words: &str) -> String {
+pub async fn key(cluster: &Cluster, words: &str) -> String {
     ingest(cluster, words).await["api_key"].as_str().expect("a key").to_owned()
 }
 
 /// Waits until the status of the ingest `name` meets the condition.
-async fn status(cluster: &Cluster, name: &str, is: impl Fn(&Value) -> bool) {
+pub async fn status(cluster: &Cluster, name: &str, is: impl Fn(&Value) -> bool) {
     let has = async || try_ingest(cluster, &format!("status {name}")).await.is_ok_and(|status| is(&status));
     until(&format!("the status of {name} changes"), has).await.expect("it does");
 }
 
-fn is_delivered(status: &Value) -> bool {
+pub fn is_delivered(status: &Value) -> bool {
     status["state"] == "running" && status["backlog_bytes"] == 0 && status["copied_bytes"] == 0
 }
 
@@ -53,14 +53,14 @@ pub async fn post(at: &str, key: &str, body: impl Into<reqwest::Body>) -> u16 {
     request.send().await.map_or(0, |answer| answer.status().as_u16())
 }
 
-fn python(program: &str) -> Command {
+pub fn python(program: &str) -> Command {
     let mut command = Command::new(tool("ingest/bin/python"));
     command.arg(script("ingest").join(program)).env("AWS_EC2_METADATA_DISABLED", "true").env("no_proxy", "*");
     command
 }
 
 /// The topics and payloads in a destination, which has exactly what its markers list.
-async fn delivered(destination: &[&str]) -> Vec<(Option<String>, String)> {
+pub async fn delivered(destination: &[&str]) -> Vec<(Option<String>, String)> {
     serde_json::from_str(&output(python("check.py").args(destination)).await).expect("JSON")
 }
 
@@ -246,9 +246,14 @@ fn has_all_once(delivered: &[(Option<String>, String)], acknowledged: &[String])
 #[tokio::test]
 async fn s3_gets_what_was_acknowledged_although_nodes_die() {
     let mut server = Talker::start(&mut python("s3.py"));
+    nodes_die(server.line("http://").await).await;
+}
+
+/// The store has no buckets yet.
+pub async fn nodes_die(endpoint: String) {
     let mut cluster = three().await;
-    let (endpoint, secret) = (server.line("http://").await, cluster.folder().join("secret"));
-    std::fs::write(&secret, "test\r\n").expect("is written");
+    let secret = cluster.folder().join("secret");
+    std::fs::write(&secret, "test-secret\r\n").expect("is written");
     let s3 = format!("--s3-endpoint {endpoint} --s3-access-key-id test --s3-secret-file {}", secret.display());
     let sends = key(&cluster, &format!("create big --destination s3://lake/ä+%41/ {s3} --seal-size 9MB")).await;
 
@@ -261,7 +266,7 @@ async fn s3_gets_what_was_acknowledged_although_nodes_die() {
         acknowledged.push(start);
     }
     status(&cluster, "big", |it| it["state"] == "retrying" && it["error"].to_string().contains("NoSuchBucket")).await;
-    http().put(format!("{endpoint}/lake")).send().await.expect("answers").error_for_status().expect("is created");
+    output(python("bucket.py").args(["create", &endpoint, "lake"])).await;
     status(&cluster, "big", is_delivered).await;
 
     let sends =

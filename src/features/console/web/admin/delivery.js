@@ -6,7 +6,7 @@ import { duration, size } from "../format.js";
 import { inBroker } from "../forms/command.js";
 import { action, secrets } from "../forms/dialog.js";
 import { href, may } from "../session.js";
-import { mono, row } from "../widgets.js";
+import { mono, notice, row } from "../widgets.js";
 import { durationField, lastError, listCard, named, secretField, stateBadge } from "./resource.js";
 
 /** @import {Ingest, Link, Operations, PushSubscription, Queue} from "../operations" */
@@ -202,8 +202,12 @@ export function ingestsPage({ scope, query, signal }) {
         "s3_region",
         { name: "s3_access_key_id", label: "S3 access key ID" },
         secretField("s3_secret_access_key", "s3-secret-file"),
+        "check",
       ],
-      done: ({ api_key }) => secrets({ "Its first key": api_key }),
+      done: ({ api_key, warnings = [] }) => [
+        warnings.map((warning) => notice("warn", warning)),
+        secrets({ "Its first key": api_key }),
+      ],
     }),
     async load(page) {
       const all = await call("listIngests", { ...scope, ...page });
