@@ -33,6 +33,21 @@ def refused(values):
     return False
 
 
+def nodes_get_credentials():
+    values = {
+        "s3": {"secret": "key", "caSecret": "authority"},
+        "serviceAccountName": "writer",
+        "settings": {"outbound.allow": "10.0.0.0/8", "ingest.region": "eu"},
+    }
+    assert not refused(values)
+    pod = render(values)["StatefulSet", "rookery"]["spec"]["template"]["spec"]
+    (node,) = pod["containers"]
+    assert pod["serviceAccountName"] == "writer" and node["envFrom"] == [{"secretRef": {"name": "key"}}]
+    (volume,) = [each["name"] for each in pod["volumes"] if each.get("secret", {}).get("secretName") == "authority"]
+    (folder,) = [each["mountPath"] for each in node["volumeMounts"] if each["name"] == volume]
+    assert {"name": "AWS_CA_BUNDLE", "value": f"{folder}/ca.crt"} in node["env"]
+
+
 def main():
     assert not helm.lint(CHART)["errors"]
 
@@ -75,6 +90,7 @@ def main():
 
     for wrong in [{"nodes": "3"}, {"node": 3}, {"settings": {"limit.connections": 1}}]:
         assert refused(wrong), wrong
+    nodes_get_credentials()
     print("the chart is good")
 
 

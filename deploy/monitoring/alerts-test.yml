@@ -112,3 +112,20 @@ tests:
             exp_annotations:
               summary: A broker of rookery has as many retained messages as it may
               description: New ones are delivered, but not kept. Raise its limit, or delete some.
+
+  - name: a backlog grows old without an error, while another ingest only seals once an hour
+    interval: 1m
+    input_series:
+      - {series: 'rookery_ingest_lag_seconds{instance="a", ingest="stuck"}', values: 0+60x59}
+      - {series: 'rookery_ingest_seal_age_seconds{instance="a", ingest="stuck"}', values: 60x59}
+      - {series: 'rookery_ingest_lag_seconds{instance="a", ingest="hourly"}', values: 0+60x59}
+      - {series: 'rookery_ingest_seal_age_seconds{instance="a", ingest="hourly"}', values: 3600x59}
+    alert_rule_test:
+      - {alertname: RookeryIngestNotDelivered, eval_time: 15m}
+      - alertname: RookeryIngestNotDelivered
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, ingest: stuck}
+            exp_annotations:
+              summary: a cannot deliver the ingest stuck
+              description: "`rookery ingest status` says why. When its log is full, its clients have to wait."

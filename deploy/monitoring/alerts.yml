@@ -28,7 +28,9 @@ groups:
           description: It reaches no leader of their session shards. `rookery cluster status` says why.
 
       - alert: RookeryIngestNotDelivered
+        # Nodes of 0.1.0 do not report the seal age. It is at most an hour.
         expr: rate(rookery_ingest_delivery_errors_total[5m]) > 0 or rookery_ingest_full == 1
+          or rookery_ingest_lag_seconds - rookery_ingest_seal_age_seconds > 300 or rookery_ingest_lag_seconds > 3900
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -29,6 +29,16 @@ tls:
 join:
   secret: ""   # Default: the release's name and "-join".
 
+# For ingests that deliver to S3.
+s3:
+  # A secret whose keys become variables of the nodes, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  secret: ""
+  # A secret with ca.crt, the authority of a store's certificate.
+  caSecret: ""
+
+# An existing service account for the nodes, such as one with a role for S3. Default: the namespace's default one.
+serviceAccountName: ""
+
 # The service for clients. The type LoadBalancer admits clients from outside Kubernetes.
 service:
   type: ClusterIP

@@ -5,6 +5,8 @@
 {{- fail (printf "%d nodes run: lower `nodes` by one at a time, and remove the node from the cluster first (docs/operations/kubernetes.md)" $runs) -}}
 {{- end -}}
 {{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+{{- /* `helm upgrade --reuse-values` from an earlier chart has no such section. */ -}}
+{{- $s3 := .Values.s3 | default dict -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -45,6 +47,9 @@ spec:
       # The variables that Kubernetes makes of services' names would be taken for settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       # A node stops within a minute. The rest is for stop.sh, which may wait for other nodes, and drains this one.
       terminationGracePeriodSeconds: 3600
       securityContext:
@@ -108,6 +113,13 @@ spec:
           args: [serve]
           env:
             {{- include "rookery.environment" . | nindent 12 }}
+            {{- if $s3.caSecret }}
+            - {name: AWS_CA_BUNDLE, value: /etc/rookery/s3/ca.crt}
+            {{- end }}
+          {{- with $s3.secret }}
+          envFrom:
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: peers, containerPort: 7946}
             - {name: admin, containerPort: 7947}
@@ -141,6 +153,9 @@ spec:
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /etc/rookery/tls}
             {{- end }}
+            {{- if $s3.caSecret }}
+            - {name: s3, mountPath: /etc/rookery/s3}
+            {{- end }}
       volumes:
         - name: member
           configMap: {name: {{ $name }}}
@@ -149,6 +164,10 @@ spec:
         {{- if .Values.tls.secret }}
         - name: tls
           secret: {secretName: {{ .Values.tls.secret }}}
+        {{- end }}
+        {{- with $s3.caSecret }}
+        - name: s3
+          secret: {secretName: {{ quote . }}, items: [{key: ca.crt, path: ca.crt}]}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
