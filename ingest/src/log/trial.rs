@@ -104,7 +104,12 @@ async fn once(shared: Arc<Shared>, record: Arc<Ingest>) -> Result<(), String> {
     let _turn = turn.map_err(|_| "this node is trying too many destinations at once")?;
     // Where the segments go, because the credentials may be good for that prefix only.
     let folder = folder_of_node(parts, &record, parts.incarnation.node);
-    let key = format!("{folder}/.trial-{:016x}.partial", parts.rng.u64());
+    let key = match record.settings.destination {
+        // Always the same, so that at most one object stays where the node cannot remove it.
+        Destination::Bucket(_) => format!("{folder}/.trial.partial"),
+        // Two trials must not create the same folder.
+        Destination::Folder(_) => format!("{folder}/.trial-{:016x}.partial", parts.rng.u64()),
+    };
     let trial = async {
         let store = tokio::task::spawn_blocking(move || catch(|| node.store(&record)).ok()).await;
         store.ok().flatten().ok_or(PANICKED)??.try_put(key).await
