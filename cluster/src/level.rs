@@ -72,6 +72,8 @@ impl Level {
     pub const LINKS: Level = Level(13);
     /// Publishes for another region go by way of one of its nodes.
     pub const GATEWAYS: Level = Level(13);
+    /// Views can unnest arrays and name units, and can be rebuilt.
+    pub const RICHER_VIEWS: Level = Level(13);
     /// Brokers can have a home region.
     pub const HOME_REGIONS: Level = Level(13);
     /// A node whose links go off and on gets no lease.

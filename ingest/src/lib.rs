@@ -8,11 +8,15 @@
 //! [`log`] and [`store`] are drivers, and all other modules are pure. The crate knows
 //! the rest of the node only by the trait [`log::Node`].
 
+pub mod compressed;
+mod file_sizes;
 pub mod frame;
+mod json;
 pub mod log;
 pub mod record;
 pub mod render;
 pub mod sample;
+mod split;
 pub mod status;
 pub mod store;
 mod table;

@@ -9,12 +9,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest;
-use serde::Serialize;
+use rookery_cluster::ids::IngestId;
+use serde::{Deserialize, Serialize};
 
-use crate::record::{Record, Segment};
+use crate::compressed::decompress;
+use crate::record::Segment;
 use crate::table::{self, Table, ZSTD_LEVEL};
-use crate::view::{Budget, Rejected, Value, View};
+use crate::view::{Rejected, Source, Value, View};
 
+/// More bytes than the largest seal size and a frame have together.
+pub(crate) const MAX_SEGMENT_BYTES: u64 = 80 << 20;
 /// Most files that one view makes of one segment. Rows for further partitions are dead letters.
 pub const MAX_PARTITIONS: usize = 10_000;
 /// Most bytes of values that one view makes of one segment. Further rows are dead letters.
@@ -42,9 +46,24 @@ pub struct KeyParts {
 }
 
 impl KeyParts {
+    /// For the segment with this number.
+    pub(crate) fn new(base: &str, number: u64) -> Self {
+        Self { base: base.to_owned(), segment: format!("seg-{number:08}") }
+    }
+
     /// The key of the commit marker.
     pub fn marker(&self) -> String {
         self.key("commits", "json")
+    }
+
+    /// The key of the compressed segment.
+    pub(crate) fn frames(&self) -> String {
+        self.key("segments", "wal.zst")
+    }
+
+    /// The key of the marker that lists what a rebuild of `view` has made.
+    pub(crate) fn rebuild_marker(&self, view: &View) -> String {
+        self.key(&format!("rebuilds/{}/v{}", view.name, view.version), "json")
     }
 
     fn key(&self, folder: &str, ending: &str) -> String {
@@ -66,14 +85,17 @@ pub struct Object {
 }
 
 /// The commit marker of a segment. Its JSON only gets new fields.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Marker {
     version: u32,
+    /// The ID of the ingest. Version 0.1.0 wrote none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ingest: Option<String>,
     segment: String,
     frames: u64,
     records: u64,
     /// Frames of a format that this version does not know.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     skipped_frames: u64,
     first_timestamp_ms: u64,
     last_timestamp_ms: u64,
@@ -81,7 +103,7 @@ pub struct Marker {
 }
 
 /// An object, as the marker lists it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Artifact {
     kind: Kind,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,12 +114,12 @@ struct Artifact {
     bytes: u64,
     rows: u64,
     /// Dead letters that the file has no room for.
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     omitted_rows: u64,
     sha256: String,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Kind {
     Segment,
@@ -116,14 +138,20 @@ impl Marker {
         let times = || segment.frames().map(|frame| frame.time.0);
         Self {
             version: 1,
+            ingest: None,
             segment: place.segment.clone(),
             frames: segment.frames().count() as u64,
-            records: segment.records().count() as u64,
+            records: segment.messages_of_records().count() as u64,
             skipped_frames: segment.frames().filter(|frame| frame.content().is_none()).count() as u64,
             first_timestamp_ms: times().min().unwrap_or_default(),
             last_timestamp_ms: times().max().unwrap_or_default(),
             artifacts: Vec::new(),
         }
+    }
+
+    /// Names its ingest, because several may share a destination.
+    pub(crate) fn of_ingest(self, id: IngestId) -> Self {
+        Self { ingest: Some(id.to_string()), ..self }
     }
 
     /// Makes and lists the compressed segment.
@@ -132,7 +160,7 @@ impl Marker {
     /// zstd has no memory.
     pub fn add_segment(&mut self, place: &KeyParts, segment: &Segment) -> Result<Object, String> {
         let bytes = zstd::bulk::compress(segment.bytes(), ZSTD_LEVEL).map_err(|error| error.to_string())?;
-        let mut object = self.add(Kind::Segment, None, place.key("segments", "wal.zst"), bytes, self.records);
+        let mut object = self.add(Kind::Segment, None, place.frames(), bytes, self.records);
         object.metadata.push(("source", format!("{}.wal", place.segment)));
         Ok(object)
     }
@@ -152,14 +180,11 @@ impl Marker {
     /// Those of the Parquet writer.
     pub fn add_view(&mut self, place: &KeyParts, segment: &Segment, view: &View) -> Result<Vec<Object>, String> {
         let (mut rows, mut dead) = (Rows::default(), DeadLetters::default());
-        let budget = Budget::of(segment.bytes().len());
-        for record in segment.records() {
-            if let Err(rejected) =
-                view.row(&record, &budget).and_then(|row| row.map_or(Ok(()), |row| rows.push(view, &row)))
-            {
-                dead.push(&record, &rejected);
+        view.run(segment, &mut |source, outcome| {
+            if let Err(rejected) = outcome.and_then(|row| row.map_or(Ok(()), |row| rows.push(view, row))) {
+                dead.push(source, &rejected);
             }
-        }
+        });
         let (folder, mut objects) = (format!("{}/v{}", view.name, view.version), Vec::new());
         for (partition, table) in rows.tables {
             let (key, rows) = (place.key(&format!("views/{folder}{partition}"), "parquet"), table.rows);
@@ -193,6 +218,11 @@ impl Marker {
         Object { key, content_type, metadata, bytes: bytes.into() }
     }
 
+    /// Reads a marker that was stored.
+    pub(crate) fn read(json: &[u8]) -> Option<Self> {
+        serde_json::from_slice(json).ok()
+    }
+
     /// The marker itself.
     pub fn object(&self, place: &KeyParts) -> Object {
         let bytes = serde_json::to_vec(self).unwrap_or_default().into();
@@ -202,6 +232,38 @@ impl Marker {
     /// Whether its segment has any frame.
     pub fn has_frames(&self) -> bool {
         self.frames > 0
+    }
+
+    /// The times of its earliest and its latest frame, in milliseconds since 1970.
+    pub(crate) fn times(&self) -> (u64, u64) {
+        (self.first_timestamp_ms, self.last_timestamp_ms)
+    }
+
+    /// Whether it is known to be of another ingest.
+    pub(crate) fn is_foreign(&self, id: IngestId) -> bool {
+        self.ingest.as_ref().is_some_and(|named| *named != id.to_string())
+    }
+
+    /// Whether it lists rows or dead letters of this version of the view.
+    pub(crate) fn has_view(&self, view: &View) -> bool {
+        self.artifacts.iter().any(|it| it.view.as_ref() == Some(&view.name) && it.view_version == Some(view.version))
+    }
+
+    /// The sizes of the files with rows of the view `name`.
+    pub(crate) fn view_files(&self, name: &str) -> impl Iterator<Item = u64> {
+        let files = self.artifacts.iter().filter(move |it| it.kind == Kind::View && it.view.as_deref() == Some(name));
+        files.map(|it| it.bytes)
+    }
+
+    /// The size of the compressed segment, if it lists one.
+    pub(crate) fn segment_bytes(&self) -> Option<u64> {
+        self.artifacts.iter().find(|it| it.kind == Kind::Segment).map(|it| it.bytes)
+    }
+
+    /// Reads the compressed segment. `None` if it lacks frames.
+    pub(crate) fn read_segment(&self, compressed: &[u8]) -> Option<Segment> {
+        let segment = Segment::read(decompress(compressed, MAX_SEGMENT_BYTES).ok()??.into());
+        (segment.frames().count() as u64 == self.frames).then_some(segment)
     }
 
     /// Bytes of the objects that it lists.
@@ -272,15 +334,18 @@ pub struct DeadLetter<'a> {
     topic: Option<&'a str>,
     column: Option<&'a str>,
     error: &'a str,
+    /// Set if the payload is an item of an array.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<usize>,
     /// Base64.
     payload: String,
 }
 
 impl<'a> DeadLetter<'a> {
-    /// The dead letter for `record`.
-    pub fn new(record: &Record<'a>, Rejected { column, error }: &'a Rejected<'a>) -> Self {
+    /// The dead letter for a record, or for an item in it.
+    pub fn new(Source { record, index }: &Source<'a>, Rejected { column, error }: &'a Rejected<'a>) -> Self {
         let payload = STANDARD.encode(record.payload);
-        Self { timestamp_ms: record.time.0, topic: record.topic, column: *column, error, payload }
+        Self { timestamp_ms: record.time.0, topic: record.topic, column: *column, error, index: *index, payload }
     }
 }
 
@@ -292,13 +357,13 @@ struct DeadLetters {
 }
 
 impl DeadLetters {
-    fn push(&mut self, record: &Record<'_>, rejected: &Rejected<'_>) {
+    fn push(&mut self, source: &Source<'_>, rejected: &Rejected<'_>) {
         if self.lines.len() >= MAX_DEAD_BYTES {
             self.omitted += 1;
             return;
         }
         // Writing texts and numbers to a vector cannot fail.
-        let _ = serde_json::to_writer(&mut self.lines, &DeadLetter::new(record, rejected));
+        let _ = serde_json::to_writer(&mut self.lines, &DeadLetter::new(source, rejected));
         self.lines.push(b'\n');
         self.rows += 1;
     }

@@ -1,7 +1,9 @@
 //! The figures of an ingest: one table for its status and for the metrics. PURE.
 
-pub use rookery_proto::ingest::Progress;
+pub use rookery_proto::ingest::{Progress, RebuildOrder};
 use serde_json::{Map, Value, json};
+
+use crate::file_sizes;
 
 /// A number in [`Progress`].
 pub struct Figure {
@@ -30,6 +32,7 @@ pub const FIGURES: &[Figure] = figures! {
     delivered_segments, "rookery_ingest_delivered_segments_total", "Segments that got their commit marker.";
     delivered_bytes, "rookery_ingest_delivered_bytes_total", "Bytes of the objects that commit markers list.";
     view_rows, "rookery_ingest_view_rows_total", "Rows that views made.";
+    view_files, "rookery_ingest_view_files_total", "Files that views made.";
     dead_letters, "rookery_ingest_dead_letters_total", "Records that a view could not convert.";
     delivery_errors, "rookery_ingest_delivery_errors_total", "Deliveries that failed, and were tried again.";
     log_errors, "rookery_ingest_log_errors_total", "Writes to the log or its copy that failed, and damaged segments.";
@@ -62,10 +65,13 @@ fn sums(nodes: &[Option<&Progress>]) -> Map<String, Value> {
         None if nodes.contains(&None) => "unknown",
         None => "running",
     };
+    let files = || known().flat_map(|it| &it.files);
     let others = [
         ("state", json!(state)),
         ("lag_ms", json!(known().map(|it| it.lag_ms).max().unwrap_or(0))),
         ("dlq_rate", json!(dead as f64 / (rows + dead).max(1) as f64)),
+        ("median_file_bytes", json!(file_sizes::count_and_median(files()).1)),
+        ("warnings", json!(file_sizes::warnings(files()))),
         ("error", json!(error)),
     ];
     let figures = FIGURES.iter().map(|figure| (figure.name, json!(sum(figure.of))));

@@ -13,8 +13,8 @@ use parquet::schema::types::Type as Field;
 use crate::record::Segment;
 use crate::view::{Column, Type, Value};
 
-/// The level of zstd for segments and Parquet.
-pub const ZSTD_LEVEL: i32 = 3;
+/// The level of zstd for segments and Parquet. For readings, level 3 takes up to twice as long and saves nothing.
+pub const ZSTD_LEVEL: i32 = 1;
 /// Values that are handed to the Parquet writer at a time.
 const BATCH: usize = 1024;
 
@@ -27,14 +27,15 @@ pub fn raw(segment: &Segment) -> Result<Vec<u8>> {
         field("payload", Physical::BYTE_ARRAY, None, Repetition::REQUIRED)?,
     ];
     let shared = |part: &[u8]| ByteArray::from(segment.bytes().slice_ref(part));
+    let messages = || segment.messages_of_records();
     // Payloads seldom repeat, and nobody looks for a range of them.
     let properties = WriterProperties::builder()
         .set_column_dictionary_enabled("payload".into(), false)
         .set_column_statistics_enabled("payload".into(), EnabledStatistics::None);
     file(fields, properties, &mut |at, column| match at {
-        0 => write::<Int64Type>(column, &mut segment.records().map(|it| Some(it.time.0 as i64))),
-        1 => write::<Int32Type>(column, &mut segment.records().map(|it| Some(it.format.into()))),
-        2 => write::<ByteArrayType>(column, &mut segment.records().map(|it| Some(shared(it.topic?.as_bytes())))),
+        0 => write::<Int64Type>(column, &mut messages().map(|it| Some(it.time.0 as i64))),
+        1 => write::<Int32Type>(column, &mut messages().map(|it| Some(it.format.into()))),
+        2 => write::<ByteArrayType>(column, &mut messages().map(|it| Some(shared(it.topic?.as_bytes())))),
         _ => write::<ByteArrayType>(column, &mut segment.records().map(|it| Some(shared(it.payload)))),
     })
 }
@@ -72,12 +73,12 @@ impl Table {
             cells.is_set.push(*value != Value::Null);
             cells.numbers.push(match value {
                 Value::Null => continue,
-                Value::Text(text) => {
+                Value::Text(text) | Value::Numeral(text) => {
                     cells.texts.extend_from_slice(text.as_bytes());
                     cells.texts.len() as i64
                 }
                 Value::Boolean(truth) => i64::from(*truth),
-                Value::Integer(number) | Value::Timestamp(number) => *number,
+                Value::Integer(number) | Value::Millis(number) | Value::Timestamp(number) => *number,
                 Value::Double(number) => number.to_bits() as i64,
                 Value::Date(days) => i64::from(*days),
             });

@@ -14,7 +14,7 @@ use rookery_cluster::membership::Member;
 use rookery_cluster::metadata::Ingest;
 use rookery_cluster::topics::NamedQueue;
 use rookery_ingest::log::Log;
-use rookery_ingest::status::Progress;
+use rookery_ingest::status::{Progress, RebuildOrder};
 
 /// Waits until a committed change is in force on every live node (P2).
 pub trait Everywhere: Send + Sync + 'static {
@@ -98,6 +98,8 @@ pub trait IngestPort: Send + Sync {
     fn folder(&self) -> Option<PathBuf>;
     /// Whether this node may accept data. Without a lease, it may not know that a key was deleted (P2).
     fn serves(&self) -> bool;
+    /// Has `node` start the rebuild of a view, or says why it may not have.
+    fn rebuild(&self, node: NodeId, order: RebuildOrder) -> BoxFuture<'_, Result<(), String>>;
     /// This node's log of an ingest. `None` if the ingest was deleted, or the node stops.
     fn log(&self, id: IngestId) -> Option<Arc<Log>>;
     /// Tries the destination of `record` from this node, within a time limit. The ingest need not exist.

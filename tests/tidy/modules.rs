@@ -618,8 +618,20 @@ pub const MODULES: &[Module] = &[
     // Ingests.
     pure(
         INGEST,
-        &["base64", "crc32c", "parquet", "percent_encoding", "ring", "saphyr_parser", "serde_json", "time", "zstd"],
-        &[CLOCK, METADATA, PROTO],
+        &[
+            "base64",
+            "crc32c",
+            "flate2",
+            "jiff",
+            "parquet",
+            "percent_encoding",
+            "ring",
+            "saphyr_parser",
+            "serde_json",
+            "time",
+            "zstd",
+        ],
+        &[CLOCK, IDS, METADATA, PROTO],
     ),
     driver(
         INGEST_STORE,
@@ -964,6 +976,7 @@ pub const MODULES: &[Module] = &[
             INGEST_STORE,
             LIMITS,
             METADATA,
+            NAMES,
             NET,
             PROTO,
             QUOTA,

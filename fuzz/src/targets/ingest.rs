@@ -2,18 +2,22 @@
 
 use rookery_cluster::clock::UnixMillis;
 use rookery_ingest::frame::{self, Frames, HEADER_BYTES, HTTP, MQTT};
-use rookery_ingest::record::Segment;
+use rookery_ingest::record::{Form, Segment};
 use rookery_ingest::render::{KeyParts, Marker, partition};
 use rookery_ingest::sample::try_view;
-use rookery_ingest::view::{Budget, Type, Value, View};
+use rookery_ingest::view::{Type, Value, View};
 use serde_json::Value as Json;
+use serde_json::value::RawValue;
 
 use super::{Accepted, ensure, head, texts};
 
 const NOW: UnixMillis = UnixMillis(1_700_000_000_123);
 const READINGS: &str = r#"{"id": "a/b", "temp": 21.5, "n": [7, {"x y": "yes"}], "at": "2026-01-31T06:00:00.25+01:00"}
 {"id": "null", "temp": "warm", "n": [-9223372036854775808], "at": 1700000000000}"#;
-const VIEWS: [&str; 2] = [
+const VIEWS: [&str; 3] = [
+    r#"{name: items, definition: {transform: {unnest: $.n, where: {fn: ne, args: [{item: $}, {lit: 007}]}},
+  columns: [{name: at, expr: {json_path: $.at}, type: datetime, timezone: Europe/Berlin, unit: s},
+  {name: n, expr: {item: $}, type: string}, {name: i, expr: {meta: index}, type: int}]}}"#,
     r#"name: climate
 version: 2
 definition:
@@ -61,16 +65,19 @@ pub fn view_seeds() -> Vec<Vec<u8>> {
 /// A message. A view reads the same JSON in it as serde_json does, and its rows fit.
 pub fn record(input: &[u8]) -> Accepted {
     const WHOLE: &str = "{name: v, definition: {columns: [{name: all, expr: {json_path: $}, type: varchar}]}}";
-    thread_local!(static ALL: [View; 3] = [WHOLE, VIEWS[0], VIEWS[1]].map(|text| View::parse(text).expect("a view")));
+    thread_local!(static ALL: [View; 4] = [WHOLE, VIEWS[0], VIEWS[1], VIEWS[2]].map(|text| View::parse(text).expect("a view")));
     let segment = segment_of(input);
     ensure(segment.records().next().is_some(), || "the message has no record".to_owned())?;
     ALL.with(|views| {
         views.iter().try_for_each(|view| check_rows(view, &segment))?;
-        for record in segment.records() {
+        let mut rows = Vec::new();
+        views[0].run(&segment, &mut |_, outcome| rows.push(outcome.map(|row| row.map(|row| row[0].to_string()))));
+        ensure(rows.len() == segment.records().count(), || format!("{rows:?} lacks records"))?;
+        check_split(input, &segment)?;
+        for (record, row) in segment.records().zip(rows) {
             let Ok(tree) = serde_json::from_slice::<Json>(record.payload) else { continue };
-            let budget = Budget::of(input.len());
-            let text = match views[0].row(&record, &budget) {
-                Ok(Some(row)) => row[0].to_string(),
+            let text = match row {
+                Ok(Some(text)) => text,
                 other => return Err(format!("{tree} gives {other:?}")),
             };
             let read = serde_json::from_str::<Json>(&text);
@@ -81,7 +88,20 @@ pub fn record(input: &[u8]) -> Accepted {
             };
             ensure(same, || format!("{tree} became {text}"))?;
         }
-        Ok(segment.records().all(|record| record.is_json))
+        Ok(segment.records().all(|record| record.form == Form::Json))
+    })
+}
+
+/// Only what separates records is dropped. A record that serde_json refuses is JSON only if it has what firmware prints.
+fn check_split(message: &[u8], segment: &Segment) -> Result<(), String> {
+    let matters = |byte: &&u8| !b" \t\r\n\0\x1e,\xef\xbb\xbf".contains(byte);
+    let kept = segment.records().flat_map(|record| record.payload).filter(matters);
+    ensure(kept.eq(message.iter().filter(matters)), || "the records are not the message".to_owned())?;
+    segment.records().filter(|record| record.form == Form::Json).try_for_each(|record| {
+        let text = String::from_utf8_lossy(record.payload).replace(['\0', '\x1e', '\u{feff}'], " ");
+        let dense = text.to_ascii_lowercase().replace(char::is_whitespace, "");
+        let is_lenient = ["nan", "inf", ",]", ",}"].iter().any(|word| dense.contains(word));
+        ensure(is_lenient || serde_json::from_str::<&RawValue>(&text).is_ok(), || format!("{text} is not JSON"))
     })
 }
 
@@ -89,6 +109,12 @@ pub fn record(input: &[u8]) -> Accepted {
 pub fn record_seeds() -> Vec<Vec<u8>> {
     texts(&[
         &[READINGS],
+        &[
+            "[{\"temp\": -nan, \"at\": 1797566307.25,}, {\"at\": \"20261218\"}],{\"at\": \"2026/10/25 2:30\", \"n\": [1]}\0",
+        ],
+        &[
+            "{\"at\": \"2026-12-18 03:58:27 Asia/Tokyo\"}{\"at\": \"Fri, 18 Dec 2026 03:58:27 GMT\"}\r\n{\n  \"n\": [\n  1\n]}",
+        ],
         &[
             "\u{feff}{\"id\": {\"a\": [1.50, 2e3 ,\"\\u00e9\\\\\", true]},\n \"at\": \"2026-W05-6 06:00\", \"temp\": \" 1e3\"}",
         ],
@@ -116,33 +142,37 @@ fn segment_of(message: &[u8]) -> Segment {
 
 /// Each value has the type of its column, a partition is one folder for each of its columns, and no record is lost.
 fn check_rows(view: &View, segment: &Segment) -> Result<(), String> {
-    let budget = Budget::of(segment.bytes().len());
-    for record in segment.records() {
-        let Ok(Some(row)) = view.row(&record, &budget) else { continue };
-        let kinds: Vec<Type> = view.columns.iter().chain(&view.partitions).map(|column| column.kind).collect();
-        let fits = |(kind, value): (&Type, &Value<'_>)| match (kind, value) {
-            (Type::Integer, Value::Integer(number)) => i32::try_from(*number).is_ok(),
-            (_, Value::Null)
-            | (Type::Varchar, Value::Text(_))
-            | (Type::Boolean, Value::Boolean(_))
-            | (Type::Bigint, Value::Integer(_))
-            | (Type::Double, Value::Double(_))
-            | (Type::Date, Value::Date(_))
-            | (Type::Timestamp, Value::Timestamp(_)) => true,
-            _ => false,
-        };
-        ensure(row.len() == kinds.len() && kinds.iter().zip(&row).all(fits), || format!("{row:?} is not {kinds:?}"))?;
-        let Ok(folders) = partition(view, &row) else { continue };
-        let is_folder = |name: &str| name.len() <= 255 && name.split('=').count() == 2;
-        let is_plain = folders.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/=%-_.".contains(&byte));
-        let names: Vec<&str> = folders.split('/').skip(1).collect();
-        ensure(is_plain && names.len() == view.partitions.len() && names.into_iter().all(is_folder), || {
-            folders.clone()
-        })?;
-    }
+    let mut checked = Ok(());
+    view.run(segment, &mut |_, outcome| {
+        if let (Ok(()), Ok(Some(row))) = (&checked, outcome) {
+            checked = check_row(view, row);
+        }
+    });
+    checked?;
     let trial = try_view(view, segment);
     let counted = trial.rows.len() + trial.dead_letters.len() + trial.filtered as usize;
-    ensure(counted == segment.records().count(), || format!("{trial:?} lacks records"))
+    ensure(counted >= segment.records().count(), || format!("{trial:?} lacks records"))
+}
+
+fn check_row(view: &View, row: &[Value<'_>]) -> Result<(), String> {
+    let kinds: Vec<Type> = view.all_columns().map(|column| column.kind).collect();
+    let fits = |(kind, value): (&Type, &Value<'_>)| match (kind, value) {
+        (Type::Integer, Value::Integer(number)) => i32::try_from(*number).is_ok(),
+        (_, Value::Null)
+        | (Type::Varchar, Value::Text(_))
+        | (Type::Boolean, Value::Boolean(_))
+        | (Type::Bigint, Value::Integer(_))
+        | (Type::Double, Value::Double(_))
+        | (Type::Date, Value::Date(_))
+        | (Type::Timestamp, Value::Timestamp(_)) => true,
+        _ => false,
+    };
+    ensure(row.len() == kinds.len() && kinds.iter().zip(row).all(fits), || format!("{row:?} is not {kinds:?}"))?;
+    let Ok(folders) = partition(view, row) else { return Ok(()) };
+    let is_folder = |name: &str| name.len() <= 255 && name.split('=').count() == 2;
+    let is_plain = folders.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/=%-_.".contains(&byte));
+    let names: Vec<&str> = folders.split('/').skip(1).collect();
+    ensure(is_plain && names.len() == view.partitions.len() && names.into_iter().all(is_folder), || folders.clone())
 }
 
 /// A segment. If the first byte is odd, the target first mends the checksums. Exactly the intact frames are read, and

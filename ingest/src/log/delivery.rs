@@ -1,11 +1,12 @@
 //! The task that delivers the sealed segments of one log. A few segments are uploaded at a time. Their markers follow
-//! in order, so a consumer that has seen a marker has seen all earlier ones of the epoch.
+//! in order, so a consumer that has seen a marker has seen all earlier ones of the epoch. Meanwhile, the next
+//! few are uploaded.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{self, BoxFuture, join_all};
+use futures_util::future::{self, BoxFuture, join, join_all};
 use futures_util::{StreamExt as _, stream};
 use rookery_cluster::backoff::Backoff;
 use rookery_cluster::ids::NodeId;
@@ -17,6 +18,7 @@ use rookery_proto::ingest::CopyRequest;
 use super::files::{SegmentId, Stage};
 use super::state::Sealed;
 use super::{Log, Parts};
+use crate::file_sizes;
 use crate::record::Segment;
 use crate::render::{KeyParts, Marker, Object};
 use crate::store::Store;
@@ -50,23 +52,23 @@ struct Uploaded {
 pub async fn run(log: Arc<Log>) {
     let (mut opened, mut failures) = (None, 0);
     loop {
-        let (batch, is_done) = log.update(|state| (next_batch(state.sealed.iter()), state.is_done()));
+        let (is_idle, is_done) = log.update(|state| (state.sealed.is_empty(), state.is_done()));
         if is_done {
             break;
-        } else if batch.is_empty() {
+        } else if is_idle {
             log.to_deliver.notified().await;
-        } else if let Err(error) = catch_in(deliver(&log, &mut opened, &batch)).await.unwrap_or(Err(PANICKED.into())) {
+        } else if let Err(error) = catch_in(deliver(&log, &mut opened)).await.unwrap_or(Err(PANICKED.into())) {
             tracing::warn!(ingest = %log.record().name, %error, "a segment of an ingest is not delivered; it stays on the disk, and this node tries again");
             log.update(|state| {
                 state.counted.delivery_errors += 1;
-                state.delivery_error = Some(error);
+                if state.delivery_error.replace(error).is_none() {
+                    failures = 0;
+                }
             });
             // The node's credentials may have changed.
             opened = None;
             let pause = BACKOFF.with_jitter(log.shared.parts.rng.u64()).fail(&mut failures);
             let _ = tokio::time::timeout(pause, log.changed.notified()).await;
-        } else {
-            failures = 0;
         }
     }
     let ended = log.clone();
@@ -83,8 +85,8 @@ fn next_batch<'a>(sealed: impl Iterator<Item = &'a Sealed>) -> Vec<Sealed> {
     sealed.take(SEGMENTS).enumerate().take_while(fits).map(|(_, sealed)| sealed.clone()).collect()
 }
 
-/// Delivers the first segments of the log to the ingest's current destination.
-async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) -> Result<(), String> {
+/// Delivers to the ingest's current destination, until the log has no sealed segment or the ingest changes.
+async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>) -> Result<(), String> {
     let record = log.record();
     let store = match opened.take().filter(|(of, _)| Arc::ptr_eq(of, &record)) {
         Some((_, store)) => store,
@@ -94,22 +96,41 @@ async fn deliver(log: &Arc<Log>, opened: &mut Option<Opened>, batch: &[Sealed]) 
         }
     };
     *opened = Some((record.clone(), store.clone()));
-    let places: Vec<KeyParts> = batch.iter().map(|sealed| place(log, &record, sealed)).collect();
-    let uploads = batch.iter().zip(&places).map(|(sealed, place)| upload(log, &*store, sealed, place));
-    for ((sealed, place), uploaded) in batch.iter().zip(&places).zip(join_all(uploads).await) {
+    let mut ready: Vec<(Sealed, Result<Uploaded, String>)> = Vec::new();
+    loop {
+        let goes_on = Arc::ptr_eq(&log.record(), &record) && ready.iter().all(|(_, uploaded)| uploaded.is_ok());
+        let batch = if goes_on { next_batch(log.state.lock().sealed.iter().skip(ready.len())) } else { Vec::new() };
+        if batch.is_empty() && ready.is_empty() {
+            return Ok(());
+        }
+        let uploads = join_all(batch.iter().map(|sealed| upload(log, &*store, sealed, place(log, &record, sealed))));
+        let (committed, uploaded) = join(commit(log, &*store, &record, ready), uploads).await;
+        committed?;
+        ready = batch.into_iter().zip(uploaded).collect();
+    }
+}
+
+/// Stores the markers of the first segments of the log, up to one whose upload has failed.
+async fn commit(
+    log: &Arc<Log>,
+    store: &dyn Store,
+    record: &Arc<Ingest>,
+    segments: Vec<(Sealed, Result<Uploaded, String>)>,
+) -> Result<(), String> {
+    for (sealed, uploaded) in segments {
         let uploaded = uploaded?;
         if let Some(marker) = &uploaded.marker {
-            request(log, store.put(marker.object(place))).await?;
-            log.trials.note(&record, Ok(()));
+            request(log, store.put(marker.object(&place(log, record, &sealed)))).await?;
+            log.trials.note(record, Ok(()));
         }
-        finish(log, sealed.clone(), uploaded).await?;
+        finish(log, sealed, uploaded).await?;
     }
     Ok(())
 }
 
 fn place(log: &Log, record: &Ingest, Sealed { id, .. }: &Sealed) -> KeyParts {
     let base = format!("{}/{}", folder_of_node(&log.shared.parts, record, id.node), id.epoch);
-    KeyParts { base, segment: format!("seg-{:08}", id.number) }
+    KeyParts::new(&base, id.number)
 }
 
 /// What the keys of all epochs of `node` begin with.
@@ -123,14 +144,14 @@ pub(super) fn folder_of_node(parts: &Parts, record: &Ingest, node: NodeId) -> St
 
 /// Stores all objects of a segment but its marker. The segment is read again for each view, so that a slow destination
 /// keeps no more in memory than the objects that are on their way.
-async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &KeyParts) -> Result<Uploaded, String> {
+async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: KeyParts) -> Result<Uploaded, String> {
     // This file may be an older and shorter state of the segment that the marker describes.
     if sealed.is_inherited && request(log, store.has(place.marker())).await? {
         return Ok(Uploaded { marker: None, is_damaged: false });
     }
-    let (outputs, is_copied, at) = (sealed.plan.settings.outputs, sealed.is_copied, place.clone());
+    let (outputs, &Sealed { id, is_copied, .. }, at) = (sealed.plan.settings.outputs, sealed, place.clone());
     let whole = convert(log, sealed, move |segment, is_damaged| {
-        let (mut marker, mut objects) = (Marker::new(&at, segment), Vec::new());
+        let (mut marker, mut objects) = (Marker::new(&at, segment).of_ingest(id.ingest), Vec::new());
         if segment.bytes().is_empty() {
             // Without a marker, the holder would deliver a copy of frames that are in a later segment.
             return Ok((Uploaded { marker: is_copied.then_some(marker), is_damaged }, objects));
@@ -145,7 +166,7 @@ async fn upload(log: &Arc<Log>, store: &dyn Store, sealed: &Sealed, place: &KeyP
         let Some(mut marker) = uploaded.marker.take_if(|marker| marker.has_frames()) else { break };
         let (view, at) = (view.clone(), place.clone());
         let converted = convert(log, sealed, move |segment, _| {
-            let parsed = View::parse(&view.text).map_err(|error| format!("view {}: {error}", view.version.name))?;
+            let parsed = View::stored(&view.text).map_err(|error| format!("view {}: {error}", view.version.name))?;
             marker.add_view(&at, segment, &parsed).map(|objects| (marker, objects))
         });
         let (marker, objects) = converted.await?;
@@ -161,8 +182,7 @@ async fn convert<T: Send + 'static>(
     &Sealed { id, stage, bytes: length, is_inherited, .. }: &Sealed,
     work: impl FnOnce(&Segment, bool) -> Result<(T, Vec<Object>), String> + Send + 'static,
 ) -> Result<(T, Charged), String> {
-    let _turn = turn_to_convert(log).await;
-    let converted = blocking(log, move |log| {
+    let converted = make_objects(log, move |log| {
         let files = &log.shared.files;
         let mut bytes = match files.read(id, stage) {
             // Somebody has removed it. The later segments must not wait for it.
@@ -176,7 +196,16 @@ async fn convert<T: Send + 'static>(
         let segment = Segment::read(bytes);
         work(&segment, (segment.bytes().len() as u64) < expected)
     });
-    let (result, objects) = converted.await?;
+    converted.await
+}
+
+/// Runs `work` in a turn of the namespace, which is charged for the objects.
+pub(super) async fn make_objects<T: Send + 'static>(
+    log: &Arc<Log>,
+    work: impl FnOnce(&Log) -> Result<(T, Vec<Object>), String> + Send + 'static,
+) -> Result<(T, Charged), String> {
+    let _turn = turn_to_convert(log).await;
+    let (result, objects) = blocking(log, work).await?;
     let quotas = &log.shared.quotas;
     let mut memory = quotas.object_bytes.permit(log.namespace);
     memory.set(objects.iter().map(|object| object.bytes.len() as u64).sum::<u64>().min(quotas.largest_objects));
@@ -197,13 +226,13 @@ async fn turn_to_convert(log: &Log) -> Permit {
 }
 
 /// Runs a request to the destination in a turn of the namespace.
-async fn request<T>(log: &Log, request: BoxFuture<'_, T>) -> T {
+pub(super) async fn request<T>(log: &Log, request: BoxFuture<'_, T>) -> T {
     let _turn = log.shared.quotas.requests.take(log.namespace, 1).await;
     request.await
 }
 
 /// Begins no upload after one has failed. Those in progress end first, so that none overtakes the next try.
-async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged) -> Result<(), String> {
+pub(super) async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged) -> Result<(), String> {
     let failure = std::sync::OnceLock::new();
     let objects = stream::iter(objects).take_while(|_| future::ready(failure.get().is_none()));
     let put = async |object| _ = request(log, store.put(object)).await.map_err(|error| failure.set(error));
@@ -213,7 +242,7 @@ async fn put_all(log: &Log, store: &dyn Store, (objects, _memory): Charged) -> R
 
 /// The first segment of the log has its marker.
 async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }: Uploaded) -> Result<(), String> {
-    let (Sealed { id, stage, bytes, is_copied, .. }, parts) = (sealed, &log.shared.parts);
+    let (Sealed { id, stage, bytes, is_copied, plan, .. }, parts) = (sealed, &log.shared.parts);
     let removed = blocking(log, move |log| {
         let files = &log.shared.files;
         if is_damaged {
@@ -240,6 +269,7 @@ async fn finish(log: &Arc<Log>, sealed: Sealed, Uploaded { marker, is_damaged }:
             counted.delivered_segments += 1;
             counted.delivered_bytes += marker.bytes();
             counted.view_rows += rows;
+            file_sizes::count(counted, &plan.views, &marker);
             counted.dead_letters += dead_letters;
         }
     });
@@ -272,7 +302,7 @@ fn remove_plans(log: &Log, all: bool) {
     }
 }
 
-async fn blocking<T: Send + 'static>(
+pub(super) async fn blocking<T: Send + 'static>(
     log: &Arc<Log>,
     work: impl FnOnce(&Log) -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {

@@ -11,6 +11,7 @@ mod delivery;
 mod files;
 mod one;
 mod quotas;
+pub mod rebuild;
 mod state;
 mod trial;
 mod writer;

@@ -15,6 +15,7 @@ use super::quotas::DiskBytes;
 use super::state::{Entry, Sealed, State};
 use super::trial::{self, Trials};
 use super::{Shared, copies, delivery, writer};
+use crate::file_sizes;
 use crate::frame::Frames;
 
 /// Nothing is written unless this much of the disk stays free, bytes. The Raft logs need the same disk.
@@ -308,12 +309,15 @@ impl Log {
     }
 
     pub(super) fn progress(&self) -> Progress {
-        let tried = self.trials.outcome(&self.record());
+        let record = self.record();
+        let tried = self.trials.outcome(&record);
         let state = self.state.lock();
         let mut progress = state.progress(self.shared.parts.clock.now(), self.lacks_room(&state));
         if let Some(Err(error)) = tried.filter(|_| progress.error.is_empty()) {
             progress.error = error;
         }
+        progress.has_older_views = state.sealed.front().is_some_and(|oldest| oldest.plan.views != record.views);
+        file_sizes::keep_only(&mut progress, &record.views);
         progress
     }
 }
@@ -334,6 +338,11 @@ impl Request {
         self.memory.try_grow(part.len() as u64).map_err(|_| self.log.refuse(Refused::Busy))?;
         self.body.extend_from_slice(part);
         Ok(())
+    }
+
+    /// What has arrived.
+    pub fn body(&self) -> &[u8] {
+        &self.body
     }
 
     /// Appends the body as one frame, and waits until it is on the disk.

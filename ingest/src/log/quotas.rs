@@ -9,6 +9,8 @@ const CONVERSIONS: Limits = Limits { node: 3, namespace: 1, ..Limits::NONE };
 const BYTES_FOR_CONVERSION: u64 = 128 << 20;
 /// Bytes of the objects that are being uploaded. The last conversion of a namespace may exceed it.
 const OBJECT_BYTES: Limits = Limits { node: 512 << 20, account: 384 << 20, namespace: 96 << 20, ..Limits::NONE };
+/// Rebuilds of views at a time. Each holds one large compressed segment, or a few small ones.
+const REBUILDS: Limits = Limits { node: 4, namespace: 1, ..Limits::NONE };
 /// Requests to destinations at a time.
 const REQUESTS: Limits = Limits { node: 1024, account: 128, ..Limits::NONE };
 /// Trials of destinations at a time. A log has one, so this is twice the most ingests. Callers of the API get the rest.
@@ -22,6 +24,7 @@ const OVERFULL_BACKLOGS: u64 = 10;
 
 pub struct Quotas {
     pub conversions: Quota,
+    pub rebuilds: Quota,
     pub object_bytes: Quota,
     /// The objects of one conversion count for at most this. With more, they could take what is left for other
     /// namespaces.
@@ -44,6 +47,7 @@ impl Quotas {
             |backlogs: u64| Quota::new(Limits { account: backlogs.saturating_mul(backlog_bytes), ..Limits::NONE });
         Self {
             conversions: Quota::new(CONVERSIONS.at_most((transfer_bytes / BYTES_FOR_CONVERSION).max(1))),
+            rebuilds: Quota::new(REBUILDS.at_most((transfer_bytes / BYTES_FOR_CONVERSION).max(1))),
             object_bytes: Quota::new(OBJECT_BYTES.at_most(transfer_bytes)),
             largest_objects: OBJECT_BYTES.namespace.min(transfer_bytes / 2),
             requests: Quota::new(REQUESTS),

@@ -3,7 +3,10 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 
-use super::json::{Document, Step};
+use super::compare::{Operand, equal, order};
+use super::document::Document;
+use super::path::Path;
+use super::times::Times;
 use super::{Budget, Type, Value};
 use crate::record::Record;
 
@@ -14,27 +17,39 @@ const STEPS: usize = 8;
 
 #[derive(Debug)]
 pub enum Expr {
-    Path(Vec<Step>),
+    Path(Path),
+    /// In the item of the array that is unnested.
+    Item(Path),
     Meta(Meta),
     Literal(Value<'static>),
     /// The number of arguments fits the function.
     Call(Function, Vec<Expr>),
 }
 
-/// What a record has besides its payload.
+/// What a record has besides its fields.
 #[derive(Clone, Copy, Debug)]
 pub enum Meta {
     Topic,
     Time,
     Format,
+    Payload,
+    Index,
 }
 
-pub const METAS: &[(&str, Meta)] = &[("topic", Meta::Topic), ("timestamp_ms", Meta::Time), ("format", Meta::Format)];
+pub const METAS: &[(&str, Meta)] = &[
+    ("topic", Meta::Topic),
+    ("timestamp_ms", Meta::Time),
+    ("format", Meta::Format),
+    ("payload", Meta::Payload),
+    ("index", Meta::Index),
+];
 
 #[derive(Clone, Copy, Debug)]
 pub enum Function {
     Like,
     Date,
+    /// With the result for equal values.
+    Equal(bool),
     Compare(fn(Ordering) -> bool),
     And,
     Or,
@@ -49,8 +64,8 @@ pub enum Function {
 pub const FUNCTIONS: &[(&str, Function)] = &[
     ("like", Function::Like),
     ("date", Function::Date),
-    ("eq", Function::Compare(Ordering::is_eq)),
-    ("ne", Function::Compare(Ordering::is_ne)),
+    ("eq", Function::Equal(true)),
+    ("ne", Function::Equal(false)),
     ("lt", Function::Compare(Ordering::is_lt)),
     ("le", Function::Compare(Ordering::is_le)),
     ("gt", Function::Compare(Ordering::is_gt)),
@@ -71,79 +86,107 @@ impl Function {
         match self {
             Self::And | Self::Or | Self::Coalesce => None,
             Self::Date | Self::Not | Self::IsNull | Self::Lower | Self::Upper => Some(1),
-            Self::Like | Self::Compare(_) => Some(2),
+            Self::Like | Self::Equal(_) | Self::Compare(_) => Some(2),
             Self::SplitPart => Some(3),
         }
     }
 }
 
+/// What an expression is evaluated for.
+#[derive(Clone, Copy)]
+pub struct Input<'i, 'a> {
+    pub record: &'i Record<'a>,
+    pub document: &'i Document<'a>,
+    /// The item of the array that is unnested. Without one, it is `document`.
+    pub item: &'i Document<'a>,
+    /// The position of that item in its array.
+    pub index: Option<usize>,
+    pub times: Times<'a>,
+    pub budget: &'a Budget,
+}
+
 impl Expr {
     /// Its value, or why it has none.
-    pub fn value<'a>(&'a self, record: &Record<'a>, json: &Document<'a>) -> Result<Value<'a>, String> {
-        json.budget.spend(STEPS)?;
+    pub fn value<'a>(&'a self, input: &Input<'_, 'a>) -> Result<Value<'a>, String> {
+        let Input { record, budget, .. } = input;
+        budget.spend(STEPS)?;
         let value = match self {
-            Self::Path(path) => json.value(path)?,
+            // A path pays for its text itself.
+            Self::Path(path) => return input.document.value(path),
+            Self::Item(path) => return input.item.value(path),
             Self::Meta(Meta::Topic) => record.topic.map_or(Value::Null, |topic| Value::Text(topic.into())),
-            Self::Meta(Meta::Time) => Value::Integer(i64::try_from(record.time.0).unwrap_or(i64::MAX)),
+            Self::Meta(Meta::Time) => Value::Millis(i64::try_from(record.time.0).unwrap_or(i64::MAX)),
             Self::Meta(Meta::Format) => Value::Integer(record.format.into()),
+            Self::Meta(Meta::Payload) => Value::Text(input.document.text()?.into()),
+            Self::Meta(Meta::Index) => input.index.map_or(Value::Null, |index| Value::Integer(index as i64)),
             Self::Literal(Value::Text(text)) => Value::Text(Cow::Borrowed(text)),
             Self::Literal(value) => value.clone(),
-            Self::Call(function, arguments) => call(*function, arguments, record, json)?.unwrap_or(Value::Null),
+            Self::Call(function, arguments) => call(*function, arguments, input)?.unwrap_or(Value::Null),
         };
-        // A path has paid for its text already.
-        if let (Value::Text(text), false) = (&value, matches!(self, Self::Path(_))) {
-            json.budget.spend(text.len())?;
+        if let Value::Text(text) | Value::Numeral(text) = &value {
+            budget.spend(text.len())?;
         }
         Ok(value)
     }
 
     /// Its value as a condition; `None`: null.
-    pub fn truth<'a>(&'a self, record: &Record<'a>, json: &Document<'a>) -> Result<Option<bool>, String> {
-        Ok(match self.value(record, json)?.cast(Type::Boolean)? {
-            Value::Boolean(truth) => Some(truth),
+    pub fn truth<'a>(&'a self, input: &Input<'_, 'a>) -> Result<Option<bool>, String> {
+        Ok(self.value(input)?.cast(Type::Boolean, input.times)?.boolean())
+    }
+
+    /// The first part of it for which `is` holds.
+    pub fn find(&self, is: fn(&Self) -> bool) -> Option<&Self> {
+        match self {
+            _ if is(self) => Some(self),
+            Self::Call(_, arguments) => arguments.iter().find_map(|argument| argument.find(is)),
             _ => None,
-        })
+        }
+    }
+
+    /// Whether it is the whole payload.
+    pub fn is_payload(&self) -> bool {
+        matches!(self, Self::Meta(Meta::Payload)) || matches!(self, Self::Path(path) if path.steps.is_empty())
     }
 }
 
 /// `None`: null.
-fn call<'a>(
-    function: Function,
-    arguments: &'a [Expr],
-    record: &Record<'a>,
-    json: &Document<'a>,
-) -> Result<Option<Value<'a>>, String> {
-    let value = |at: usize| arguments[at].value(record, json);
+fn call<'a>(function: Function, arguments: &'a [Expr], input: &Input<'_, 'a>) -> Result<Option<Value<'a>>, String> {
+    let (value, times) = (|at: usize| arguments[at].value(input), input.times);
     let text = |at: usize| value(at).map(Value::into_text);
-    let truths = arguments.iter().map(|argument| argument.truth(record, json));
+    let operand = |at: usize| {
+        let is_field = matches!(arguments[at], Expr::Path(_) | Expr::Item(_));
+        value(at).map(|value| (value != Value::Null).then_some(Operand { value, is_field }))
+    };
+    let truths = arguments.iter().map(|argument| argument.truth(input));
     Ok(match function {
         Function::Like => match text(0)?.zip(text(1)?) {
             Some((_, pattern)) if pattern.len() > MAX_PATTERN_BYTES => {
                 return Err(format!("a pattern has at most {MAX_PATTERN_BYTES} bytes"));
             }
-            both => both.map(|(text, pattern)| like(&text, &pattern, json.budget)).transpose()?.map(Value::Boolean),
+            both => both.map(|(text, pattern)| like(&text, &pattern, input.budget)).transpose()?.map(Value::Boolean),
         },
-        Function::Date => Some(value(0)?.cast(Type::Date)?),
-        Function::Compare(holds) => match (value(0)?, value(1)?) {
-            (Value::Null, _) | (_, Value::Null) => None,
-            (a, b) => {
-                let has_text = matches!(a, Value::Text(_)) || matches!(b, Value::Text(_));
-                // Compared with a text, a number in the JSON is a text too: `5` is not `"ok"`, and no dead letter.
-                let adapt = |at: usize, value: Value<'a>| match arguments[at] {
-                    Expr::Path(_) if has_text => value.cast(Type::Varchar),
-                    _ => Ok(value),
-                };
-                Some(Value::Boolean(holds(adapt(0, a)?.compare(&adapt(1, b)?)?)))
-            }
+        Function::Date => Some(value(0)?.cast(Type::Date, times)?),
+        Function::Equal(wanted) => match operand(0)?.zip(operand(1)?) {
+            Some((a, b)) => Some(Value::Boolean(equal(&a, &b, times)? == wanted)),
+            None => None,
+        },
+        Function::Compare(holds) => match operand(0)?.zip(operand(1)?) {
+            Some((a, b)) => Some(Value::Boolean(holds(order(&a.value, &b.value, times)?))),
+            None => None,
         },
         Function::And => connect(truths, false)?.map(Value::Boolean),
         Function::Or => connect(truths, true)?.map(Value::Boolean),
-        Function::Not => arguments[0].truth(record, json)?.map(|truth| Value::Boolean(!truth)),
+        Function::Not => arguments[0].truth(input)?.map(|truth| Value::Boolean(!truth)),
         Function::IsNull => Some(Value::Boolean(value(0)? == Value::Null)),
-        Function::Coalesce => (0..arguments.len()).map(value).find(|it| *it != Ok(Value::Null)).transpose()?,
+        Function::Coalesce => {
+            // Some devices of a fleet send `{"state": "ON"}`, and others `ON`.
+            let takes_plain = input.document.is_plain && arguments.iter().any(Expr::is_payload);
+            let usable = arguments.iter().filter(|it| !takes_plain || it.is_payload() || !matches!(it, Expr::Path(_)));
+            usable.map(|it| it.value(input)).find(|it| *it != Ok(Value::Null)).transpose()?
+        }
         Function::Lower => text(0)?.map(|text| recased(&text, |c| c.to_lowercase().next())),
         Function::Upper => text(0)?.map(|text| recased(&text, upper)),
-        Function::SplitPart => match (text(0)?, text(1)?, value(2)?.cast(Type::Bigint)?) {
+        Function::SplitPart => match (text(0)?, text(1)?, value(2)?.cast(Type::Bigint, times)?) {
             (Some(text), Some(separator), Value::Integer(n)) => Some(Value::Text(part(&text, &separator, n).into())),
             _ => None,
         },

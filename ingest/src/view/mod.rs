@@ -1,21 +1,26 @@
 //! Views: a definition in YAML that turns records into rows with typed columns. PURE.
 
 mod budget;
+mod check;
+mod compare;
+mod document;
 mod expr;
-mod json;
 mod parse;
+mod path;
+mod rows;
+mod times;
 mod value;
 mod yaml;
 
-pub use self::budget::Budget;
+use rookery_cluster::clock::UnixMillis;
+
+use self::budget::Budget;
 use self::expr::Expr;
-use self::json::Document;
+use self::path::Path;
+pub use self::rows::{Outcome, Source};
+use self::times::{ANY_FORMAT, TimeFormat, Times};
 pub use self::value::{Type, Value};
 pub use self::yaml::ViewError;
-use crate::record::Record;
-
-/// Most bytes of the texts in one row.
-const MAX_ROW_BYTES: usize = 16 << 20;
 
 /// A view whose definition was checked.
 #[derive(Debug)]
@@ -30,7 +35,15 @@ pub struct View {
     pub columns: Vec<Column>,
     /// The columns whose values name the folders of its files.
     pub partitions: Vec<Column>,
+    /// Whether version 0.1.0 cannot read its definition.
+    pub has_new_syntax: bool,
     filter: Option<Expr>,
+    /// The array that has an item for each row.
+    unnest: Option<Path>,
+    /// Whether each item of a record that is an array counts as a record.
+    splits_arrays: bool,
+    /// How many paths it has.
+    paths: usize,
 }
 
 /// A column of a view.
@@ -41,6 +54,7 @@ pub struct Column {
     /// The type of its values.
     pub kind: Type,
     expr: Expr,
+    format: TimeFormat,
 }
 
 /// Why a record is a dead letter of a view.
@@ -58,33 +72,42 @@ impl View {
     /// # Errors
     /// The first mistake in it, with its line and its key.
     pub fn parse(text: &str) -> Result<Self, ViewError> {
-        parse::view(&yaml::read(text)?)
+        let (view, mistake) = parse::view(&yaml::read(text)?)?;
+        mistake.map_or(Ok(view), Err)
     }
 
-    /// The values of `columns`, then those of `partitions`. `None` if the view's condition leaves the record out.
+    /// Reads a definition that the cluster has accepted. An earlier version checked less, and what it accepted must not
+    /// stop a delivery.
     ///
     /// # Errors
-    /// The record is not JSON, a value does not fit its column, the row is too large, or `budget` is used up.
-    pub fn row<'a>(&'a self, record: &Record<'a>, budget: &'a Budget) -> Result<Option<Vec<Value<'a>>>, Rejected<'a>> {
-        budget.spend(1).map_err(|error| Rejected { column: None, error })?;
-        let document = Document::of(record, budget);
-        if let Some(filter) = &self.filter {
-            let kept = filter.truth(record, &document).map_err(|error| Rejected { column: None, error })?;
-            if kept != Some(true) {
-                return Ok(None);
-            }
-        }
-        document.root().map_err(|error| Rejected { column: None, error })?;
-        let mut bytes = 0;
-        let value = |column: &'a Column| {
-            let value = column.expr.value(record, &document).and_then(|value| value.cast(column.kind));
-            if let Ok(Value::Text(text)) = &value {
-                bytes += text.len();
-            }
-            let too_large = || format!("the row has more than {} MiB", MAX_ROW_BYTES >> 20);
-            let value = if bytes > MAX_ROW_BYTES { Err(too_large()) } else { value };
-            value.map_err(|error| Rejected { column: Some(&column.name), error })
-        };
-        self.columns.iter().chain(&self.partitions).map(value).collect::<Result<_, _>>().map(Some)
+    /// The view cannot run.
+    pub fn stored(text: &str) -> Result<Self, ViewError> {
+        Ok(parse::view(&yaml::read(text)?)?.0)
     }
+
+    /// Its `columns`, then its `partitions`: the order of the values in a row.
+    pub fn all_columns(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().chain(&self.partitions)
+    }
+
+    /// What its author should know before it runs.
+    pub fn warnings(&self) -> Vec<String> {
+        let warning = |Column { name, .. }: &Column| {
+            format!(
+                "view {} makes a file for each value of {name} in each segment; if there are more than a few, move \
+                 {name} from partition_by to columns",
+                self.name
+            )
+        };
+        self.partitions.iter().filter(|column| check::has_many_values(column)).map(warning).collect()
+    }
+}
+
+/// Reads a time in any spelling that a column takes. A time before 1970 counts as its start.
+///
+/// # Errors
+/// Why `text` is no time.
+pub fn parse_time(text: &str, now: UnixMillis) -> Result<UnixMillis, &'static str> {
+    let micros = Value::Text(text.into()).micros(Times { format: &ANY_FORMAT, arrival: now })?;
+    Ok(UnixMillis(u64::try_from(micros / 1000).unwrap_or(0)))
 }

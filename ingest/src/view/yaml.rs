@@ -37,6 +37,8 @@ pub enum Content {
     Scalar {
         text: String,
         is_quoted: bool,
+        /// It follows `|` or `>`, so YAML has added a line end.
+        is_block: bool,
     },
     List(Vec<Node>),
     Map(Vec<(String, Node)>),
@@ -79,7 +81,8 @@ fn node(events: &mut Events<'_>, first: Event<'_>, line: usize, key: String, dep
         _ if depth > MAX_DEPTH => return refuse(line, &key, "this is nested too deeply"),
         _ if key.len() > MAX_KEY_BYTES => return refuse(line, "", "a key is too long"),
         Event::Scalar(text, style, _, None) => {
-            Content::Scalar { text: text.into_owned(), is_quoted: style != ScalarStyle::Plain }
+            let is_block = matches!(style, ScalarStyle::Literal | ScalarStyle::Folded);
+            Content::Scalar { text: text.into_owned(), is_quoted: style != ScalarStyle::Plain, is_block }
         }
         Event::SequenceStart(..) => {
             let mut items = Vec::new();
@@ -140,8 +143,18 @@ impl Node {
 
     pub fn text(&self) -> Result<&str, ViewError> {
         match &self.content {
+            Content::Scalar { text, is_block: true, .. } => Ok(text.trim_end()),
             Content::Scalar { text, .. } => Ok(text),
             _ => Err(self.error("expected a single value")),
+        }
+    }
+
+    /// Whether [`Self::text`] leaves out the end of a block anywhere in it.
+    pub fn has_trimmed_block(&self) -> bool {
+        match &self.content {
+            Content::Scalar { text, .. } => self.text() != Ok(text),
+            Content::List(items) => items.iter().any(Self::has_trimmed_block),
+            Content::Map(members) => members.iter().any(|(_, node)| node.has_trimmed_block()),
         }
     }
 
@@ -165,7 +178,7 @@ impl Node {
     /// form.
     pub fn write_plainly(&self, out: &mut String) {
         match &self.content {
-            Content::Scalar { text, is_quoted } => {
+            Content::Scalar { text, is_quoted, .. } => {
                 // Quotes matter only where they make a text of what would be a number, a boolean or null.
                 let mark = if *is_quoted && Value::unquoted(text).is_some() { "'" } else { "" };
                 let _ = write!(out, "{mark}{}:{text}", text.len());

@@ -35,17 +35,23 @@ fn frames_have_the_documented_bytes() {
 }
 
 #[test]
-fn a_payload_is_one_value_or_lines_of_values_or_opaque() {
-    for (body, expected, is_json) in [
-        ("{\n\"a\": 1\n}\n", &["{\n\"a\": 1\n}\n"][..], true),
-        ("\u{feff}1\r\n \r\n[2]\r\n", &["1", "[2]"], true),
-        ("1\nno\n", &["1\nno\n"], false),
-        ("\n", &["\n"], false),
-        ("", &[""], false),
-    ] {
-        let segment = segment(&[body]);
-        assert!(segment.records().map(|it| it.payload).eq(expected.iter().map(|it| it.as_bytes())), "{body:?}");
-        assert!(segment.records().all(|record| record.is_json == is_json), "{body:?}");
+fn only_json_is_split_into_records() {
+    let records = |body: &[u8]| segment(&[body]).records().map(|it| it.payload.to_vec()).collect::<Vec<_>>();
+    assert_eq!(records(b"\xef\xbb\xbf1\r\n \r\n [2] \r\nno"), [&b"1"[..], b" [2] ", b"no"]);
+    let whole: [&[u8]; 10] = [
+        b"{\n\"a\": 1\n}\n",
+        b"[{}, {}]",
+        b"1\0",
+        b"1\nno\n",
+        b"\n",
+        b"",
+        b"2026-12-18",
+        b"[12] [INFO] started\n[13] ready\n",
+        b"\x08\x96\x01\n{}\n\x12",
+        b"1\0\n2\0",
+    ];
+    for body in whole {
+        assert_eq!(records(body), [body]);
     }
 }
 

@@ -3,7 +3,10 @@
 mod faults;
 mod formats;
 mod limits;
+mod payloads;
+mod rebuilds;
 mod stores;
+mod times;
 mod trials;
 mod views;
 mod world;

@@ -16,7 +16,7 @@ pub fn definition(expr: &str, kind: &str, more: &str) -> String {
 }
 
 /// The value of a column for one record, or the error of its dead letter.
-fn value(expr: &str, kind: &str, record: &str) -> Result<Value, Value> {
+pub fn value(expr: &str, kind: &str, record: &str) -> Result<Value, Value> {
     let mut trial = try_view(&View::parse(&definition(expr, kind, "")).expect("is valid"), &segment(&[record]));
     trial.rows.pop().map(|row| row["c"].clone()).ok_or_else(|| trial.dead_letters[0]["error"].clone())
 }
@@ -25,7 +25,7 @@ fn value(expr: &str, kind: &str, record: &str) -> Result<Value, Value> {
 fn a_mistake_is_named_with_its_line_and_its_key() {
     let column = "definition.columns[0]";
     for (text, expected) in [
-        (definition("{meta: topic}", "text", ""), format!("line 6: {column}.type: \"text\" is not one of: varchar")),
+        (definition("{meta: topic}", "word", ""), format!("line 6: {column}.type: \"word\" is not one of: varchar")),
         (definition("{meta: topic, lit: 1}", "date", ""), format!("line 5: {column}.expr: an expression has exactly")),
         (definition("{json_path: $..a}", "date", ""), format!("line 5: {column}.expr.json_path: at \"..a\"")),
         (definition("{fn: like, args: []}", "date", ""), format!("line 5: {column}.expr.args: the number of")),
@@ -44,6 +44,95 @@ fn a_mistake_is_named_with_its_line_and_its_key() {
 }
 
 #[test]
+fn what_works_for_no_record_is_refused_but_stops_no_delivery() {
+    let call = |name, a, b| format!("{{fn: {name}, args: [{a}, {b}]}}");
+    let day = "{fn: date, args: [{json_path: $.t}]}";
+    for (expr, kind, expected) in [
+        (
+            call("eq", "{meta: format}", "{lit: mqtt}"),
+            "boolean",
+            "the format (0 or 3) cannot be compared with \"mqtt\"",
+        ),
+        (call("gt", day, "{lit: 18.12.2026}"), "boolean", "a date cannot be compared with"),
+        (call("eq", "{meta: topic}", "{lit: 5}"), "boolean", "a topic cannot be compared with 5"),
+        (call("ne", "{json_path: $.t}", "{lit: null}"), "boolean", "use is_null"),
+        (call("like", "{meta: topic}", "{lit: a/+/b}"), "boolean", "no topic has + or #"),
+        (call("and", "{lit: true}", day), "boolean", "a date is no boolean"),
+        ("{meta: timestamp_ms}".into(), "integer", "timestamp_ms is no integer"),
+        ("{lit: }".into(), "varchar", "the value is missing"),
+        ("{lit: “a”}".into(), "varchar", "typographic quotes"),
+        ("{json_path: $.'a b'}".into(), "varchar", "put it in double quotes"),
+        ("{json_path: $.t / 10}".into(), "varchar", "put it in double quotes"),
+    ] {
+        let text = definition(&expr, kind, "");
+        let error = View::parse(&text).expect_err(&text);
+        assert!(error.line == 5 && error.problem.contains(expected), "{error}");
+        assert!(View::stored(&text).is_ok_and(|view| !view.has_new_syntax), "{text}");
+    }
+}
+
+#[test]
+fn paths_and_literals_mean_what_was_typed() {
+    for (expr, expected) in [
+        ("\n        json_path: >\n          $.a\n          .b\n", "[5,6]"),
+        ("\n        json_path: |\n          $.a.b[0]\n", "5"),
+        ("{json_path: ' $.a.b.1 '}", "6"),
+        ("\n        lit: >\n          word\n", "word"),
+        ("{lit: 007}", "007"),
+        ("{lit: 1.10}", "1.10"),
+        ("{lit: 89490200001234567891}", "89490200001234567891"),
+    ] {
+        assert_eq!(value(expr, "varchar", r#"{"a": {"b": [5, 6]}}"#), Ok(json!(expected)), "{expr}");
+    }
+}
+
+#[test]
+fn comparisons_mean_what_was_typed() {
+    let id = "89490200001234567891";
+    for (field, function, literal, expected) in [
+        (id, "eq", id, true),
+        ("\"89490200001234567891\"", "eq", id, true),
+        ("89490200001234567892", "eq", id, false),
+        ("\"89490200001234567892\"", "eq", id, false),
+        ("\"none\"", "eq", id, false),
+        ("89490200001234567892", "gt", id, true),
+        ("\"7\"", "eq", "007", false),
+        ("7", "eq", "007", true),
+        ("7", "eq", "'007'", false),
+        ("5", "ne", "ok", true),
+        ("20.0", "eq", "'20'", true),
+        ("100", "gt", "'20'", true),
+        ("true", "eq", "yes", true),
+        ("\"1797566307\"", "ge", "2026-01-01", true),
+        ("\"2026/01/05 3:58\"", "ge", "2026-12-01", false),
+        ("1797566307", "ge", "2026-01-01", true),
+    ] {
+        let expr = format!("{{fn: {function}, args: [{{json_path: $.v}}, {{lit: {literal}}}]}}");
+        assert_eq!(value(&expr, "boolean", &format!("{{\"v\": {field}}}")), Ok(json!(expected)), "{field} {expr}");
+    }
+    assert_eq!(
+        value("{fn: gt, args: [{json_path: $}, {meta: timestamp_ms}]}", "boolean", "1797566307"),
+        Ok(json!(true))
+    );
+    assert_eq!(value("{fn: ge, args: [{meta: timestamp_ms}, {lit: 2023-11-15}]}", "boolean", "1"), Ok(json!(false)));
+}
+
+#[test]
+fn syntax_that_older_nodes_cannot_read_is_known() {
+    assert!(!View::parse(EVERYTHING).expect("is valid").has_new_syntax);
+    for (expr, kind, more) in [
+        ("{lit: 1}", "int", ""),
+        ("{lit: 1}", "date", "      unit: s"),
+        ("{lit: 1}", ">\n        integer", ""),
+        ("{meta: payload}", "varchar", ""),
+        ("{json_path: ' $'}", "varchar", ""),
+        ("{item: $}", "varchar", "  transform: {unnest: {json_path: $}}"),
+    ] {
+        assert!(View::parse(&definition(expr, kind, more)).expect(expr).has_new_syntax, "{expr} {kind} {more}");
+    }
+}
+
+#[test]
 fn only_the_meaning_of_a_definition_changes_its_digest() {
     let digest = |text: &str| View::parse(text).expect("is valid").digest;
     let first = digest(&definition("{lit: 1}", "varchar", ""));
@@ -58,11 +147,11 @@ fn values_are_converted_without_loss_or_not_at_all() {
     for (record, kind, expected) in [
         ("1.7", "integer", Err("1.7 is no integer")),
         ("2147483648", "integer", Err("2147483648 is no integer")),
-        ("1e300", "timestamp", Err("1e300 is no timestamp")),
-        ("no", "varchar", Err("the payload is not JSON")),
+        ("1e300", "timestamp", Err("1e300 is no timestamp: it is not within the years -9999 to 9999")),
+        ("{\"a", "varchar", Err("the payload is not JSON: it is cut short")),
+        ("1e999", "double", Err("1e999 is no double")),
         ("18446744073709551617", "varchar", Ok("18446744073709551617")),
         ("1700000000123", "timestamp", Ok("2023-11-14 22:13:20.123")),
-        ("-1", "date", Ok("1969-12-31")),
         ("\"2026-12-18T01:00:00+02:00\"", "timestamp", Ok("2026-12-17 23:00:00")),
     ] {
         assert_eq!(value("{json_path: $}", kind, record), expected.map(Value::from).map_err(Value::from));
@@ -153,7 +242,7 @@ proptest! {
             Ok(view) => {
                 let segment = segment(&records.lines().collect::<Vec<_>>());
                 let trial = try_view(&view, &segment);
-                prop_assert_eq!(trial.rows.len() + trial.dead_letters.len() + trial.filtered as usize, segment.records().count());
+                prop_assert!(trial.rows.len() + trial.dead_letters.len() + trial.filtered as usize >= segment.records().count());
             }
             Err(error) => prop_assert!((1..=text.lines().count() + 1).contains(&error.line), "{error}"),
         }

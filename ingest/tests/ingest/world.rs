@@ -130,6 +130,10 @@ impl World {
         Run { logs, runtime }
     }
 
+    pub fn path(&self, key: &str) -> PathBuf {
+        self.destination.path().join(key)
+    }
+
     /// The keys of all objects.
     pub fn keys(&self) -> BTreeSet<String> {
         fn walk(path: &Path) -> Vec<PathBuf> {
@@ -186,7 +190,11 @@ impl Run {
     }
 
     pub fn until(&self, is: impl Fn(&Progress) -> bool) {
-        until(|| is(&self.logs.progress().pop().unwrap_or_default().1));
+        until(|| is(&self.progress()));
+    }
+
+    pub fn progress(&self) -> Progress {
+        self.logs.progress().pop().unwrap_or_default().1
     }
 
     /// Stops as a node does that is asked to.

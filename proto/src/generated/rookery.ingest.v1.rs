@@ -127,6 +127,99 @@ pub struct View {
     /// YAML.
     #[prost(string, tag = "3")]
     pub definition: ::prost::alloc::string::String,
+    /// Only in the reply to SetView.
+    #[prost(string, repeated, tag = "4")]
+    pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebuildViewRequest {
+    /// `subject` is the name of the view.
+    #[prost(message, optional, tag = "1")]
+    pub ingest: ::core::option::Option<IngestRequest>,
+    /// Only segments with a frame that arrived at this time or later, such as 2026-12-18T06:00:00Z. Empty: no limit.
+    #[prost(string, tag = "2")]
+    pub since: ::prost::alloc::string::String,
+    /// Only segments with a frame that arrived before this time. Empty: no limit.
+    #[prost(string, tag = "3")]
+    pub until: ::prost::alloc::string::String,
+}
+/// The rebuild of a view, and what one node has done for it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rebuild {
+    /// The same on all nodes.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub view: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
+    /// Milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub since_ms: u64,
+    #[prost(uint64, optional, tag = "5")]
+    pub until_ms: ::core::option::Option<u64>,
+    /// The names of the nodes that take part, one after the other.
+    #[prost(string, repeated, tag = "6")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// `listing`, `converting`, `done` or `failed`.
+    #[prost(string, tag = "7")]
+    pub state: ::prost::alloc::string::String,
+    /// Why it failed.
+    #[prost(string, tag = "8")]
+    pub error: ::prost::alloc::string::String,
+    /// Segments that may be in the span of time.
+    #[prost(uint64, tag = "9")]
+    pub listed_segments: u64,
+    /// Those that the node is done with. Each one that is in the span also counts in one of the next four fields.
+    #[prost(uint64, tag = "10")]
+    pub checked_segments: u64,
+    #[prost(uint64, tag = "11")]
+    pub rebuilt_segments: u64,
+    /// They had this version of the view already.
+    #[prost(uint64, tag = "12")]
+    pub current_segments: u64,
+    /// Their file is missing or damaged.
+    #[prost(uint64, tag = "13")]
+    pub missing_segments: u64,
+    /// Another ingest has delivered them.
+    #[prost(uint64, tag = "14")]
+    pub foreign_segments: u64,
+    #[prost(uint64, tag = "15")]
+    pub rows: u64,
+    #[prost(uint64, tag = "16")]
+    pub dead_letters: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RebuildOrder {
+    #[prost(fixed64, tag = "1")]
+    pub ingest: u64,
+    #[prost(message, optional, tag = "2")]
+    pub rebuild: ::core::option::Option<Rebuild>,
+    /// The nodes whose turn comes after this one's.
+    #[prost(uint64, repeated, tag = "3")]
+    pub next_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+/// The files that a node has delivered for the current version of a view.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ViewFiles {
+    #[prost(string, tag = "1")]
+    pub view: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+    /// Segments with at least one file.
+    #[prost(uint64, tag = "3")]
+    pub segments: u64,
+    /// In ascending order.
+    #[prost(message, repeated, tag = "4")]
+    pub sizes: ::prost::alloc::vec::Vec<FilesOfSize>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FilesOfSize {
+    /// Rounded to two digits.
+    #[prost(uint64, tag = "1")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "2")]
+    pub files: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateKeyRequest {
@@ -168,7 +261,7 @@ pub struct ListKeysResponse {
     #[prost(string, tag = "2")]
     pub next: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeProgress {
     /// The node's name.
     #[prost(string, tag = "1")]
@@ -178,7 +271,7 @@ pub struct NodeProgress {
     pub progress: ::core::option::Option<Progress>,
 }
 /// What one node has done for an ingest since the node started, and what it has yet to do.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Progress {
     #[prost(uint64, tag = "1")]
     pub accepted_frames: u64,
@@ -197,6 +290,16 @@ pub struct Progress {
     pub delivered_bytes: u64,
     #[prost(uint64, tag = "7")]
     pub view_rows: u64,
+    #[prost(uint64, tag = "16")]
+    pub view_files: u64,
+    #[prost(message, repeated, tag = "17")]
+    pub files: ::prost::alloc::vec::Vec<ViewFiles>,
+    /// The node's last one.
+    #[prost(message, optional, tag = "18")]
+    pub rebuild: ::core::option::Option<Rebuild>,
+    /// Whether a segment waits that was sealed before the views were last changed.
+    #[prost(bool, tag = "19")]
+    pub has_older_views: bool,
     #[prost(uint64, tag = "8")]
     pub dead_letters: u64,
     #[prost(uint64, tag = "9")]
@@ -495,6 +598,29 @@ pub mod ingests_client {
                 .insert(GrpcMethod::new("rookery.ingest.v1.Ingests", "RemoveView"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts to make the files of a view for segments that were delivered without its current version. Describe shows how
+        /// it goes. If a running rebuild includes the span, the reply is that one.
+        pub async fn rebuild_view(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RebuildViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rebuild>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.ingest.v1.Ingests/RebuildView",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.ingest.v1.Ingests", "RebuildView"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn create_key(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateKeyRequest>,
@@ -614,6 +740,12 @@ pub mod ingests_server {
             &self,
             request: tonic::Request<super::IngestRequest>,
         ) -> std::result::Result<tonic::Response<super::Ingest>, tonic::Status>;
+        /// Starts to make the files of a view for segments that were delivered without its current version. Describe shows how
+        /// it goes. If a running rebuild includes the span, the reply is that one.
+        async fn rebuild_view(
+            &self,
+            request: tonic::Request<super::RebuildViewRequest>,
+        ) -> std::result::Result<tonic::Response<super::Rebuild>, tonic::Status>;
         async fn create_key(
             &self,
             request: tonic::Request<super::CreateKeyRequest>,
@@ -1015,6 +1147,51 @@ pub mod ingests_server {
                     };
                     Box::pin(fut)
                 }
+                "/rookery.ingest.v1.Ingests/RebuildView" => {
+                    #[allow(non_camel_case_types)]
+                    struct RebuildViewSvc<T: Ingests>(pub Arc<T>);
+                    impl<
+                        T: Ingests,
+                    > tonic::server::UnaryService<super::RebuildViewRequest>
+                    for RebuildViewSvc<T> {
+                        type Response = super::Rebuild;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RebuildViewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Ingests>::rebuild_view(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RebuildViewSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/rookery.ingest.v1.Ingests/CreateKey" => {
                     #[allow(non_camel_case_types)]
                     struct CreateKeySvc<T: Ingests>(pub Arc<T>);
@@ -1297,6 +1474,29 @@ pub mod ingest_peers_client {
                 .insert(GrpcMethod::new("rookery.ingest.v1.IngestPeers", "GetProgress"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn start_rebuild(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RebuildOrder>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.ingest.v1.IngestPeers/StartRebuild",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("rookery.ingest.v1.IngestPeers", "StartRebuild"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Appends frames to this node's copy of the caller's segment. Answers when they are on the disk.
         pub async fn copy(
             &mut self,
@@ -1360,6 +1560,10 @@ pub mod ingest_peers_server {
             &self,
             request: tonic::Request<super::ProgressRequest>,
         ) -> std::result::Result<tonic::Response<super::Progress>, tonic::Status>;
+        async fn start_rebuild(
+            &self,
+            request: tonic::Request<super::RebuildOrder>,
+        ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// Appends frames to this node's copy of the caller's segment. Answers when they are on the disk.
         async fn copy(
             &self,
@@ -1478,6 +1682,49 @@ pub mod ingest_peers_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetProgressSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.ingest.v1.IngestPeers/StartRebuild" => {
+                    #[allow(non_camel_case_types)]
+                    struct StartRebuildSvc<T: IngestPeers>(pub Arc<T>);
+                    impl<T: IngestPeers> tonic::server::UnaryService<super::RebuildOrder>
+                    for StartRebuildSvc<T> {
+                        type Response = super::Done;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RebuildOrder>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as IngestPeers>::start_rebuild(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StartRebuildSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -6,7 +6,7 @@ use axum::http::Method;
 use rookery_cluster::ids::IngestId;
 use rookery_cluster::metadata::Ingest;
 use rookery_ingest::log::Log;
-use rookery_ingest::status::Progress;
+use rookery_ingest::status::{Progress, RebuildOrder};
 use serde_json::{Value, json};
 
 use super::rest::{ask, get};
@@ -25,6 +25,9 @@ impl IngestPort for Failing {
     }
     fn serves(&self) -> bool {
         true
+    }
+    fn rebuild(&self, _: NodeId, _: RebuildOrder) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
     }
     fn log(&self, _: IngestId) -> Option<Arc<Log>> {
         None

@@ -167,6 +167,7 @@ fn one_of_each() -> Vec<Case> {
         User "delete ingest" ingests::delete, i::IngestRequest { namespace, broker, name };
         User "set view" ingests::set_view, i::IngestRequest { namespace, broker, name, subject: VIEW.into() };
         User "remove view" ingests::remove_view, i::IngestRequest { namespace, broker, name, subject };
+        User "rebuild view" ingests::rebuild::rebuild_view, i::RebuildViewRequest { ingest: Some(ingest_named("x")) };
         User "create ingest key" ingests::keys::create_key, i::CreateKeyRequest { ingest: Some(ingest_named("x")) };
         Viewer "" ingests::keys::list_keys, i::IngestRequest { namespace, broker, name };
         User "delete ingest key" ingests::keys::delete_key, i::IngestRequest { namespace, broker, name, subject };

@@ -2,6 +2,7 @@
 
 mod destination;
 pub mod keys;
+pub mod rebuild;
 mod trial;
 
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use futures_util::future::join_all;
 use rookery_cluster::ids::{IngestId, NodeId};
 use rookery_cluster::metadata::{
     BucketAccess, CommandBody, Destination, Ingest, IngestChange, IngestPatch, IngestSettings, IngestView, KeyScope,
-    Name, Outputs, ViewVersion,
+    Level, Name, Outputs, ViewVersion,
 };
 use rookery_ingest::view::View;
 use rookery_proto::ingest::{self, ChangeIngestRequest, IngestRequest};
@@ -56,6 +57,10 @@ pub async fn describe(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
     let target = IngestRef::parse(&r)?;
     let caller = call.or_key(target.key(&[KeyScope::Admin, KeyScope::Metrics])).read(Access::VIEWER).await?;
     let (caller, record) = (&caller, target.find(&caller)?);
+    Ok(ingest::Ingest { nodes: progress_of_nodes(caller, record).await, ..message(caller, record) })
+}
+
+async fn progress_of_nodes(caller: &Caller, record: &Ingest) -> Vec<ingest::NodeProgress> {
     let hides_errors = caller.is_viewer() && matches!(record.settings.destination, Destination::Bucket(_));
     let ask = |node: NodeId| async move {
         let port = caller.cluster.ingests().filter(|_| caller.state.live_set().contains_key(&node));
@@ -63,14 +68,15 @@ pub async fn describe(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
             Some(port) => port.progress(node, record.id).await,
             None => None,
         };
-        if let Some(progress) = progress.as_mut().filter(|it| hides_errors && !it.error.is_empty()) {
-            HIDDEN_ERROR.clone_into(&mut progress.error);
+        if let Some(progress) = progress.as_mut().filter(|_| hides_errors) {
+            let errors = progress.rebuild.iter_mut().map(|it| &mut it.error).chain([&mut progress.error]);
+            errors.filter(|error| !error.is_empty()).for_each(|error| HIDDEN_ERROR.clone_into(error));
         }
         ingest::NodeProgress { node: caller.node_name(node), progress }
     };
     // A node that is down may have a backlog too, so it is shown.
     let nodes: Vec<NodeId> = caller.state.nodes().map(|node| node.id).collect();
-    Ok(ingest::Ingest { nodes: join_all(nodes.into_iter().map(ask)).await, ..message(caller, record) })
+    join_all(nodes.into_iter().map(ask)).await
 }
 
 pub async fn update(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ingest> {
@@ -98,12 +104,27 @@ pub async fn delete(call: Call, r: IngestRequest) -> ApiResult<()> {
 }
 
 pub async fn set_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest> {
-    let View { name, version, digest, .. } =
-        View::parse(&r.subject).map_err(|bad| ApiError::invalid(bad.to_string()))?;
-    let target = IngestRef::parse(&r)?;
+    let parsed = View::parse(&r.subject).map_err(|bad| ApiError::invalid(bad.to_string()))?;
+    let (target, View { name, version, digest, .. }) = (IngestRef::parse(&r)?, &parsed);
     let caller = target.change(call, "set view", &format!(" view={name} version={version}")).await?;
-    let view = IngestView { version: ViewVersion { name, number: version, digest }, text: r.subject };
-    target.apply(&caller, IngestChange::SetView { id: target.find(&caller)?.id, view }).await
+    if parsed.has_new_syntax {
+        needs_upgrade(&caller, "the syntax of this view")?;
+    }
+    let version = ViewVersion { name: name.clone(), number: *version, digest: *digest };
+    let view = IngestView { version, text: r.subject };
+    let mut ingest = target.apply(&caller, IngestChange::SetView { id: target.find(&caller)?.id, view }).await?;
+    ingest.views.iter_mut().filter(|it| it.name == *name).for_each(|it| it.warnings = parsed.warnings());
+    Ok(ingest)
+}
+
+/// Refuses what a node of version 0.1.0 cannot do.
+fn needs_upgrade(caller: &Caller, what: &str) -> ApiResult<()> {
+    match caller.state.level() >= Level::RICHER_VIEWS {
+        true => Ok(()),
+        false => {
+            Err(ApiError::precondition(format!("{what} works only when every node of the cluster runs this release")))
+        }
+    }
 }
 
 pub async fn remove_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest> {
@@ -190,8 +211,12 @@ fn output_names(Outputs { segments, parquet, views }: Outputs) -> Vec<String> {
 
 fn message(caller: &Caller, record: &Ingest) -> ingest::Ingest {
     let settings = &record.settings;
-    let view =
-        |IngestView { version, text }| ingest::View { name: version.name, version: version.number, definition: text };
+    let view = |IngestView { version, text }| ingest::View {
+        name: version.name,
+        version: version.number,
+        definition: text,
+        warnings: Vec::new(),
+    };
     ingest::Ingest {
         name: record.name.to_string(),
         destination: Some(shown_destination(caller, settings.destination.clone())),

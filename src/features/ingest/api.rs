@@ -8,6 +8,7 @@ use rookery_proto::ingest;
 use serde_json::{Map, Value, json};
 
 use super::actions::keys::{create_key, delete_key, list_keys};
+use super::actions::rebuild::rebuild_view;
 use super::actions::{create, delete, describe, list, remove_view, set_view, update};
 use crate::api::grpc::grpc;
 use crate::api::parse::non_empty;
@@ -49,6 +50,33 @@ view!(ingest::View as "IngestView", |it| {
     version,
     /// YAML.
     definition,
+    /// Only for the view that was just set.
+    warnings = Omitted(Some(it.warnings.clone()).filter(|all| !all.is_empty())),
+});
+
+view!(ingest::Rebuild as "IngestRebuild", |it| {
+    /// The same on all nodes.
+    id,
+    view,
+    version,
+    /// The nodes that take part, one after the other.
+    nodes,
+    /// `listing`, `converting`, `done` or `failed`.
+    state,
+    error = OrNull(it.error.clone()),
+    /// Segments that may be in the span of time.
+    listed_segments,
+    /// Those that the node is done with.
+    checked_segments,
+    rebuilt_segments,
+    /// They had this version of the view already.
+    current_segments,
+    /// Their file is missing or damaged.
+    missing_segments,
+    /// Another ingest has delivered them.
+    foreign_segments,
+    rows,
+    dead_letters,
 });
 
 view!(ingest::Key as "IngestKey", |it| {
@@ -70,24 +98,34 @@ pub struct Status(pub ingest::Ingest);
 impl View for Status {
     fn json(&self) -> Json {
         let nodes: Vec<_> = self.0.nodes.iter().map(|it| (it.node.clone(), it.progress.clone())).collect();
-        Json::Value(status(&self.0.name, &nodes))
+        let mut status = status(&self.0.name, &nodes);
+        for (at, (_, progress)) in nodes.iter().enumerate() {
+            if let Some(rebuild) = progress.as_ref().and_then(|it| it.rebuild.as_ref()) {
+                status["nodes"][at]["rebuild"] = rebuild.value();
+            }
+        }
+        Json::Value(status)
     }
 
-    fn schema(_: &mut Map<String, Value>) -> Value {
+    fn schema(known: &mut Map<String, Value>) -> Value {
         let mut figures = json!({
             "state": {"type": "string", "description": "`running`, `retrying`, `full` or `unknown`."},
             "lag_ms": {"type": "integer", "description": "The age of the oldest frame that is not delivered."},
             "dlq_rate": {"type": "number", "description": "The share of dead letters among the records of views."},
+            "median_file_bytes": {"type": ["integer", "null"], "description": "Of the files of the current views."},
+            "warnings": {"type": "array", "items": {"type": "string"}},
             "error": {"type": ["string", "null"], "description": "Why the last delivery or write failed."},
         });
         FIGURES.iter().for_each(|it| figures[it.name] = json!({"type": "integer", "description": it.help}));
         let mut of_node = figures.clone();
         (figures["name"], of_node["node"]) = (json!({"type": "string"}), json!({"type": "string"}));
+        of_node["rebuild"] = ingest::Rebuild::schema(known);
         figures["nodes"] = json!({"type": "array", "items": {"type": "object", "properties": of_node}});
         json!({"type": "object", "properties": figures})
     }
 }
 
+const VIEW: Field = path("view", Kind::Any, "The name of a view.");
 const NAME: Field = path("ingest", Kind::Name, "The name of an ingest.");
 const DESTINATION: Field = body(
     "destination",
@@ -137,6 +175,7 @@ pub fn register(catalog: &mut Catalog) {
         delete(IngestRequest) -> Done {};
         set_view(IngestRequest) -> Ingest;
         remove_view(IngestRequest) -> Ingest;
+        rebuild_view(RebuildViewRequest) -> Rebuild;
         create_key(CreateKeyRequest) -> Key;
         list_keys(IngestRequest) -> ListKeysResponse { keys };
         delete_key(IngestRequest) -> Done {};
@@ -182,8 +221,15 @@ pub fn register(catalog: &mut Catalog) {
         }).map(|it| it.views);
         /// Removes a view. Its files stay in the destination. The answer has the other views.
         DELETE BROKER_PATH "/ingests/{ingest}/views/{view}", removeIngestView: remove_view(IngestRequest {
-            namespace: NAMESPACE, broker: BROKER, name: NAME, subject: path("view", Kind::Any, "The name of a view."),
+            namespace: NAMESPACE, broker: BROKER, name: NAME, subject: VIEW,
         }).map(|it| it.views);
+        /// Starts to make the files of a view for segments that were delivered without its current version. The status
+        /// shows how it goes.
+        POST BROKER_PATH "/ingests/{ingest}/views/{view}/rebuild", rebuildIngestView: rebuild_view(RebuildViewRequest {
+            ingest.namespace: NAMESPACE, ingest.broker: BROKER, ingest.name: NAME, ingest.subject: VIEW,
+            since: body("since", Kind::Text, "Only segments with a frame that arrived at this time or later."),
+            until: body("until", Kind::Text, "Only segments with a frame that arrived before this time."),
+        });
         /// Lists the keys of an ingest, without their texts.
         GET BROKER_PATH "/ingests/{ingest}/keys", listIngestKeys:
         list_keys(IngestRequest { namespace: NAMESPACE, broker: BROKER, name: NAME });

@@ -2,6 +2,7 @@
 
 pub mod datagen;
 mod keys;
+mod rebuild;
 mod settings;
 mod views;
 
@@ -54,6 +55,8 @@ const STATUS: &[&str] = &[
     "delivered_segments",
     "delivered_bytes",
     "view_rows",
+    "view_files",
+    "median_file_bytes",
     "dead_letters",
     "dlq_rate",
     "delivery_errors",
@@ -166,11 +169,11 @@ fn show(output: Output, ingest: &Ingest) {
     let object = ingest.value();
     let fields: Vec<&str> = FIELDS.iter().copied().filter(|field| !object[field].is_null()).collect();
     output::object(output, &fields, &object);
-    warn(ingest);
+    warn(&ingest.warnings);
 }
 
-fn warn(ingest: &Ingest) {
-    ingest.warnings.iter().for_each(|warning| tell(&format!("warning: {}", plain(warning))));
+fn warn(warnings: impl IntoIterator<Item = impl AsRef<str>>) {
+    warnings.into_iter().for_each(|warning| tell(&format!("warning: {}", plain(warning.as_ref()))));
 }
 
 fn show_status(output: Output, ingest: Ingest) {
@@ -179,5 +182,7 @@ fn show_status(output: Output, ingest: Ingest) {
     if let (Output::Table, Some(nodes)) = (output, status["nodes"].as_array()) {
         output::print("");
         output::list(output, NODES, nodes);
+        rebuild::show_last(nodes);
+        warn(status["warnings"].as_array().into_iter().flatten().filter_map(|it| it.as_str()));
     }
 }

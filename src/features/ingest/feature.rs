@@ -12,11 +12,12 @@ use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
 use rookery_cluster::metadata::Ingest;
+use rookery_cluster::names::named;
 use rookery_cluster::threads::Threads;
 use rookery_ingest::frame::Frames;
-use rookery_ingest::log::{Log, Logs, Parts};
+use rookery_ingest::log::{Log, Logs, Parts, rebuild};
 use rookery_ingest::status::FIGURES;
-use rookery_proto::ingest::Progress;
+use rookery_proto::ingest::{Progress, RebuildOrder};
 use tokio::task::JoinSet;
 
 use super::peers;
@@ -129,6 +130,22 @@ impl IngestFeature {
         Some(log.tried_progress().await)
     }
 
+    /// Rebuilds a view from what this node sees of the destination, and then has the next node do the same. Nodes take
+    /// turns because they may share a folder.
+    pub(super) fn start_rebuild(&self, mut order: RebuildOrder) -> Result<(), String> {
+        let log = self.log(IngestId(order.ingest)).ok_or("it does not know the ingest")?;
+        let (wanted, peers) = (order.rebuild.clone().unwrap_or_default(), self.context.peers.clone());
+        let pass_on = async move {
+            if order.next_nodes.is_empty() {
+                return Ok(());
+            }
+            let next = NodeId(order.next_nodes.remove(0));
+            let started = peers::rebuild(&peers, next, order).await;
+            started.map_err(|why| format!("node {} does not take its turn: {why}", named(next)))
+        };
+        rebuild::start(&log, wanted, Box::pin(pass_on))
+    }
+
     /// The metrics of the ingests that have a log on this node.
     pub fn metrics(&self, page: &mut Page) {
         let state = self.context.metadata.view();
@@ -175,6 +192,16 @@ impl IngestPort for IngestFeature {
             .read()
             .as_ref()
             .is_some_and(|(incarnation, _)| clock.now() < lease.serving_until_as(Some(*incarnation)))
+    }
+
+    fn rebuild(&self, node: NodeId, order: RebuildOrder) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            if node == self.context.node {
+                self.start_rebuild(order)
+            } else {
+                peers::rebuild(&self.context.peers, node, order).await
+            }
+        })
     }
 
     fn log(&self, id: IngestId) -> Option<Arc<Log>> {

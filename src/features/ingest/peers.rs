@@ -8,7 +8,7 @@ use rookery_cluster::limits::MAX_GRPC_MESSAGE_BYTES;
 use rookery_cluster::net::{PeerIdentity, Purpose, SharedPeers};
 use rookery_proto::ingest::ingest_peers_client::IngestPeersClient as Client;
 use rookery_proto::ingest::ingest_peers_server::{IngestPeers, IngestPeersServer};
-use rookery_proto::ingest::{CopyRequest, Done, Progress, ProgressRequest, SegmentName};
+use rookery_proto::ingest::{CopyRequest, Done, Progress, ProgressRequest, RebuildOrder, SegmentName};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, async_trait};
 
@@ -24,6 +24,10 @@ pub(super) async fn progress(peers: &SharedPeers, node: NodeId, id: IngestId) ->
 
 pub(super) async fn copy(peers: SharedPeers, node: NodeId, request: CopyRequest) -> Result<(), String> {
     in_time(client(&peers, node)?.copy(request)).await.map(drop)
+}
+
+pub(super) async fn rebuild(peers: &SharedPeers, node: NodeId, order: RebuildOrder) -> Result<(), String> {
+    in_time(client(peers, node)?.start_rebuild(order)).await.map(drop)
 }
 
 pub(super) async fn release(peers: SharedPeers, node: NodeId, through: SegmentName) {
@@ -66,6 +70,11 @@ impl IngestPeers for IngestFeature {
     async fn copy(&self, request: Request<CopyRequest>) -> Result<Response<Done>, Status> {
         let copied = self.logs().ok_or_else(starting)?.copy(caller(&request)?, request.into_inner()).await;
         copied.map(|()| Response::new(Done {})).map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    async fn start_rebuild(&self, request: Request<RebuildOrder>) -> Result<Response<Done>, Status> {
+        caller(&request)?;
+        self.start_rebuild(request.into_inner()).map(|()| Response::new(Done {})).map_err(Status::unavailable)
     }
 
     async fn release(&self, request: Request<SegmentName>) -> Result<Response<Done>, Status> {

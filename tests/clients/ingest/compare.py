@@ -18,7 +18,7 @@ expected = db.sql(f"""
     select id, j->>'$', v, j->>'$."a b".list[1].x', n, (j->>'$.big')::bigint, flag, (j->>'$.at')::timestamp,
         (j->>'$.at')::timestamp::date::varchar, epoch_ms(timestamp_ms), format, v like '_%a%b', lower(v), upper(v),
         split_part(v, '/', 2), split_part(v, '/', -1), coalesce(topic, v, 'none'), n is null, n >= 9 and id < 3.5,
-        v <= '9' or not flag, flag = true, epoch_ms(timestamp_ms)::date, v
+        coalesce(try_cast(v as double) <= 9, v <= '9') or not flag, flag = true, epoch_ms(timestamp_ms)::date, v
     from fields order by id""")
 found = db.sql(f"from read_parquet('{nodes}/views/everything/v2/**/*.parquet', hive_partitioning = true) order by id")
 assert list(map(str, found.types)) == list(map(str, expected.types)), (found.types, expected.types)

@@ -1,5 +1,7 @@
 //! Ingests: keys, HTTP and MQTT, views, a folder and S3, and nodes that die.
 
+mod devices;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -100,8 +102,12 @@ async fn keys_have_scopes(cluster: &Cluster, sends: &str) {
     }
     let url = |path: &str| format!("http://{at}{path}");
     let code = async |request: reqwest::RequestBuilder| request.send().await.expect("answers").status().as_u16();
-    let zipped = http().post(url("/ingest")).header("x-api-key", sends).header("content-encoding", "gzip").body("1");
-    assert_eq!(code(zipped).await, 415);
+    let (small, large) = (devices::gzip(b"1"), devices::gzip(&[b' '; 1 << 16]).repeat(65));
+    for (encoding, body, status) in
+        [("br", &small[..], 415), ("gzip", &small[..small.len() - 1], 400), ("GZIP", &large, 413)]
+    {
+        assert_eq!(devices::post_encoded(at, sends, encoding, body.to_vec()).await, status);
+    }
     assert_eq!(code(http().get(url("/v1/status")).bearer_auth(&reads)).await, 200);
     assert_eq!(code(http().get(url("/v1/status")).bearer_auth(sends)).await, 403);
     assert_eq!(code(http().delete(url("/v1/views/everything")).bearer_auth(&reads)).await, 403);
@@ -183,7 +189,7 @@ async fn what_devices_send_can_be_queried() {
     let segment = marker(&marker(&Path::new(folder).join("local/node-1")).join("segments"));
     let (view, sample) = (everything.display().to_string(), segment.display().to_string());
     let tried = cluster.cli(1, &["ingest", "view", "test", &view, "--sample", &sample]).await.expect("succeeds");
-    assert!(tried.contains("rows: 8, left out by `where`: 45, dead letters: 4"), "{tried}");
+    assert!(tried.contains("rows: 8, left out by `where`: 46, dead letters: 4"), "{tried}");
 
     ingest(&cluster, &format!("key delete readings {sends}")).await;
     assert_eq!(ended(&mut device).await, ReasonCode::NOT_AUTHORIZED);
@@ -285,5 +291,14 @@ pub async fn nodes_die(endpoint: String) {
     let removes = async || cluster.cli(1, &["cluster", "remove", "node-3"]).await.is_ok();
     until("node 3 is removed", removes).await.expect("it is");
     status(&cluster, "safe", is_delivered).await;
-    has_all_once(&delivered(&[&endpoint, "lake"]).await, &acknowledged);
+    let records = delivered(&[&endpoint, "lake"]).await;
+    has_all_once(&records, &acknowledged);
+
+    // One node rebuilds a view from a bucket, also for the node that is gone.
+    let view = cluster.folder().join("view.yaml");
+    std::fs::write(&view, "{name: v, definition: {columns: [{name: c, expr: {meta: payload}, type: text}]}}")
+        .expect("is written");
+    ingest(&cluster, &format!("view set safe {}", view.display())).await;
+    let expected = records.iter().filter(|(_, payload)| payload.starts_with("lost")).count() as u64;
+    assert_eq!(devices::rebuild(&cluster, "safe", "v", "--since 2020-01-01").await, (1, expected));
 }

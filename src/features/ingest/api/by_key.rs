@@ -1,6 +1,7 @@
 //! What the holder of an ingest's key can do over HTTP: send data, exchange the key for an access token, read the
 //! status, and change views. Answers have no envelope.
 
+use std::io::Read as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +10,12 @@ use axum::http::header::{ALLOW, CACHE_CONTROL, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
+use rookery_cluster::blocking::spawn_blocking;
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::metadata::KeyScope;
+use rookery_ingest::compressed::gunzip;
 use rookery_ingest::frame::MAX_BODY_BYTES;
-use rookery_ingest::log::{Log, Refused};
+use rookery_ingest::log::{Log, Refused, Request};
 use rookery_proto::ingest::{Ingest, IngestRequest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,23 +115,50 @@ async fn take(request: Routed, body: Body) -> Result<Response, Refusal> {
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
-async fn receive(routed: &Routed, chunks: &mut BodyDataStream) -> Result<rookery_ingest::log::Request, Refusal> {
-    let log = log_for(routed)?;
-    let encodings = routed.parts.headers.get_all("content-encoding");
-    if !encodings.iter().all(|encoding| encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        return Err(Refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send the body without a Content-Encoding".to_owned()));
-    }
-    let (mut request, mut size) = (log.request()?, 0);
+async fn receive(routed: &Routed, chunks: &mut BodyDataStream) -> Result<Request, Refusal> {
+    let (log, is_gzip) = (log_for(routed)?, is_gzip(routed)?);
+    let mut request = log.request()?;
     while let Some(chunk) = chunks.next().await {
-        let chunk = chunk.map_err(|_| Refusal(StatusCode::BAD_REQUEST, "the body ended too early".to_owned()))?;
-        size += chunk.len();
-        if size > MAX_BODY_BYTES {
-            let why = format!("a body has at most {} MiB: send it in parts", MAX_BODY_BYTES >> 20);
-            return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
-        }
-        request.extend(&chunk)?;
+        extend(&mut request, &chunk.map_err(|_| bad_body("the body ended too early"))?)?;
     }
-    if size == 0 { Err(Refusal(StatusCode::BAD_REQUEST, "the request has no body".to_owned())) } else { Ok(request) }
+    if is_gzip && !request.body().is_empty() {
+        let plain = log.request()?;
+        request = spawn_blocking(move || decompress(&request, plain)).await.map_err(|_| Refused::Failed)??;
+    }
+    if request.body().is_empty() { Err(bad_body("the request has no body")) } else { Ok(request) }
+}
+
+fn is_gzip(routed: &Routed) -> Result<bool, Refusal> {
+    let all = routed.parts.headers.get_all("content-encoding").iter().map(|it| it.as_bytes().to_ascii_lowercase());
+    match &all.filter(|encoding| encoding != b"identity").collect::<Vec<_>>()[..] {
+        [] => Ok(false),
+        [only] if only == b"gzip" || only == b"x-gzip" => Ok(true),
+        _ => Err(Refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE, "the only possible Content-Encoding is gzip".to_owned())),
+    }
+}
+
+/// Adds the content of `compressed` to `plain` in small parts, so that the limits hold all the time.
+fn decompress(compressed: &Request, mut plain: Request) -> Result<Request, Refusal> {
+    let (mut content, mut part) = (gunzip(compressed.body()), vec![0; 32 << 10]);
+    loop {
+        match content.read(&mut part).map_err(|error| bad_body(&format!("the body is not valid gzip: {error}")))? {
+            0 => return Ok(plain),
+            length => extend(&mut plain, &part[..length])?,
+        }
+    }
+}
+
+fn extend(request: &mut Request, part: &[u8]) -> Result<(), Refusal> {
+    if request.body().len() + part.len() > MAX_BODY_BYTES {
+        let why =
+            format!("a body has at most {} MiB, also after decompression: send it in parts", MAX_BODY_BYTES >> 20);
+        return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
+    }
+    Ok(request.extend(part)?)
+}
+
+fn bad_body(why: &str) -> Refusal {
+    Refusal(StatusCode::BAD_REQUEST, why.to_owned())
 }
 
 /// Most clients read the answer only after they have sent everything.
@@ -196,7 +226,8 @@ fn own_ingest(request: &Routed) -> Result<IngestRequest, Refusal> {
 /// The views of an ingest, and its status if the nodes were asked.
 fn summary(ingest: Ingest) -> Response {
     let views = ingest.views.iter().map(|view| json!({"name": view.name, "version": view.version})).collect();
-    let mut summary = if ingest.nodes.is_empty() { json!({}) } else { Status(ingest).value() };
+    let warnings: Vec<&String> = ingest.views.iter().flat_map(|view| &view.warnings).collect();
+    let mut summary = if ingest.nodes.is_empty() { json!({"warnings": warnings}) } else { Status(ingest).value() };
     summary["views"] = views;
     answer(summary)
 }

@@ -5,14 +5,16 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use rookery_ingest::sample::{self, MAX_SAMPLE_BYTES, Trial};
 use rookery_ingest::view::View;
 use rookery_proto::ingest::View as Stored;
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{IngestsClient, Which};
+use super::{IngestsClient, Which, rebuild, warn};
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions, call};
 use crate::cli::output::{self, Output};
@@ -38,14 +40,18 @@ pub enum ViewCommand {
         /// The name of the view.
         view: String,
     },
+    /// Make the files of a view for segments that were delivered without its current version.
+    ///
+    /// The nodes go on if this command is interrupted. Run it again to watch them, or to finish after a failure.
+    Rebuild(rebuild::RebuildCommand),
     /// Check a definition, and show the rows that it makes of a sample. Needs no cluster.
     Test {
         /// The definition, in YAML.
         file: PathBuf,
-        /// A segment (.wal or .wal.zst), or a file with JSON on each line.
+        /// A segment (.wal or .wal.zst), or the body of a request, such as JSON on each line.
         #[arg(long, value_name = "FRAMES")]
         sample: Option<PathBuf>,
-        /// The topic of those lines. Without it, they count as sent over HTTP.
+        /// Count each value or line of the sample as an MQTT message with this topic.
         #[arg(long, requires = "sample")]
         topic: Option<String>,
     },
@@ -56,6 +62,7 @@ pub fn run(options: &ApiOptions, command: ViewCommand) -> Result<(), Failure> {
         ViewCommand::Test { file, sample, topic } => {
             return test(options.output, &read(&file)?.1, sample.as_deref(), topic.as_deref());
         }
+        ViewCommand::Rebuild(command) => return rebuild::run(&Api::find(options)?, &command),
         ViewCommand::Set { which, file } => set(&Api::find(options)?, &which, &read(&file)?.0)?,
         ViewCommand::List(which) => which.describe(&Api::find(options)?)?.views,
         ViewCommand::Remove { which, view } => {
@@ -68,7 +75,9 @@ pub fn run(options: &ApiOptions, command: ViewCommand) -> Result<(), Failure> {
 
 /// Sets a view, and returns all views of the ingest.
 pub fn set(api: &Api, which: &Which, text: &str) -> Result<Vec<Stored>, Failure> {
-    Ok(call!(api, IngestsClient.set_view(which.request(text)))?.views)
+    let views = call!(api, IngestsClient.set_view(which.request(text)))?.views;
+    warn(views.iter().flat_map(|view| &view.warnings));
+    Ok(views)
 }
 
 /// The text of a definition, and its view.
@@ -89,26 +98,35 @@ fn wrong(file: &Path, why: impl Display) -> Failure {
 }
 
 fn test(output: Output, view: &View, sample: Option<&Path>, topic: Option<&str>) -> Result<(), Failure> {
+    warn(view.warnings());
     let Some(file) = sample else {
         output::done(output, &format!("version {} of view {} is valid", view.version, plain(&view.name)));
         return Ok(());
     };
     let sample = sample::read(bytes(file)?, topic, SystemClock.wall()).map_err(|why| wrong(file, why))?;
-    let Trial { rows, dead_letters, filtered } = sample::try_view(view, &sample);
+    let Trial { rows, dead_letters, filtered, files, warnings } = sample::try_view(view, &sample);
+    warn(warnings);
     if output == Output::Json {
-        output::json(&json!({"rows": rows, "dead_letters": dead_letters, "filtered": filtered}));
+        output::json(&json!({"rows": rows, "dead_letters": dead_letters, "filtered": filtered, "files": files}));
         return Ok(());
     }
-    let columns: Vec<&str> = view.columns.iter().chain(&view.partitions).map(|column| column.name.as_str()).collect();
+    let columns: Vec<&str> = view.all_columns().map(|column| column.name.as_str()).collect();
     output::list(output, &columns, &rows);
     if !dead_letters.is_empty() {
         output::print("\nDead letters:");
-        output::list(output, &["timestamp_ms", "topic", "column", "error"], &dead_letters);
+        let readable: Vec<Value> = dead_letters.iter().cloned().map(with_readable_payload).collect();
+        output::list(output, &["timestamp_ms", "topic", "column", "error", "payload"], &readable);
     }
     output::print(&format!(
-        "\nrows: {}, left out by `where`: {filtered}, dead letters: {}",
+        "\nrows: {}, left out by `where`: {filtered}, dead letters: {}, files: {files}",
         rows.len(),
         dead_letters.len()
     ));
     Ok(())
+}
+
+fn with_readable_payload(mut dead_letter: Value) -> Value {
+    let payload = STANDARD.decode(dead_letter["payload"].as_str().unwrap_or_default()).unwrap_or_default();
+    dead_letter["payload"] = output::preview(&payload).into();
+    dead_letter
 }

@@ -173,6 +173,11 @@ export function ingestsPage({ scope, query, signal }) {
       State: stateBadge(ingest.state ?? "unknown"),
       Backlog: [size(ingest.backlog_bytes ?? 0), h("small", {}, `${size(ingest.delivered_bytes ?? 0)} delivered`)],
       Lag: duration(ingest.lag_ms ?? 0),
+      Files: [
+        String(ingest.view_files ?? 0),
+        ingest.median_file_bytes ? h("small", {}, `median ${size(ingest.median_file_bytes)}`) : null,
+        ...(ingest.warnings ?? []).map((warning) => h("small", {}, warning)),
+      ],
       "Dead letters": ingest.dead_letters,
       "Last error": lastError({ last_error: ingest.error ?? null }),
       Actions: [
