@@ -15,7 +15,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_check::history::{Event, Message};
+use rookery_check::history::{Event, Message, Node};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -25,6 +25,8 @@ use crate::recorder::Recorder;
 
 /// The store's only bucket.
 pub const BUCKET: &str = "store";
+/// The name and the prefix of the ingest without copies. Only a running node that is being removed gets its records.
+pub const UNCOPIED: &str = "uncopied";
 /// The hook drops each message whose number is a multiple of this.
 const DROP_EVERY: Message = 7;
 /// Longer than a node waits for a server.
@@ -46,6 +48,7 @@ pub enum Mode {
 struct Shared {
     history: Recorder,
     mode: Mutex<Mode>,
+    leaving: Mutex<Option<Node>>,
     objects: Mutex<BTreeMap<String, Bytes>>,
 }
 
@@ -58,8 +61,12 @@ pub struct Servers {
 impl Servers {
     pub async fn start(ip: IpAddr, history: &Recorder) -> Result<Self> {
         let listener = TcpListener::bind((ip, 0)).await.with_context(|| format!("cannot listen on {ip}"))?;
-        let shared =
-            Arc::new(Shared { history: history.clone(), mode: Mutex::new(Mode::Well), objects: Mutex::default() });
+        let shared = Arc::new(Shared {
+            history: history.clone(),
+            mode: Mutex::new(Mode::Well),
+            leaving: Mutex::default(),
+            objects: Mutex::default(),
+        });
         let servers = Self { address: listener.local_addr()?, shared, accepting: RefCell::default() };
         servers.accept(listener);
         Ok(servers)
@@ -67,6 +74,15 @@ impl Servers {
 
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
+    }
+
+    /// The running node that is being removed. While there is one, the store refuses the objects of [`UNCOPIED`].
+    pub fn leaving(&self) -> Option<Node> {
+        *self.shared.leaving.lock()
+    }
+
+    pub fn set_leaving(&self, node: Option<Node>) {
+        *self.shared.leaving.lock() = node;
     }
 
     pub async fn set(&self, mode: Mode) -> Result<()> {
@@ -147,6 +163,9 @@ async fn put_object(
     headers: HeaderMap,
     body: Bytes,
 ) -> Response {
+    if key.starts_with(UNCOPIED) && shared.leaving.lock().is_some() {
+        return StatusCode::SERVICE_UNAVAILABLE.into_response();
+    }
     let mut objects = shared.objects.lock();
     if headers.contains_key(header::IF_NONE_MATCH) && objects.contains_key(&key) {
         return StatusCode::PRECONDITION_FAILED.into_response();

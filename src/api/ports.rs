@@ -11,7 +11,7 @@ use rookery_cluster::handle::{ClientsAsked, ClientsFound, HookActivity, Refusals
 use rookery_cluster::ids::{BrokerId, CellId, ClusterId, GroupId, IngestId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::membership::Member;
-use rookery_cluster::metadata::Ingest;
+use rookery_cluster::metadata::{Ingest, Undelivered};
 use rookery_cluster::topics::NamedQueue;
 use rookery_ingest::log::Log;
 use rookery_ingest::status::{Progress, RebuildOrder};
@@ -58,6 +58,10 @@ pub trait ClusterView: Send + Sync + 'static {
     /// What a node has refused lately; `None` if it does not answer.
     fn refusals(&self, _node: NodeId, _wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
         Box::pin(async { None })
+    }
+    /// What a node's ingests have not delivered; `None` if it does not answer.
+    fn backlog(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
+        Box::pin(async { Some(Vec::new()) })
     }
     /// A node's totals of the last hour; `None` if it does not answer.
     fn history(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {

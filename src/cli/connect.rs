@@ -310,7 +310,7 @@ impl Api {
             .store((self.answered.load(Ordering::Relaxed) + 1) % self.endpoints.len().max(1), Ordering::Relaxed);
     }
 
-    pub(super) async fn call_async<R, F>(&self, repeatable: bool, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
+    pub(crate) async fn call_async<R, F>(&self, repeatable: bool, call: impl Fn(Authorized) -> F) -> Result<R, Failure>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {

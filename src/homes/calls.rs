@@ -49,6 +49,8 @@ pub enum Question {
     History,
     /// For any node. Answers `[HookActivity; 2]`.
     HookActivity(BrokerId),
+    /// For any node. Answers `Vec<Undelivered>`.
+    Backlog,
 }
 
 /// This node's answers.

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use rookery_cluster::backup::BackupError;
 use rookery_cluster::ids::{Incarnation, NodeId};
@@ -60,14 +60,16 @@ pub enum NodeError {
     Files(io::Error),
     /// An administrator removed the node.
     #[error(
-        "node {node} was removed from its cluster and serves no more; to let this machine in again, empty {} and join anew",
-        data.display()
+        "node {node} was removed from its cluster and serves no more; {}",
+        after_removal(data, *has_frames)
     )]
     Removed {
         /// The node's number.
         node: NodeId,
         /// The node's data folder.
         data: PathBuf,
+        /// Whether that folder may have frames of ingests that were not delivered.
+        has_frames: bool,
     },
     /// Another process runs as this node.
     #[error(
@@ -130,4 +132,16 @@ pub enum NodeError {
     /// The system starts no thread.
     #[error("cannot start a thread: {0}")]
     Threads(io::Error),
+}
+
+fn after_removal(data: &Path, has_frames: bool) -> String {
+    if !has_frames {
+        return format!("to let this machine in again, empty {} and join anew", data.display());
+    }
+    format!(
+        "keep {}: it has frames of ingests that may not have been delivered. To deliver them, stop another node, copy these \
+         files into the folder `ingest` of its data folder without replacing any, and start it. Frames in files that end \
+         in .damaged or .kept must be sent again",
+        data.join("ingest").display()
+    )
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_cluster::clock::SharedClock;
+use rookery_cluster::disk::SystemDisk;
 use rookery_cluster::ids::Incarnation;
 use rookery_cluster::join::{self, NodeFiles, Standing};
 use rookery_cluster::leases::driver::Lease;
@@ -13,6 +14,7 @@ use rookery_cluster::limits;
 use rookery_cluster::metadata::Metadata;
 use rookery_cluster::net::SharedNet;
 use rookery_cluster::pki::CaHash;
+use rookery_ingest::log;
 
 use super::NodeError;
 
@@ -39,7 +41,7 @@ pub struct Removal {
 impl Removal {
     /// Resolves once this node is no longer part of the cluster. Either it was removed, or it is being removed and its
     /// data is not needed any more, or a second process is registered as this node.
-    pub async fn happened(self) -> NodeError {
+    pub async fn happened(&self) -> NodeError {
         tokio::select! {
             () = self.metadata_says_so() => self.removed(),
             why = self.others_say_so() => why,
@@ -47,7 +49,19 @@ impl Removal {
     }
 
     fn removed(&self) -> NodeError {
-        NodeError::Removed { node: self.files.node, data: self.data.clone() }
+        NodeError::Removed { node: self.files.node, data: self.data.clone(), has_frames: true }
+    }
+
+    /// Call this after the node has stopped, because it delivers until then. Finds out what its ingests have left.
+    pub fn after_stop(&self, mut error: NodeError) -> NodeError {
+        if let NodeError::Removed { node, data, has_frames } = &mut error {
+            let view = self.metadata.view();
+            // A node that was down during its removal does not know which nodes ran then.
+            let is_current = view.was_removed(*node) || view.has_left_groups(*node);
+            let delivers = |other| is_current && other != *node && view.live_set().contains_key(&other);
+            *has_frames = log::has_frames(Arc::new(SystemDisk), data.join("ingest"), delivers).unwrap_or(true);
+        }
+        error
     }
 
     async fn metadata_says_so(&self) {

@@ -18,7 +18,7 @@ use rookery_cluster::ids::{BrokerId, CellId, GroupId, LogIndex, NodeId};
 use rookery_cluster::join::reach::Report;
 use rookery_cluster::leases::driver::Lease;
 use rookery_cluster::membership::Member;
-use rookery_cluster::metadata::Metadata;
+use rookery_cluster::metadata::{Metadata, Undelivered};
 use rookery_cluster::net::SharedDistances;
 use rookery_cluster::placement;
 use rookery_cluster::swim::Members;
@@ -198,6 +198,10 @@ impl ClusterView for Admin {
 
     fn refusals(&self, node: NodeId, wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
         Box::pin(self.ask(node, Question::Refusals(wanted)))
+    }
+
+    fn backlog(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
+        Box::pin(self.ask(node, Question::Backlog))
     }
 
     fn history(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {

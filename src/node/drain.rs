@@ -1,4 +1,5 @@
-//! While this node is drained: lets the workers send their clients elsewhere, at the rate of the drain.
+//! While this node is drained: lets the workers send their clients elsewhere, at the rate of the drain. Then the
+//! ingests deliver their backlog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::clock::Moment;
 use rookery_cluster::consensus::Consensus;
 use rookery_cluster::join::reach::Remaining;
+use rookery_cluster::metadata::CommandBody;
 use rookery_cluster::rate::Rate;
 use tokio::sync::oneshot;
 
@@ -50,9 +52,19 @@ async fn while_drained(admin: &Admin) {
         let shares = pace.shares(admin.links.clock.now(), drain.rate, &clients);
         clients = join_all(mailboxes.iter().zip(shares).map(|(mailbox, most)| redirect(mailbox, most))).await;
         let leads = view.groups().filter(|group| admin.groups.status(*group).leads).count() as u32;
-        let remaining = Remaining { clients: clients.iter().sum::<usize>() as u64, leads };
-        admin.links.set_remaining(Some(remaining));
-        let pause = if remaining == Remaining::default() { SECOND } else { SECOND / STEPS };
+        let connected = clients.iter().sum::<usize>() as u64;
+        // The backlog may wait for another node's answer, which must not slow the clients' move.
+        let backlog = if connected == 0 { admin.features.ingest.backlog(true).await } else { Some(Vec::new()) };
+        let remaining = backlog.map(|backlog| Remaining { clients: connected, leads, backlog });
+        let is_done = remaining == Some(Remaining::default());
+        admin.links.set_remaining(remaining);
+        if is_done
+            && view.awaits_delivery(admin.node)
+            && let Err(why) = admin.metadata.propose(CommandBody::LeaveNode { node: admin.node }).await
+        {
+            tracing::warn!(%why, "could not write that this node has delivered its backlog; it tries again");
+        }
+        let pause = if is_done { SECOND } else { SECOND / STEPS };
         if let Ok(Err(_)) = tokio::time::timeout(pause, views.changed()).await {
             return;
         }

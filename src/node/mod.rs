@@ -110,7 +110,7 @@ pub async fn serve_on(host: Arc<dyn Host>, config: Config, stop: impl Future<Out
     let end = ends.0.and(ends.1).and(ends.2).map(|()| End::Stopped);
     // Stop properly after an error too: running parts must not simply be dropped.
     Box::pin(node.stop([in_cluster, at_home], &end)).await;
-    end.map(drop)
+    end.map(drop).map_err(|error| removed.after_stop(error))
 }
 
 /// The parts that outlive incarnations.

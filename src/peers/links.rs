@@ -75,7 +75,7 @@ impl Links {
 
     /// What this node still has, while its workers send clients elsewhere.
     pub fn remaining(&self) -> Option<Remaining> {
-        self.found.lock().remaining
+        self.found.lock().remaining.clone()
     }
 
     pub fn set_remaining(&self, remaining: Option<Remaining>) {

@@ -1089,6 +1089,7 @@ pub const MODULES: &[Module] = &[
             FEEDS,
             HANDLE,
             IDS,
+            INGEST_LOG,
             LEASES,
             LEVEL,
             LIMITS,

@@ -41,7 +41,7 @@ pub enum Logged {
     Synced,
     /// It is on the disk, and the log is full until [`Input::IngestReady`](super::Input::IngestReady).
     Full,
-    /// It may not be on the disk: the ingest was deleted, or the node stops.
+    /// It may not be on the disk: the ingest was deleted, or the node stops or is drained.
     Closed,
 }
 

@@ -17,7 +17,8 @@ use tokio_rustls::TlsAcceptor;
 use tonic::{Code, Request, Response, Status};
 
 use super::client::member_at;
-use crate::ids::{GroupId, NodeId};
+use crate::ids::{GroupId, IngestId, NodeId};
+use crate::metadata::Undelivered;
 use crate::net::{Datagrams, Listener, Net, PeerChannels, PeerIdentity, Purpose, SharedNet, plain};
 use crate::pki::NodeTls;
 
@@ -52,12 +53,38 @@ pub struct Report {
 }
 
 /// What a drained node still has.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remaining {
     /// Connected clients.
     pub clients: u64,
     /// Raft groups that it leads.
     pub leads: u32,
+    /// What its ingests have not delivered.
+    pub backlog: Vec<Undelivered>,
+}
+
+impl From<proto::Remaining> for Remaining {
+    fn from(proto::Remaining { clients, leads, backlog }: proto::Remaining) -> Self {
+        let one = |proto::Undelivered { ingest, bytes, copies_of, error }| Undelivered {
+            ingest: IngestId(ingest),
+            bytes,
+            copies_of: copies_of.map(NodeId),
+            error,
+        };
+        Self { clients, leads, backlog: backlog.into_iter().map(one).collect() }
+    }
+}
+
+impl From<Remaining> for proto::Remaining {
+    fn from(Remaining { clients, leads, backlog }: Remaining) -> Self {
+        let one = |Undelivered { ingest, bytes, copies_of, error }| proto::Undelivered {
+            ingest: ingest.0,
+            bytes,
+            copies_of: copies_of.map(|node| node.0),
+            error,
+        };
+        Self { clients, leads, backlog: backlog.into_iter().map(one).collect() }
+    }
 }
 
 /// A node that is not reached as it should be.
@@ -217,7 +244,7 @@ pub async fn report_of(peers: &dyn PeerChannels, node: NodeId) -> Option<Report>
         unserved,
         disk_hangs: reply.disk_hangs,
         ports_closed: reply.ports_closed,
-        remaining: reply.remaining.map(|proto::Remaining { clients, leads }| Remaining { clients, leads }),
+        remaining: reply.remaining.map(Into::into),
     })
 }
 
@@ -292,7 +319,7 @@ impl Reach for ReachService {
             unserved,
             disk_hangs,
             ports_closed,
-            remaining: remaining.map(|Remaining { clients, leads }| proto::Remaining { clients, leads }),
+            remaining: remaining.map(Into::into),
         }))
     }
 }

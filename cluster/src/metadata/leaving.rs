@@ -1,16 +1,34 @@
 //! Removal of a node. First the node is marked as leaving. Then the leader of each group reports that its group goes on
 //! without the node. The record is deleted after all groups have reported and the node's lease has ended. So no group
 //! ever waits for a node that the others no longer admit.
+//!
+//! A removal can also wait for the node's ingests. Once no group needs the node, it counts as drained. A `LeaveNode` ends
+//! that wait: the node proposes it when it has delivered everything, or the operator does while the node is down.
 
 use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
 
 use super::apply::{Answer, Cx};
 use super::command::CommandBody as Body;
 use super::journal::Change;
-use super::nodes::{Lease, existing};
+use super::nodes::{Lease, existing, store};
 use super::outcome::{Outcome, Refused};
 use super::state::State;
-use crate::ids::{CellId, GroupId, NodeId};
+use crate::ids::{CellId, GroupId, IngestId, NodeId};
+
+/// Frames of one ingest that a node has not delivered. Its drain and its removal wait for them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undelivered {
+    /// The ingest, which may have been deleted.
+    pub ingest: IngestId,
+    /// Their bytes, without those that are still being written.
+    pub bytes: u64,
+    /// The node that accepted them, if they are copies.
+    pub copies_of: Option<NodeId>,
+    /// Why their delivery fails.
+    pub error: Option<String>,
+}
 
 impl State {
     /// Nodes that are being removed, each with the groups that have not reported yet.
@@ -23,9 +41,19 @@ impl State {
         self.leaving.contains_key(&node)
     }
 
-    /// Whether this node is being removed and no group needs it any more. Then it must stop serving.
+    /// Whether this node is being removed and neither a group nor an ingest needs it any more. Then it must stop serving.
     pub fn has_left_groups(&self, node: NodeId) -> bool {
-        self.leaving.get(&node).is_some_and(BTreeSet::is_empty)
+        self.leaving.get(&node).is_some_and(BTreeSet::is_empty) && !self.must_deliver(node)
+    }
+
+    /// Whether the removal of this node waits, or will wait, for the backlog of its ingests.
+    pub fn must_deliver(&self, node: NodeId) -> bool {
+        self.node(node).is_some_and(|record| record.must_deliver)
+    }
+
+    /// Whether the removal of this node waits for nothing but the backlog of its ingests.
+    pub fn awaits_delivery(&self, node: NodeId) -> bool {
+        self.leaving.get(&node).is_some_and(BTreeSet::is_empty) && self.must_deliver(node)
     }
 
     fn is_live(&self, node: NodeId) -> bool {
@@ -35,13 +63,24 @@ impl State {
 
 pub(super) fn run(state: &mut State, cx: Cx, body: &Body) -> Answer {
     match body {
-        Body::LeaveNode { node } => leave(state, cx, *node),
+        Body::LeaveNode { node } => leave(state, cx, *node, false),
         Body::LeftGroups { node, groups } => left(state, cx, *node, groups),
         _ => Err(Refused::invalid("not a command about leaving nodes")),
     }
 }
 
-fn leave(state: &mut State, cx: Cx, node: NodeId) -> Answer {
+pub(super) fn leave(state: &mut State, cx: Cx, node: NodeId, must_deliver: bool) -> Answer {
+    begin(state, cx, node)?;
+    // A node that has left may have stopped for good.
+    if state.must_deliver(node) != must_deliver && !state.has_left_groups(node) {
+        let mut record = existing(state, node)?.as_ref().clone();
+        record.must_deliver = must_deliver;
+        store(state, cx, record);
+    }
+    Ok(Outcome::Done)
+}
+
+fn begin(state: &mut State, cx: Cx, node: NodeId) -> Answer {
     existing(state, node)?;
     if state.is_leaving(node) {
         return Ok(Outcome::Done);
@@ -103,12 +142,15 @@ fn left(state: &mut State, cx: Cx, node: NodeId, groups: &[GroupId]) -> Answer {
     Ok(Outcome::Done)
 }
 
-/// Refuses while a group still needs the node.
+/// Refuses while a group or an ingest still needs the node.
 pub(super) fn may_go(state: &State, node: NodeId) -> Result<(), Refused> {
     match state.leaving.get(&node).and_then(|open| open.iter().next()) {
         Some(group) => Err(Refused::precondition(format!(
             "group {group} still needs node {node}; try again when it has moved to other nodes"
         ))),
+        None if state.must_deliver(node) => {
+            Err(Refused::precondition(format!("node {node} has not delivered the backlog of its ingests")))
+        }
         None => Ok(()),
     }
 }

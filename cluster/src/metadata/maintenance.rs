@@ -80,6 +80,8 @@ pub enum Maintenance {
     Replication(Replication),
     /// A step in the recovery of groups.
     Recovery(RecoveryStep),
+    /// As `LeaveNode`, but the removal also waits for the backlog of the node's ingests.
+    LeaveAfterDelivery(NodeId),
 }
 
 impl State {
@@ -88,9 +90,10 @@ impl State {
         self.replication
     }
 
-    /// The mark of this node, if it is drained.
+    /// The mark of this node, if it is drained: by its operator, or as the last step of its removal.
     pub fn drain_of(&self, node: NodeId) -> Option<Drain> {
-        self.node(node)?.drain
+        let at_once = Drain { rate: *DRAIN_RATES.end(), until_restart: false };
+        self.node(node)?.drain.or_else(|| self.awaits_delivery(node).then_some(at_once))
     }
 
     /// A group of this node whose other replicas are all drained or missing.
@@ -116,6 +119,7 @@ pub(super) fn run(state: &mut State, cx: Cx, command: &Maintenance) -> Answer {
         Maintenance::Undrain(node) => set_drain(state, cx, node, None),
         Maintenance::DeclareDead(incarnation) => declare_dead(state, cx, incarnation),
         Maintenance::Recovery(ref step) => recovery::run(state, cx, step),
+        Maintenance::LeaveAfterDelivery(node) => super::leaving::leave(state, cx, node, true),
         Maintenance::Replication(change) => set_replication(state, cx, change),
     }
 }

@@ -104,6 +104,8 @@ pub struct NodeRecord {
     pub drain: Option<Drain>,
     /// Whether it has had no lease for the grace time. Its replicas then move to other nodes.
     pub is_dead: bool,
+    /// Whether its removal waits until it has delivered what its ingests have accepted.
+    pub must_deliver: bool,
 }
 
 impl NodeRecord {
@@ -215,6 +217,7 @@ fn unregistered(state: &State, cx: Cx, id: NodeId) -> NodeRecord {
         card: NodeCard { level: state.level, ..NodeCard::default() },
         drain: None,
         is_dead: false,
+        must_deliver: false,
     }
 }
 

@@ -67,11 +67,12 @@ pub enum Stage {
 }
 
 /// The files of one ingest.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Found {
     pub segments: BTreeMap<SegmentId, Stage>,
     pub plans: Vec<UnixMillis>,
     pub damaged: Vec<SegmentId>,
+    pub has_kept: bool,
 }
 
 pub struct Files {
@@ -112,6 +113,8 @@ impl Files {
                 all.entry(IngestId(id)).or_default().plans.push(revision);
             } else if let Some(id) = SegmentId::parse(stem).filter(|_| ending == "damaged") {
                 all.entry(id.ingest).or_default().damaged.push(id);
+            } else if let Some(id) = SegmentId::parse(stem).filter(|_| ending == "kept") {
+                all.entry(id.ingest).or_default().has_kept = true;
             }
         }
         Ok(all)
@@ -142,6 +145,11 @@ impl Files {
 
     pub fn open(&self, id: SegmentId, stage: Stage) -> io::Result<Arc<dyn DiskFile>> {
         self.disk.open(&self.path(id, stage))
+    }
+
+    /// The bytes of those segments that can be opened.
+    pub fn bytes_of(&self, segments: &BTreeMap<SegmentId, Stage>) -> u64 {
+        segments.iter().filter_map(|(id, stage)| self.open(*id, *stage).ok()?.len().ok()).sum()
     }
 
     pub fn read(&self, id: SegmentId, stage: Stage) -> io::Result<Bytes> {

@@ -6,6 +6,7 @@
 //!
 //! No key is used for two segments: a log never appends to a segment of an earlier run, and each run has a new epoch.
 
+mod backlog;
 mod copies;
 mod delivery;
 mod files;
@@ -19,6 +20,7 @@ mod writer;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,12 +29,13 @@ use parking_lot::Mutex;
 use rookery_cluster::clock::SharedClock;
 use rookery_cluster::disk::SharedDisk;
 use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
-use rookery_cluster::metadata::Ingest;
+use rookery_cluster::metadata::{Ingest, Undelivered};
 use rookery_cluster::quota::Holder;
 use rookery_cluster::rng::SharedRng;
 use rookery_cluster::threads::LazyHandle;
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 
+pub use self::backlog::has_frames;
 use self::files::{Files, Found};
 pub use self::one::{Log, Refused, Request};
 use self::quotas::Quotas;
@@ -92,6 +95,8 @@ struct Shared {
     quotas: Quotas,
     /// The logs whose callers wait for room. Any other log may make it.
     await_room: Mutex<BTreeMap<IngestId, Weak<Log>>>,
+    /// See [`Logs::set_emptying`].
+    is_emptying: AtomicBool,
 }
 
 /// The logs of a node.
@@ -99,6 +104,8 @@ pub struct Logs {
     shared: Arc<Shared>,
     /// `None` once the node stops.
     all: Mutex<Option<BTreeMap<IngestId, Arc<Log>>>>,
+    /// The logs of earlier runs that could not be opened. `None` if they could not even be listed.
+    unread: Option<Vec<Undelivered>>,
 }
 
 impl Logs {
@@ -106,25 +113,35 @@ impl Logs {
     pub fn start(parts: Parts) -> Self {
         let files = Files::new(parts.disk.clone(), parts.folder.clone());
         let quotas = Quotas::new(parts.backlog_bytes, parts.transfer_bytes);
-        let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default() });
-        let mut all = BTreeMap::new();
-        let resume = |(id, found)| match Log::resume(&shared, id, found) {
+        let shared = Arc::new(Shared { parts, files, quotas, await_room: Mutex::default(), is_emptying: false.into() });
+        let (mut all, mut unread) = (BTreeMap::new(), Vec::new());
+        let resume = |(id, found): (IngestId, Found)| match Log::resume(&shared, id, found.clone()) {
             Ok(log) => _ = all.insert(id, log),
             Err(error) => {
-                tracing::error!(ingest = %id, %error, "the log of an ingest is not delivered until this node starts again; its files stay")
+                tracing::error!(ingest = %id, %error, "the log of an ingest is not delivered until this node starts again; its files stay");
+                let error = Some(format!("the node cannot read the log until it starts again: {error}"));
+                let bytes = shared.files.bytes_of(&found.segments);
+                unread.extend((!found.segments.is_empty()).then_some(Undelivered {
+                    ingest: id,
+                    bytes,
+                    copies_of: None,
+                    error,
+                }));
             }
         };
         // Damaged files of a deleted ingest need no log.
         let needs_log = |(id, found): &(IngestId, Found)| {
             !found.segments.is_empty() || !found.plans.is_empty() || shared.parts.node.ingest(*id).is_some()
         };
-        match shared.files.list() {
+        let listed = shared.files.list();
+        let is_listed = listed.is_ok();
+        match listed {
             Ok(found) => found.into_iter().filter(needs_log).for_each(resume),
             Err(error) => {
                 tracing::error!(%error, "the logs of ingests cannot be listed, and are not delivered until this node starts again")
             }
         }
-        Self { shared, all: Mutex::new(Some(all)) }
+        Self { shared, all: Mutex::new(Some(all)), unread: is_listed.then_some(unread) }
     }
 
     /// The log of an ingest. `None` if there is no such ingest, or the node stops.

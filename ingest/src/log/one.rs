@@ -57,6 +57,9 @@ pub enum Refused {
     /// The write failed.
     #[error("this node could not store the request")]
     Failed,
+    /// See [`Logs::set_emptying`](super::Logs::set_emptying).
+    #[error("this node is drained or is being removed; send the request to another node")]
+    Drained,
 }
 
 /// The body of a request while it arrives.
@@ -153,14 +156,14 @@ impl Log {
 
     /// Appends frames, even if the log is full: the caller must then stop until [`Log::when_room`]. If the disk fails,
     /// they wait for it. `done` is called with `true` once they are on the disk, and with `false` if the log was closed
-    /// before.
+    /// before or is being emptied.
     pub fn append(&self, frames: Frames, done: Box<dyn FnOnce(bool) + Send>) {
         self.enter(frames, true, done);
     }
 
     fn enter(&self, frames: Frames, is_patient: bool, done: Box<dyn FnOnce(bool) + Send>) {
         let mut state = self.state.lock();
-        if state.is_closed {
+        if state.is_closed || self.shared.is_emptying() {
             drop(state);
             return done(false);
         }
@@ -173,8 +176,11 @@ impl Log {
     /// Begins a request.
     ///
     /// # Errors
-    /// The log is full.
+    /// The log is full, or is being emptied.
     pub fn request(self: &Arc<Self>) -> Result<Request, Refused> {
+        if self.shared.is_emptying() {
+            return Err(Refused::Drained);
+        }
         if self.is_full() {
             return Err(self.refuse(Refused::Full));
         }

@@ -45,6 +45,8 @@ pub struct Sealed {
 #[derive(Default)]
 pub struct State {
     pub waiting: VecDeque<Entry>,
+    /// Whether the writer has taken frames that it may not have written yet.
+    pub writer_has_frames: bool,
     /// When the first frame of the open segment was written.
     pub open_since: Option<Moment>,
     pub sealed: VecDeque<Sealed>,

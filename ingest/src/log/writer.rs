@@ -94,15 +94,17 @@ impl Writer<'_> {
     /// Takes the frames that wait. Sleeps first if there is nothing to do. Returns whether the log is closed.
     fn gather(&mut self) -> bool {
         let record = self.log.record();
-        let is_idle = self.entries.is_empty() && !self.is_due(&record.settings);
         let mut state = self.log.state.lock();
+        let is_idle = self.entries.is_empty() && !self.is_due(&record.settings);
         if is_idle && state.waiting.is_empty() && !state.is_closed {
+            state.writer_has_frames = false;
             match self.open.as_ref().map(|open| open.since + Duration::from_millis(record.settings.seal_age_ms)) {
                 Some(due) => _ = self.log.to_write.wait_for(&mut state, due.since(self.parts.clock.now())),
                 None => self.log.to_write.wait(&mut state),
             }
         }
         self.entries.append(&mut state.waiting);
+        state.writer_has_frames = !self.entries.is_empty();
         state.is_closed
     }
 
@@ -111,6 +113,7 @@ impl Writer<'_> {
             open.bytes >= settings.seal_bytes.min(self.parts.backlog_bytes)
                 || self.parts.clock.now().since(open.since) >= Duration::from_millis(settings.seal_age_ms)
                 || open.holder.is_some() != settings.replicated
+                || self.entries.is_empty() && self.log.shared.is_emptying()
         })
     }
 

@@ -1,5 +1,6 @@
 //! Tests of formats and views, and of logs on a disk with faults.
 
+mod backlog;
 mod faults;
 mod formats;
 mod limits;

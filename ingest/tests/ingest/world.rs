@@ -59,8 +59,8 @@ pub struct World {
 
 /// One run of a node.
 pub struct Run {
-    logs: Arc<Logs>,
-    runtime: Runtime,
+    pub logs: Arc<Logs>,
+    pub runtime: Runtime,
 }
 
 impl World {

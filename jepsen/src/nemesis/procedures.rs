@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use super::kinds::{Lasting, Procedure};
 use super::{Hit, Nemesis};
 use crate::cluster::MAX_NODES;
+use crate::servers::UNCOPIED;
 
 /// A cluster shrinks no further, so that the run's other faults still apply.
 const LEAST_NODES: usize = 3;
@@ -87,8 +88,29 @@ impl Nemesis<'_> {
     async fn shrink(&self, kind: &str) -> Result<()> {
         let node = self.spare_node()?;
         let number = self.begin_at(kind, node, Effect::Failing);
-        self.cluster.remove(node).await?;
+        // The last release does not wait for a backlog.
+        self.servers.set_leaving(Some(node).filter(|_| !self.cluster.is_old()));
+        let repair = async {
+            while !self.reports_refused_backlog(node).await {
+                sleep(Duration::from_secs(1)).await;
+            }
+            self.servers.set_leaving(None);
+            std::future::pending().await
+        };
+        // If the removal ends although the node has a backlog, the checker misses these records.
+        let removed = tokio::select! {
+            removed = self.cluster.remove(node) => removed,
+            never = repair => never,
+        };
+        self.servers.set_leaving(None);
+        removed?;
         self.finish(number).await
+    }
+
+    async fn reports_refused_backlog(&self, node: Node) -> bool {
+        let Some(host) = self.cluster.hosts.get(node) else { return false };
+        let drains = host.admin.status().await.map(|status| status.drains).unwrap_or_default();
+        drains.iter().flat_map(|it| &it.backlog).any(|it| it.contains(&format!("{UNCOPIED} cannot deliver")))
     }
 
     /// A machine dies with its disk. A new node takes its name and its address.

@@ -11,7 +11,7 @@ use super::clients::{Publishing, clean};
 use super::messages::watched_publishers;
 use super::{Env, Stage};
 use crate::hosts::Host;
-use crate::servers::BUCKET;
+use crate::servers::{BUCKET, Servers, UNCOPIED};
 
 const INGEST_TIMEOUT: Duration = Duration::from_secs(12);
 
@@ -51,26 +51,40 @@ pub async fn push(stage: &mut Stage) -> Result<()> {
 pub async fn ingest(stage: &mut Stage) -> Result<()> {
     let (endpoint, broker) = (server_url(stage)?, stage.broker("ingest").await?);
     let env = &stage.env;
-    let create = async |host: &Host, request_id| {
-        let (namespace, broker, name) = (env.namespace.clone(), broker.name.clone(), "records".to_owned());
+    let create = async |host: &Host, request_id, name: &str| {
+        let (url, is_copied) = (format!("s3://{BUCKET}/{name}"), name != UNCOPIED);
+        let (namespace, broker, name) = (env.namespace.clone(), broker.name.clone(), name.to_owned());
         let request = ChangeIngestRequest {
             ingest: Some(IngestRequest { namespace, broker, name, request_id, ..Default::default() }),
             destination: Some(Destination {
-                url: format!("s3://{BUCKET}/records"),
+                url,
                 endpoint: endpoint.clone(),
                 access_key_id: "any".to_owned(),
                 secret_access_key: "any".to_owned(),
                 ..Default::default()
             }),
-            seal_age_ms: Some(1000),
+            seal_age_ms: Some(if is_copied { 1000 } else { 3_600_000 }),
             // Without a copy, an ingest loses its records with a node. With one, it needs a second node.
-            replicated: Some(env.hosts.nodes().len() > 1),
+            replicated: Some(is_copied && env.hosts.nodes().len() > 1),
             outputs: vec!["segments".to_owned()],
             ..Default::default()
         };
         host.admin.ingests().create(request).await
     };
-    let key = env.administer("create an ingest", create).await?.first_key.context("the ingest has no key")?.api_key;
+    let key_of = async |name| {
+        let created = env.administer("create an ingest", async |host: &Host, id| create(host, id, name).await).await?;
+        created.first_key.map(|key| key.api_key).context("the ingest has no key")
+    };
+    let (key, uncopied) = (key_of("records").await?, key_of(UNCOPIED).await?);
+    // Copies would hide a removal that leaves a backlog behind.
+    stage.act(async move |env| {
+        while env.is_loading() {
+            if let Some(host) = env.servers.as_ref().and_then(Servers::leaving).and_then(|node| env.hosts.get(node)) {
+                send_record(env, &host, &uncopied).await;
+            }
+            tokio::time::sleep(env.pace(1)).await;
+        }
+    });
     for _ in 0..4 {
         let key = key.clone();
         stage.act(async move |env| {

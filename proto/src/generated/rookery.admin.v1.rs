@@ -931,12 +931,18 @@ pub struct Drain {
     pub clients: ::core::option::Option<u64>,
     #[prost(uint32, optional, tag = "6")]
     pub leads: ::core::option::Option<u32>,
-    /// Whether both are 0.
+    /// Whether both are 0, and `backlog` is empty. Also true for a node that is down.
     #[prost(bool, tag = "7")]
     pub done: bool,
-    /// Why the node cannot hand over its groups now; empty if it can.
+    /// Why it is no use to wait now; empty otherwise.
     #[prost(string, tag = "8")]
     pub obstacle: ::prost::alloc::string::String,
+    /// What its ingests have not delivered, in sentences: the bytes, the reason, and what to do.
+    #[prost(string, repeated, tag = "9")]
+    pub backlog: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The sum of these bytes; absent if the node is down, or has not said.
+    #[prost(uint64, optional, tag = "10")]
+    pub backlog_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterSettings {
@@ -1069,8 +1075,12 @@ pub struct RemoveNodeRequest {
     #[prost(string, tag = "15")]
     pub request_id: ::prost::alloc::string::String,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct RemoveNodeReply {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveNodeReply {
+    /// Which frames of ingests may not have been delivered; empty if none.
+    #[prost(string, tag = "1")]
+    pub warning: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainNodeRequest {
     /// Name or number.
@@ -6364,7 +6374,8 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "CreateJoinToken"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a node. First its replicas move to other nodes; then its lease ends and no node accepts its connections.
+        /// Removes a node. First its replicas move to other nodes. If it runs, it then delivers what its ingests have accepted.
+        /// Then its lease ends and no node accepts its connections.
         /// FAILED_PRECONDITION if a Raft group would lose its last replica or its quorum. ABORTED if the removal goes on but
         /// was not finished in time; the same call waits for it again.
         pub async fn remove_node(
@@ -6547,7 +6558,8 @@ pub mod cluster_server {
             tonic::Response<super::CreateJoinTokenReply>,
             tonic::Status,
         >;
-        /// Removes a node. First its replicas move to other nodes; then its lease ends and no node accepts its connections.
+        /// Removes a node. First its replicas move to other nodes. If it runs, it then delivers what its ingests have accepted.
+        /// Then its lease ends and no node accepts its connections.
         /// FAILED_PRECONDITION if a Raft group would lose its last replica or its quorum. ABORTED if the removal goes on but
         /// was not finished in time; the same call waits for it again.
         async fn remove_node(

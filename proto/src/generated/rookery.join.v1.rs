@@ -37,13 +37,29 @@ pub struct ReportReply {
     pub remaining: ::core::option::Option<Remaining>,
 }
 /// What a drained node still has.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Remaining {
     #[prost(uint64, tag = "1")]
     pub clients: u64,
     /// Raft groups that it leads.
     #[prost(uint32, tag = "2")]
     pub leads: u32,
+    #[prost(message, repeated, tag = "3")]
+    pub backlog: ::prost::alloc::vec::Vec<Undelivered>,
+}
+/// Frames of one ingest that a node has not delivered.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Undelivered {
+    #[prost(uint64, tag = "1")]
+    pub ingest: u64,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    /// The node that accepted them, if they are copies.
+    #[prost(uint64, optional, tag = "3")]
+    pub copies_of: ::core::option::Option<u64>,
+    /// Why their delivery fails.
+    #[prost(string, optional, tag = "4")]
+    pub error: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokenLink {

@@ -1,11 +1,13 @@
 //! Actions on the cluster.
 
+mod backlog;
 mod links;
 mod losses;
 mod maintenance;
 mod problems;
 mod progress;
 mod recovery;
+mod removal;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +26,7 @@ use rustls::pki_types::pem::PemObject as _;
 
 pub use self::maintenance::{drain_node, undrain_node, update};
 pub use self::recovery::recover_shards;
+pub use self::removal::remove_node;
 use crate::api::health::Seen;
 use crate::api::{Access, ApiError, ApiErrorKind, ApiResult, BackupAsked, BackupPart, Call, Caller, rfc3339};
 use crate::features::tokens::actions::{made_before, warning_of_expiry};
@@ -45,7 +48,10 @@ const MAX_JOIN_USES: u32 = 1000;
 
 pub async fn status(call: Call, _: admin::StatusRequest) -> ApiResult<admin::StatusReply> {
     let caller = call.read(OBSERVER).await?;
-    let (cluster, reports) = (&caller.cluster, caller.cluster.reports().await);
+    let (cluster, mut reports) = (&caller.cluster, caller.cluster.reports().await);
+    if caller.is_viewer() {
+        reports.values_mut().flatten().for_each(backlog::hide_errors);
+    }
     let (state, members, groups) = (caller.service().view(), cluster.members(), cluster.groups());
     let (ready, settled) = (cluster.ready(), cluster.settled());
     let seen = Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &reports };
@@ -99,30 +105,6 @@ pub async fn create_join_token(call: Call, r: admin::CreateJoinTokenRequest) -> 
         return Err(made_before("join token", "make another"));
     }
     Ok(admin::CreateJoinTokenReply { token: token.to_string(), expires_on: rfc3339(expires), ca_pin: ca.to_string() })
-}
-
-/// Starts the removal of a node, and waits for its end as long as one call may take.
-pub async fn remove_node(call: Call, r: admin::RemoveNodeRequest) -> ApiResult<()> {
-    node_is_named(&r.node)?;
-    let caller = call.change(OPERATOR, "remove node", &r.request_id, |it| it.about().subject(&r.node)).await?;
-    let (index, _) = caller.write(|| Ok(CommandBody::LeaveNode { node: caller.node(&r.node)? })).await?;
-    // The node is gone, so an earlier try of this request has removed it.
-    let Ok(node) = caller.node(&r.node) else { return Ok(()) };
-    let mut views = caller.service().watch();
-    let gone = views.wait_for(|view| view.applied() >= index && !view.is_leaving(node));
-    if matches!(tokio::time::timeout(REMOVAL, gone).await, Ok(Ok(_))) {
-        return Ok(());
-    }
-    let view = caller.service().view();
-    let waits = match view.leaving().find(|(of, _)| *of == node).map_or(0, |(_, groups)| groups.len()) {
-        0 => "its lease has not expired yet".to_owned(),
-        // The metadata group counts as one too.
-        open => format!("{open} of {} groups still need it", view.groups().count()),
-    };
-    let name = caller.node_name(node);
-    let message =
-        format!("node {name} is being removed: {waits}. This goes on by itself; run the command again to wait for it");
-    Err(ApiError::new(ApiErrorKind::NotEverywhere, message))
 }
 
 /// Only the first part of a backup is in the audit log. So positions are encrypted: nobody can begin with another part.

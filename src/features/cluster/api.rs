@@ -49,10 +49,19 @@ view!(admin::Drain, |it| {
     clients,
     /// How many Raft groups it still leads.
     leads,
-    /// Whether both are 0.
+    /// Whether both are 0, and `backlog` is empty. Also true for a node that is down.
     done,
-    /// Why the node cannot hand over its groups now; empty if it can.
+    /// Why it is no use to wait now; empty otherwise.
     obstacle,
+    /// What its ingests have not delivered, in sentences: the bytes, the reason, and what to do.
+    backlog,
+    /// The sum of these bytes; null if the node is down, or has not said.
+    backlog_bytes,
+});
+
+view!(admin::RemoveNodeReply, |it| {
+    /// Which frames of ingests may not have been delivered; empty if none.
+    warning,
 });
 
 view!(admin::ClusterSettings, |it| {
@@ -152,7 +161,7 @@ pub fn register(catalog: &mut Catalog) {
         status(StatusRequest) -> StatusReply;
         members(MembersRequest) -> MembersReply;
         create_join_token(CreateJoinTokenRequest) -> CreateJoinTokenReply;
-        remove_node(RemoveNodeRequest) -> RemoveNodeReply {};
+        remove_node(RemoveNodeRequest) -> RemoveNodeReply;
         drain_node(DrainNodeRequest) -> DrainNodeReply {};
         undrain_node(UndrainNodeRequest) -> UndrainNodeReply {};
         recover_shards(RecoverShardsRequest) -> RecoverShardsReply;
@@ -164,7 +173,7 @@ pub fn register(catalog: &mut Catalog) {
         GET ROOT "/cluster/status", describeCluster: status(StatusRequest {});
         /// Lists the nodes. Needs no majority.
         GET ROOT "/cluster/members", listMembers: members(MembersRequest {}).map(|reply| reply.members);
-        /// Removes a node. Its replicas move to other nodes first.
+        /// Removes a node. First its replicas move to other nodes, and its ingests deliver their backlog.
         DELETE ROOT "/cluster/members/{node}", removeMember: remove_node(RemoveNodeRequest { node: NODE });
         /// Begins to drain a node: it sends its clients to other nodes, and leads no Raft group. The status has the progress.
         POST ROOT "/cluster/members/{node}/drain", drainMember: drain_node(DrainNodeRequest {

@@ -3,6 +3,7 @@
 mod backup;
 mod drain;
 mod recover;
+mod remove;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -11,8 +12,8 @@ use clap::{Args, Subcommand};
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::keys_client::KeysClient;
 use rookery_proto::admin::{
-    ChangeSealingKeyRequest, CreateJoinTokenRequest, MembersRequest, RemoveNodeRequest, RoundTrip, StatusReply,
-    StatusRequest, UpdateClusterRequest,
+    ChangeSealingKeyRequest, CreateJoinTokenRequest, MembersRequest, RoundTrip, StatusReply, StatusRequest,
+    UpdateClusterRequest,
 };
 use serde_json::{Value, json};
 
@@ -108,15 +109,16 @@ pub enum ClusterCommand {
         #[arg(long, default_value_t = 1)]
         uses: u32,
     },
-    /// Remove a node. Its replicas move to other nodes, and it can no longer connect to the cluster.
+    /// Remove a node. Its replicas move to other nodes, its ingests deliver their backlog, and it can no longer
+    /// connect to the cluster.
     Remove {
         /// The node's name or number.
         node: String,
         #[command(flatten)]
         confirmation: Confirmation,
     },
-    /// Send a node's clients to other nodes, and hand over the Raft groups that it leads. It keeps its replicas. Waits
-    /// until that is done.
+    /// Send a node's clients to other nodes, hand over the Raft groups that it leads, and deliver the backlog of its
+    /// ingests. It keeps its replicas. Waits until that is done.
     Drain(DrainOptions),
     /// Let a drained node take clients and lead groups again.
     Undrain(NodeChoice),
@@ -199,7 +201,7 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
             }
             Ok(())
         }
-        ClusterCommand::Remove { node, confirmation } => remove(options, &node, confirmation),
+        ClusterCommand::Remove { node, confirmation } => remove::run(options, &node, confirmation),
         ClusterCommand::Drain(drain) => drain::drain(options, drain),
         ClusterCommand::Undrain(node) => drain::undrain(options, node),
         ClusterCommand::Update { replicas, replace_after } => {
@@ -236,14 +238,6 @@ pub fn run(options: &ApiOptions, command: ClusterCommand) -> Result<(), Failure>
 fn init(output: Output, node: &NodeSettings) -> Result<(), Failure> {
     let (founded, at) = serve::init(node.config.as_deref(), &node.settings)?;
     print_founded(output, node, &founded, &at);
-    Ok(())
-}
-
-fn remove(options: &ApiOptions, node: &str, confirmation: Confirmation) -> Result<(), Failure> {
-    confirmation.ask(options.output, &format!("Remove node {node}? It can only return with an empty data folder."))?;
-    let (api, message) = (Api::find(options)?, RemoveNodeRequest { node: node.to_owned(), request_id: request_id() });
-    during(&format!("moving the replicas of node {node}"), || call!(api, ClusterClient.remove_node(message)))?;
-    output::done(options.output, &format!("node {node} was removed"));
     Ok(())
 }
 

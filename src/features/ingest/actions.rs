@@ -22,7 +22,7 @@ use crate::api::{Access, ApiError, ApiResult, Call, Caller, KeyRule, Listed, Wri
 
 const OUTPUTS: [&str; 3] = ["segments", "parquet", "views"];
 /// Stands for an error that may repeat the path of a URL.
-const HIDDEN_ERROR: &str = "there is an error; an API token with the role user can read it";
+pub(crate) const HIDDEN_ERROR: &str = "there is an error; an API token with the role user can read it";
 
 pub async fn create(call: Call, r: ChangeIngestRequest) -> ApiResult<ingest::Ingest> {
     let (patch, target) = (patch(&r)?, IngestRef::parse(&r.ingest.clone().unwrap_or_default())?);

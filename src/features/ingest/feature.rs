@@ -20,6 +20,7 @@ use rookery_ingest::status::FIGURES;
 use rookery_proto::ingest::{Progress, RebuildOrder};
 use tokio::task::JoinSet;
 
+use super::backlog::follow_drain;
 use super::peers;
 use super::surroundings::Surroundings;
 use crate::api::IngestPort;
@@ -31,7 +32,7 @@ const LAST_DELIVERY: Duration = Duration::from_secs(5);
 
 /// The ingests on this node.
 pub struct IngestFeature {
-    context: Arc<Context>,
+    pub(super) context: Arc<Context>,
     /// Set during an incarnation in the cluster.
     running: RwLock<Option<(Incarnation, Arc<Logs>)>>,
     /// Set between two incarnations: the batches of a home's workers, which go on meanwhile. Their windows bound it.
@@ -72,11 +73,14 @@ impl IngestFeature {
         };
         let logs = spawn_blocking(|| Logs::start(parts)).await;
         let logs = Arc::new(logs.map_err(|error| format!("cannot open the logs of ingests: {error}"))?);
+        let context = self.context.clone();
+        follow_drain(&context, &logs, true);
         *self.running.write() = Some((incarnation, logs.clone()));
         self.waiting.lock().take().into_iter().flatten().for_each(|append| self.write(append));
         tasks.spawn(async move {
             let _threads = threads;
             while views.changed().await.is_ok() {
+                follow_drain(&context, &logs, false);
                 logs.refresh();
             }
         });

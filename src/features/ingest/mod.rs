@@ -2,6 +2,7 @@
 
 pub(crate) mod actions;
 pub(crate) mod api;
+mod backlog;
 pub(crate) mod cli;
 pub(crate) mod feature;
 mod peers;

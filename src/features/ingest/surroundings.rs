@@ -110,10 +110,11 @@ impl Node for Surroundings {
     }
 
     fn others(&self) -> Vec<NodeId> {
-        let mut others: Vec<NodeId> = self.metadata.view().live_set().keys().copied().collect();
+        let view = self.metadata.view();
+        let mut others: Vec<NodeId> = view.live_set().keys().copied().collect();
         others.retain(|node| *node != self.own);
         // Each node prefers the next one, so that all have about the same work.
-        others.sort_by_key(|node| (*node < self.own, *node));
+        others.sort_by_key(|node| (view.is_leaving(*node), *node < self.own, *node));
         others
     }
 

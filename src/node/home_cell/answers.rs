@@ -60,6 +60,7 @@ impl Answers for HomeAnswers {
                     )))
                 }
                 Question::Refusals(wanted) => Some(encode(&self.cells.cluster().admission.refusals.list(&wanted))),
+                Question::Backlog => Some(encode(&self.cells.cluster().features.ingest.backlog(false).await?)),
                 Question::History => Some(encode(&self.cells.cluster().features.history.lock().totals())),
                 Question::HookActivity(broker) => Some(encode(&self.cells.cluster().features.activity.of(broker))),
                 Question::Retained(broker, after) => {

@@ -1,6 +1,7 @@
 //! Ingests: keys, HTTP and MQTT, views, a folder and S3, and nodes that die.
 
 mod devices;
+mod leaving;
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -233,3 +233,22 @@ fn an_old_binary_cannot_come_back_to_a_higher_level() {
     assert_eq!(log.state.level(), Level::LATEST);
     assert_eq!(log.refused(Body::RaiseLevel { to: Level(Level::LATEST.0 + 1) }), Precondition);
 }
+
+#[test]
+fn a_removal_waits_for_the_backlog_through_a_restart() {
+    let (mut log, node) = (three(), NodeId(3));
+    log.state.level = Level::LATEST;
+    let leave = || Body::Maintenance(Maintenance::LeaveAfterDelivery(node));
+    log.done(leave());
+    assert_eq!(log.state.drain_of(node), None, "it serves clients while its replicas move");
+    log.done(Body::SetReplicas { groups: (0..=16).map(|g| group(g, &[1, 2])).collect() });
+    log.done(Body::LeftGroups { node, groups: (0..=16).map(GroupId).collect() });
+    log.done(Body::ExpireLease { incarnation: incarnation(3, 1) });
+    assert_eq!(log.refused(Body::RemoveNode { node }), Precondition);
+    log.done(register(3, 2));
+    log.done(Body::Maintenance(Maintenance::Undrain(node)));
+    assert!(log.state.drain_of(node).is_some() && !log.state.has_left_groups(node));
+    log.done(Body::LeaveNode { node });
+    log.done(leave());
+    assert!(log.state.has_left_groups(node), "a repeated request does not begin the wait again");
+}

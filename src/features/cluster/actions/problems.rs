@@ -53,7 +53,9 @@ impl Seen<'_> {
         };
         let down = node.id != self.own && self.state_of(node.id) == Some(MemberState::Down);
         match node.lease {
-            _ if self.state.is_leaving(node.id) => Some(format!("{named} is being removed")),
+            _ if self.state.is_leaving(node.id) => {
+                Some(format!("{named} is being removed{}", self.awaited_delivery(node).unwrap_or_default()))
+            }
             Lease::Never => Some(format!("{named} has joined, but was never started, or the others do not reach it")),
             Lease::Live if down || self.reports.get(&node.id) == Some(&None) => {
                 Some(format!("{named} is down or cut off"))

@@ -6,13 +6,21 @@ use rookery_cluster::metadata::{Lease, Level, NodeRecord};
 use rookery_cluster::placement::{self, plan::Cut};
 use rookery_proto::admin;
 
+use super::backlog::in_words;
+use super::removal::DOWN_WITH_BACKLOG;
 use crate::api::health::{Seen, numbered};
 use crate::units::Lifetime;
 
 impl Seen<'_> {
     pub(super) fn drains(&self) -> Vec<admin::Drain> {
         let of = |node: &NodeRecord| {
-            let (drain, remaining) = (node.drain?, self.remaining(node));
+            let (drain, remaining) = (self.state.drain_of(node.id)?, self.remaining(node));
+            let backlog = remaining.as_ref().map_or(&[][..], |it| &it.backlog);
+            // A restart must not wait for a destination or a node that is down.
+            let is_stuck = !backlog.is_empty() && backlog.iter().all(|it| it.error.is_some() || it.copies_of.is_some());
+            let may_restart = drain.until_restart && is_stuck && remaining.as_ref().is_some_and(|it| it.leads == 0);
+            let stuck = may_restart.then(|| "the backlog stays on its disk through a restart".to_owned());
+            let has_counted = node.lease == Lease::Live && remaining.as_ref().is_some_and(|it| it.clients == 0);
             let alone = self.state.group_without_successor(node.id);
             let alone = alone.map(|group| format!("no other node could lead group {group}"));
             Some(admin::Drain {
@@ -20,10 +28,12 @@ impl Seen<'_> {
                 name: node.name.clone(),
                 rate: drain.rate,
                 until_restart: drain.until_restart,
-                clients: remaining.map(|it| it.clients),
-                leads: remaining.map(|it| it.leads),
+                clients: remaining.as_ref().map(|it| it.clients),
+                leads: remaining.as_ref().map(|it| it.leads),
                 done: remaining == Some(Remaining::default()),
-                obstacle: self.lost_majority(true).or(alone).unwrap_or_default(),
+                obstacle: self.lost_majority(true).or(alone).or(stuck).unwrap_or_default(),
+                backlog: in_words(self.state, backlog),
+                backlog_bytes: has_counted.then(|| backlog.iter().map(|it| it.bytes).sum()),
             })
         };
         self.state.nodes().filter_map(|node| of(node)).collect()
@@ -32,7 +42,7 @@ impl Seen<'_> {
     /// What a drained node still has; `None` if it has not said.
     fn remaining(&self, node: &NodeRecord) -> Option<Remaining> {
         match node.lease {
-            Lease::Live => self.reports.get(&node.id)?.as_ref()?.remaining,
+            Lease::Live => self.reports.get(&node.id)?.as_ref()?.remaining.clone(),
             Lease::Never | Lease::Expired => Some(Remaining::default()),
         }
     }
@@ -42,11 +52,23 @@ impl Seen<'_> {
         let end = if node.drain?.until_restart { "it restarts" } else { "you undrain it" };
         Some(match self.remaining(node) {
             None => "is being drained".to_owned(),
-            Some(Remaining { clients: 0, leads: 0 }) => format!("is drained, and takes no clients until {end}"),
-            Some(Remaining { clients, leads }) => {
+            Some(Remaining { backlog, .. }) if !backlog.is_empty() => {
+                format!("is being drained: {}", in_words(self.state, &backlog).join("; "))
+            }
+            Some(Remaining { clients: 0, leads: 0, .. }) => format!("is drained, and takes no clients until {end}"),
+            Some(Remaining { clients, leads, .. }) => {
                 format!("is being drained: it still has {clients} client(s), and leads {leads} group(s)")
             }
         })
+    }
+
+    /// The end of a sentence about a node whose removal waits for its ingests.
+    pub(super) fn awaited_delivery(&self, node: &NodeRecord) -> Option<String> {
+        if node.must_deliver && node.lease != Lease::Live {
+            return Some(format!(": {DOWN_WITH_BACKLOG}"));
+        }
+        let backlog = self.remaining(node)?.backlog;
+        (!backlog.is_empty()).then(|| format!(": {}", in_words(self.state, &backlog).join("; ")))
     }
 
     /// A sentence about the replicas of a node whose lease has ended.

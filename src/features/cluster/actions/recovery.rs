@@ -13,7 +13,7 @@ use crate::api::health::{Seen, numbered};
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Call, Caller};
 
 const MAY_BE_MISSING: &str = "what these shards committed last, if it had not reached the replica: queued messages, \
-    subscriptions, sessions and wills; and retained messages that only the lost nodes had. \
+    subscriptions, sessions and wills; and retained messages and frames of ingests that only the lost nodes had. \
     Messages that were delivered lately may come again, also with QoS 2";
 
 type Sources = BTreeMap<GroupId, NodeId>;
@@ -94,7 +94,7 @@ fn sources(
     } else if sources.contains_key(&GroupId::METADATA) {
         Err("the metadata has no majority without these nodes: use `rookery cluster recover`".to_owned())
     } else if sources.is_empty() {
-        Err("every shard has a majority without these nodes: use `rookery cluster remove`, which loses nothing"
+        Err("every shard has a majority without these nodes: use `rookery cluster remove`, with which they lose nothing"
             .to_owned())
     } else {
         Ok(sources)

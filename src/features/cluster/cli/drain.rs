@@ -5,18 +5,19 @@ use std::time::Duration;
 use clap::Args;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use rookery_proto::admin::cluster_client::ClusterClient;
-use rookery_proto::admin::{Drain, DrainNodeRequest, StatusRequest, UndrainNodeRequest};
+use rookery_proto::admin::{Drain, DrainNodeRequest, StatusReply, StatusRequest, UndrainNodeRequest};
 
 use crate::cli::Failure;
 use crate::cli::connect::{Api, ApiOptions, call, request_id};
 use crate::cli::output;
+use crate::plain::plain;
 use crate::telemetry::tell;
 use crate::units;
 
 /// How often the command asks for the progress.
 const ASK_EVERY: Duration = Duration::from_millis(250);
 /// The shortest time between two lines of progress.
-const TELL_EVERY: Duration = Duration::from_secs(2);
+pub(super) const TELL_EVERY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub struct NodeChoice {
@@ -62,16 +63,26 @@ pub fn drain(
         DrainNodeRequest { node: node.clone(), rate: rate.unwrap_or(0), until_restart, request_id: request_id() };
     call!(Api::find(options)?, ClusterClient.drain_node(message))?;
     let (mut told, mut next_line) = (String::new(), began);
+    let mut had_backlog = false;
     loop {
         let drain = progress(options, &node)?;
         if drain.done {
+            if drain.backlog_bytes.is_none() {
+                let down =
+                    format!("node {node} is down, so any backlog of its ingests stays on its disk until it starts");
+                if had_backlog {
+                    return Err(goes_on(down));
+                }
+                tell(&format!("warning: {down}"));
+            }
             output::done(options.output, &format!("node {node} is drained"));
             return Ok(());
         }
-        let line = match drain.clients.zip(drain.leads) {
+        had_backlog |= !drain.backlog.is_empty();
+        let line = backlog_line(&drain).unwrap_or_else(|| match drain.clients.zip(drain.leads) {
             Some((clients, leads)) => format!("node {node} still has {clients} client(s), and leads {leads} group(s)"),
             None => format!("node {node} has not reported its progress yet"),
-        };
+        });
         // If all nodes are stopped together, none must wait for the others.
         if !drain.obstacle.is_empty() {
             return Err(goes_on(format!("{line}: {}", drain.obstacle)));
@@ -90,10 +101,19 @@ pub fn drain(
 fn progress(options: &ApiOptions, node: &str) -> Result<Drain, Failure> {
     // The token of --data-dir is short-lived, so each call makes a new one.
     let status = call!(Api::find(options)?, ClusterClient.status(StatusRequest::default())).map_err(goes_on)?;
+    drain_in(status, node)
+        .ok_or_else(|| Failure::refused(format!("node {node} was undrained, restarted or removed meanwhile")))
+}
+
+pub(super) fn backlog_line(Drain { name, backlog, .. }: &Drain) -> Option<String> {
+    (!backlog.is_empty()).then(|| plain(&format!("on node {name}, {}", backlog.join("; "))).into_owned())
+}
+
+/// The drain of the node with this name or number.
+pub(super) fn drain_in(status: StatusReply, node: &str) -> Option<Drain> {
     let by_name = status.leases.iter().find(|lease| lease.name == node).map(|lease| lease.node);
     let id = by_name.or_else(|| node.parse().ok());
-    let drain = status.drains.into_iter().find(|drain| Some(drain.node) == id);
-    drain.ok_or_else(|| Failure::refused(format!("node {node} was undrained, restarted or removed meanwhile")))
+    status.drains.into_iter().find(|drain| Some(drain.node) == id)
 }
 
 fn goes_on(what: impl std::fmt::Display) -> Failure {

@@ -22,9 +22,11 @@ const progress = (text, value, max) => h("label", { class: "field" }, text, h("p
 function drains({ drains }) {
   const before = drainSizes;
   drainSizes = new Map();
-  return drains.map(({ node, name, clients, leads, done, obstacle }) => {
+  return drains.map(({ node, name, clients, leads, done, obstacle, backlog, backlog_bytes }) => {
+    if (done && backlog_bytes === null) return progress(`${name} is down, and keeps any backlog`, undefined, 1);
     if (done) return progress(`${name} is drained`, 1, 1);
     if (clients === null || leads === null) return progress(`Draining ${name}: no report from it`, undefined, 1);
+    if (backlog.length > 0) return progress(`Draining ${name}: its ingests have a backlog`, undefined, 1);
     const size = Math.max(before.get(node) ?? 1, clients + leads);
     drainSizes.set(node, size);
     const left = `${count(clients, "client")} and ${count(leads, "Raft group")} left`;
@@ -72,7 +74,7 @@ function nodeActions({ name, drained }) {
     request: { node: name },
     command: { verb: `cluster ${verb.toLowerCase()}`, names: [name] },
   });
-  const about = "The node sends its clients to other nodes, and hands over the Raft groups that it leads.";
+  const about = "The node sends its clients elsewhere, hands over its Raft groups, and delivers its ingests' backlog.";
   return [
     drained
       ? action("Undrain", "undrainMember", change("Undrain"))
@@ -80,6 +82,7 @@ function nodeActions({ name, drained }) {
     action("Remove", "removeMember", {
       ...change("Remove"),
       warning: "The node leaves the cluster for good, and cannot return with its data.",
+      done: ({ warning }) => warning && notice("warn", warning),
     }),
   ];
 }
