@@ -58,7 +58,7 @@ pub enum Refused {
     #[error("this node could not store the request")]
     Failed,
     /// See [`Logs::set_emptying`](super::Logs::set_emptying).
-    #[error("this node is drained or is being removed; send the request to another node")]
+    #[error("this node is drained or is being removed, so use another node")]
     Drained,
 }
 

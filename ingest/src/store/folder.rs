@@ -46,10 +46,6 @@ impl Store for Folder {
             Ok(listing)
         }))
     }
-
-    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(on_disk(self.0.join(key), "remove", |path| if_there(fs::remove_file(path)).map(drop)))
-    }
 }
 
 fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {

@@ -58,6 +58,4 @@ pub trait Store: Send + Sync {
     /// The names one level below `folder` that come after the name `after`. `folder` has no slash at its end, and may be
     /// empty. A missing folder has no names.
     fn list(&self, folder: String, after: String) -> BoxFuture<'_, Result<Listing, String>>;
-    /// Removes an object. A missing object is no error.
-    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>>;
 }

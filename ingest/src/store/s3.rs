@@ -183,13 +183,4 @@ impl Store for S3 {
             Err(format!("cannot list {prefix}: the store has sent {MAX_EMPTY_PAGES} empty pages"))
         })
     }
-
-    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async {
-            match async { self.client.delete(&Path::parse(key)?).await }.await {
-                Err(Error::NotFound { .. }) => Ok(()),
-                removed => removed.map_err(explain),
-            }
-        })
-    }
 }

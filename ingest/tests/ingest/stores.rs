@@ -253,7 +253,6 @@ async fn a_folder_and_a_bucket_are_read_and_listed_alike() {
         assert_eq!(store.get("in/a/k".into(), 3).await, Ok(Some("abc".into())));
         assert!(store.get("in/a/k".into(), 2).await.is_err());
         assert_eq!(store.get("missing".into(), 80 << 20).await, Ok(None));
-        assert_eq!(store.remove("missing".into()).await, Ok(()));
         assert_eq!(store.list("in".into(), String::new()).await.expect("lists").names, ["a", "b"]);
         assert_eq!(store.list("in".into(), "a".into()).await.expect("lists").names, ["b"]);
     }

@@ -306,8 +306,4 @@ impl Store for World {
     fn list(&self, folder: String, after: String) -> BoxFuture<'_, Result<Listing, String>> {
         Box::pin(async { Folder(self.destination.path().into()).list(folder, after).await })
     }
-
-    fn remove(&self, key: String) -> BoxFuture<'_, Result<(), String>> {
-        Box::pin(async { Folder(self.destination.path().into()).remove(key).await })
-    }
 }
