@@ -826,6 +826,7 @@ pub const MODULES: &[Module] = &[
         RESOURCE_API,
         &["axum", "base64", "futures_util", "percent_encoding", "serde_json", "tokio"],
         &[
+            BLOCKING,
             "cluster/src/membership",
             ACTIONS,
             CLOCK,

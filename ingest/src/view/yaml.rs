@@ -48,6 +48,16 @@ type Events<'a> = Parser<'a, StrInput<'a>>;
 
 /// The one document in `text`.
 pub fn read(text: &str) -> Result<Node, ViewError> {
+    document(text).map_err(|mut error| {
+        // Text that is copied from a web page has them, and nobody sees them.
+        if let Some(at) = text.lines().position(|line| line.contains('\u{a0}')) {
+            let _ = write!(error.problem, "; line {} has a no-break space, which is no space to YAML", at + 1);
+        }
+        error
+    })
+}
+
+fn document(text: &str) -> Result<Node, ViewError> {
     let whole = |line, problem: String| ViewError { line, key: String::new(), problem };
     if text.len() > MAX_VIEW_BYTES {
         return Err(whole(1, format!("the definition of a view has at most {MAX_VIEW_BYTES} bytes")));

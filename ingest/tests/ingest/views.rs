@@ -41,6 +41,9 @@ fn a_mistake_is_named_with_its_line_and_its_key() {
         let error = View::parse(&text).expect_err(&text).to_string();
         assert!(error.starts_with(&expected), "{error}");
     }
+    assert!(
+        View::parse("name:\u{a0}v\nversion: 1").is_err_and(|it| it.problem.contains("line 1 has a no-break space"))
+    );
 }
 
 #[test]
