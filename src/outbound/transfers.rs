@@ -19,10 +19,10 @@ use crate::config::OutboundConfig;
 const STEP_BYTES: usize = 16 << 10;
 /// The system closes a connection on which the server takes no byte for this long.
 const UNACKNOWLEDGED: Duration = Duration::from_secs(60);
-/// What the client has taken of a body may still be in the buffers of the system or of a proxy, where the node cannot
-/// see it move. It gets the time that it needs at this rate, bytes per second...
+/// The node cannot see the progress of bytes that wait in the buffers of the system or of a proxy. The time-out
+/// assumes that they are sent at this rate, in bytes per second.
 const SLOWEST_RATE: usize = 2 << 10;
-/// ...but at most this.
+/// The most time that the time-out allows for buffered bytes.
 const LONGEST_IN_BUFFERS: Duration = Duration::from_secs(9 * 60);
 
 /// Sends requests to stores.

@@ -105,7 +105,7 @@ async fn once(shared: Arc<Shared>, record: Arc<Ingest>) -> Result<(), String> {
     // Where the segments go, because the credentials may be good for that prefix only.
     let folder = folder_of_node(parts, &record, parts.incarnation.node);
     let key = match record.settings.destination {
-        // Always the same, so that at most one object stays where the node cannot remove it.
+        // All trials use one key, so a node without the right to delete leaves at most one object behind.
         Destination::Bucket(_) => format!("{folder}/.trial.partial"),
         // Two trials must not create the same folder.
         Destination::Folder(_) => format!("{folder}/.trial-{:016x}.partial", parts.rng.u64()),

@@ -62,7 +62,7 @@ pub(super) fn of_node(
 ) -> Result<AmazonS3Builder, String> {
     let has = |builder: &AmazonS3Builder, setting| builder.get_config_value(&setting).is_some();
     let set = |builder: AmazonS3Builder, name: &str, setting, value: &str| match setting {
-        // A bad value does no harm where another one takes its place.
+        // A variable that another setting overrides is not checked.
         Setting::Endpoint if variables.get("AWS_ENDPOINT_URL_S3").is_some() => Ok(builder),
         Setting::DefaultRegion if variables.get("AWS_REGION").is_some() => Ok(builder),
         Setting::Endpoint | Setting::S3Endpoint if bucket.endpoint.is_some() => Ok(builder),

@@ -47,7 +47,7 @@ pub enum Credentials<'a> {
 pub struct S3 {
     client: AmazonS3,
     with_checksums: AmazonS3,
-    /// Some stores refuse checksums. So all but Amazon get them only after they have asked for one.
+    /// Some stores refuse checksums. Amazon gets them from the start; another store only after it has demanded one.
     sends_checksums: AtomicBool,
     url: String,
     notes: PathBuf,

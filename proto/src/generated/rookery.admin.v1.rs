@@ -6374,7 +6374,7 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("rookery.admin.v1.Cluster", "CreateJoinToken"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes a node. First its replicas move to other nodes. If it runs, it then delivers what its ingests have accepted.
+        /// Removes a node. First its replicas move to other nodes. A running node then delivers its ingest backlog.
         /// Then its lease ends and no node accepts its connections.
         /// FAILED_PRECONDITION if a Raft group would lose its last replica or its quorum. ABORTED if the removal goes on but
         /// was not finished in time; the same call waits for it again.
@@ -6558,7 +6558,7 @@ pub mod cluster_server {
             tonic::Response<super::CreateJoinTokenReply>,
             tonic::Status,
         >;
-        /// Removes a node. First its replicas move to other nodes. If it runs, it then delivers what its ingests have accepted.
+        /// Removes a node. First its replicas move to other nodes. A running node then delivers its ingest backlog.
         /// Then its lease ends and no node accepts its connections.
         /// FAILED_PRECONDITION if a Raft group would lose its last replica or its quorum. ABORTED if the removal goes on but
         /// was not finished in time; the same call waits for it again.

@@ -173,7 +173,7 @@ pub fn register(catalog: &mut Catalog) {
         GET ROOT "/cluster/status", describeCluster: status(StatusRequest {});
         /// Lists the nodes. Needs no majority.
         GET ROOT "/cluster/members", listMembers: members(MembersRequest {}).map(|reply| reply.members);
-        /// Removes a node. First its replicas move to other nodes, and its ingests deliver their backlog.
+        /// Removes a node. The node first hands over its replicas and delivers its ingest backlog.
         DELETE ROOT "/cluster/members/{node}", removeMember: remove_node(RemoveNodeRequest { node: NODE });
         /// Begins to drain a node: it sends its clients to other nodes, and leads no Raft group. The status has the progress.
         POST ROOT "/cluster/members/{node}/drain", drainMember: drain_node(DrainNodeRequest {

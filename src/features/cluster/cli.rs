@@ -109,7 +109,7 @@ pub enum ClusterCommand {
         #[arg(long, default_value_t = 1)]
         uses: u32,
     },
-    /// Remove a node. Its replicas move to other nodes, its ingests deliver their backlog, and it can no longer
+    /// Remove a node. The node hands over its replicas and delivers its ingest backlog. After that, it cannot
     /// connect to the cluster.
     Remove {
         /// The node's name or number.

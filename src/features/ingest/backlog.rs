@@ -27,7 +27,8 @@ impl IngestFeature {
         let (logs, view) = (self.logs()?, self.context.metadata.view());
         follow_drain(&self.context, &logs, clients_have_left);
         let mut backlog = logs.backlog()?;
-        // A node that runs delivers its own frames. One that has just died still has its lease, so each is asked.
+        // Copies for a running node do not count, because that node delivers the originals. A lease outlasts a crash,
+        // so only an answer proves that a node runs.
         let mut origins = BTreeMap::from_iter(backlog.iter().filter_map(|it| Some((it.copies_of?, it.ingest))));
         origins.retain(|node, _| view.live_set().contains_key(node));
         let ask =

@@ -1,4 +1,4 @@
-//! Removes nodes. A node that runs first delivers what its ingests have accepted.
+//! Removes nodes. A running node delivers its ingest backlog before it leaves.
 
 use std::time::Duration;
 

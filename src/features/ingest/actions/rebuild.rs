@@ -21,8 +21,8 @@ pub async fn rebuild_view(call: Call, r: RebuildViewRequest) -> ApiResult<Rebuil
     let version = version.ok_or_else(|| ApiError::not_found(format!("the ingest has no view {view:?}")))?;
     needs_upgrade(&caller, "the rebuild of a view")?;
 
-    // Each node has its own folder. A bucket needs only one node, which is always the same, so that it can refuse a
-    // second rebuild.
+    // With a folder, every node reads its own. With a bucket, the first node does all the work. Every rebuild starts
+    // at the first node, so that node can refuse a second one.
     let most = if matches!(record.settings.destination, Destination::Folder(_)) { usize::MAX } else { 1 };
     let turns: Vec<NodeId> = caller.state.nodes().map(|node| node.id).take(most).collect();
     let (id, nodes) = (format!("{:016x}", caller.rng.u64()), turns.iter().map(|it| caller.node_name(*it)).collect());
