@@ -108,7 +108,7 @@ pub async fn set_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
     let (target, View { name, version, digest, .. }) = (IngestRef::parse(&r)?, &parsed);
     let caller = target.change(call, "set view", &format!(" view={name} version={version}")).await?;
     if parsed.has_new_syntax {
-        needs_upgrade(&caller, "the syntax of this view")?;
+        needs_level(&caller, Level::RICHER_VIEWS, "the syntax of this view works")?;
     }
     let version = ViewVersion { name: name.clone(), number: *version, digest: *digest };
     let view = IngestView { version, text: r.subject };
@@ -117,14 +117,12 @@ pub async fn set_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest>
     Ok(ingest)
 }
 
-/// Refuses what a node of version 0.1.0 cannot do.
-fn needs_upgrade(caller: &Caller, what: &str) -> ApiResult<()> {
-    match caller.state.level() >= Level::RICHER_VIEWS {
-        true => Ok(()),
-        false => {
-            Err(ApiError::precondition(format!("{what} works only when every node of the cluster runs this release")))
-        }
+/// Refuses what needs `level`, until the cluster has it. `what` begins the error.
+fn needs_level(caller: &Caller, level: Level, what: &str) -> ApiResult<()> {
+    if caller.state.level() < level {
+        return Err(ApiError::precondition(format!("{what} only when every node of the cluster runs this release")));
     }
+    Ok(())
 }
 
 pub async fn remove_view(call: Call, r: IngestRequest) -> ApiResult<ingest::Ingest> {

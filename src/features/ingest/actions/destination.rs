@@ -8,6 +8,7 @@ use rookery_cluster::metadata::{Bucket, BucketAccess, Destination, Level, Name};
 use rookery_ingest::store::endpoint;
 use rookery_proto::ingest;
 
+use super::needs_level;
 use crate::api::{ApiError, ApiErrorKind, ApiResult, Caller, broker_by_id};
 use crate::auth::bucket_purpose;
 use crate::outbound::is_same_origin;
@@ -54,10 +55,8 @@ pub fn destination(caller: &Caller, id: IngestId, fields: &ingest::Destination) 
         (None, Some(old)) if old.name == name && old.prefix == prefix => old.endpoint.clone(),
         (None, old) => old.and_then(store_of),
     };
-    if endpoint.as_deref().is_some_and(endpoint::has_bucket_in_host) && caller.state.level() < Level::BUCKETS_IN_HOSTS {
-        let why =
-            "destination: the bucket can be in the host name only when every node of the cluster runs this release";
-        return Err(ApiError::precondition(why));
+    if endpoint.as_deref().is_some_and(endpoint::has_bucket_in_host) {
+        needs_level(caller, Level::BUCKETS_IN_HOSTS, "destination: the bucket can be in the host name")?;
     }
     let url = endpoint.as_ref().map(|url| endpoint::filled(url, name));
     if url.as_ref().is_some_and(|url| !is_endpoint(url)) {
