@@ -14,6 +14,7 @@ pub mod control;
 pub mod disk;
 pub mod distance;
 pub mod feeds;
+pub mod filter_table;
 pub mod forward;
 pub mod handle;
 pub mod ids;

@@ -147,6 +147,7 @@ impl Node {
         }
         let (store, mailboxes) = (&services.store, services.mailboxes());
         store.brokers().into_iter().filter(|it| view.broker(*it).is_none()).for_each(|deleted| store.remove(deleted));
+        let seed = self.rng.u64();
         let config = ForwardConfig {
             own: incarnation,
             workers: ports_of(services),
@@ -155,10 +156,11 @@ impl Node {
             data: self.data_threads.handle(),
             control: tokio::runtime::Handle::current(),
             retained: Some(store.clone()),
+            seed,
         };
         let forward = Forward::start_behind(config, &services.forwarding);
         services.begin(incarnation, forward.clone());
-        let (seed, accountant) = (self.rng.u64(), Arc::new(self.accountant.sibling()));
+        let accountant = Arc::new(self.accountant.sibling());
         mailboxes.iter().for_each(|mailbox| mailbox.post(Mail::AwaitHomes(true)));
         let workers = (0..mailboxes.len() as u16).map(|id| {
             self.host.worker(WorkerConfig {
@@ -195,6 +197,7 @@ impl Node {
             peers: services.peers.clone(),
             clock: self.clock.clone(),
             sources: services.shards.sources(),
+            filters: forward.filters(),
             host: Box::new(host),
         };
         let folder = (self.stores.disk.clone(), self.config.node.data_dir.clone());

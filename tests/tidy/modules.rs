@@ -80,6 +80,8 @@ const DISTANCE: &str = "cluster/src/distance";
 const DISK: &str = "cluster/src/disk";
 const FEEDS: &str = "cluster/src/feeds";
 const FEEDS_PRESSURE: &str = "cluster/src/feeds/pressure";
+const FILTER_TABLE: &str = "cluster/src/filter_table";
+const FEEDS_JOURNAL: &str = "cluster/src/feeds/journal";
 const FEEDS_WIRE: &str = "cluster/src/feeds/wire";
 const HANDLE: &str = "cluster/src/handle";
 const BLOCKING: &str = "cluster/src/blocking";
@@ -172,7 +174,7 @@ pub const MODULES: &[Module] = &[
     pure(SMALL_MAP, &[], &[]),
     pure("cluster/src/quota/ledger", &[], &[IDS]),
     driver(QUOTA, &["parking_lot", "tokio"], &["cluster/src/quota/ledger"]),
-    pure(TOPICS, &["hashbrown", "time"], &[CLOCK, IDS, LIMITS, SMALL_MAP]),
+    pure(TOPICS, &["hashbrown", "imbl", "time"], &[CLOCK, IDS, LIMITS, SMALL_MAP]),
     pure("cluster/src/membership", &["foca", "postcard", "rand"], &[CLOCK, DISTANCE, IDS, LIMITS]),
     pure(METADATA, &["imbl", "postcard"], &[CLOCK, CONSENSUS, IDS, LEVEL, LIMITS, QUOTA, TOPICS]),
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
@@ -181,7 +183,8 @@ pub const MODULES: &[Module] = &[
         &["imbl", "postcard"],
         &[CLOCK, CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, QUEUES, RETAINED, SMALL_MAP, TOPICS],
     ),
-    pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS]),
+    pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS, TOPICS]),
+    driver(FILTER_TABLE, &["parking_lot", "tokio"], &[BLOCKING, HANDLE, "cluster/src/interest"]),
     pure(RETAINED, &[], &[CLOCK, IDS, LIMITS, QUOTA]),
     pure("cluster/src/forward/outbox", &[], &[HANDLE, LIMITS]),
     pure("cluster/src/forward/inbox", &[], &["cluster/src/forward/outbox", LIMITS]),
@@ -240,6 +243,7 @@ pub const MODULES: &[Module] = &[
             BLOCKING,
             IDS,
             "cluster/src/interest",
+            FILTER_TABLE,
             LIMITS,
             NET,
             PROTO,
@@ -270,6 +274,7 @@ pub const MODULES: &[Module] = &[
     pure(FEEDS_WIRE, &[], &[FEEDS_PRESSURE, HANDLE, IDS, QUEUES, SESSIONS]),
     pure("cluster/src/feeds/appends", &[], &[BACKOFF, CLOCK, HANDLE, IDS, LIMITS, SESSIONS]),
     pure("cluster/src/feeds/following", &[], &[FEEDS_PRESSURE, FEEDS_WIRE, HANDLE, IDS, SESSIONS, TOPICS]),
+    pure(FEEDS_JOURNAL, &[], &[SESSIONS]),
     pure(FEEDS_PRESSURE, &[], &[HANDLE, IDS, LIMITS, SESSIONS]),
     pure("cluster/src/feeds/lending", &[], &[FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, TOPICS]),
     pure(
@@ -285,12 +290,13 @@ pub const MODULES: &[Module] = &[
     pure(
         "cluster/src/feeds/readers",
         &["imbl"],
-        &[FEEDS_PRESSURE, FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, "cluster/src/feeds/lendings"],
+        &[FEEDS_JOURNAL, FEEDS_PRESSURE, FEEDS_WIRE, HANDLE, IDS, QUEUES, SESSIONS, "cluster/src/feeds/lendings"],
     ),
     driver(
         FEEDS,
         &["futures_util", "parking_lot", "postcard", "tokio", "tonic"],
         &[
+            FILTER_TABLE,
             BACKOFF,
             BLOCKING,
             CLAIMS_PROTOCOL,

@@ -1,7 +1,6 @@
 //! PURE. A node's end of its link to one shard. When the link breaks, the next link resumes from this state.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 
 use super::pressure::DiskFill;
 use super::wire::{Cursor, FRAME_BYTES, Request};
@@ -21,7 +20,9 @@ pub(super) struct Following {
     disk: DiskFill,
     /// The holders of the filters that workers have got from any link.
     holders: BTreeSet<Holder>,
-    /// The version of the filters that all workers have.
+    /// The last version of the filters that has arrived whole.
+    received: Option<u64>,
+    /// The version that all workers have.
     seen: Option<u64>,
     /// The same of all nodes, as the leader has told it.
     seen_by: BTreeMap<Incarnation, u64>,
@@ -44,7 +45,6 @@ struct Linked {
     requests: VecDeque<Request>,
     /// The parts of a version that is not complete yet.
     changes: Vec<FilterChange>,
-    has_filters: bool,
 }
 
 /// The leader has sent other messages than those that were next.
@@ -57,7 +57,11 @@ impl Following {
         let open = |(reader, (_, Cursor { wants, credit })): (&Reader, &(_, Cursor))| {
             Request::Feed(*reader, FeedOrder::Open { wants: wants.clone(), credit: *credit })
         };
-        let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Await(self.awaits())]);
+        let about_filters = self
+            .seen
+            .map(Request::Seen)
+            .into_iter()
+            .chain([Request::Await(self.awaits()), Request::Filters(self.received)]);
         let mut requests: VecDeque<_> = about_filters.chain(self.readers.iter().map(open)).collect();
         requests.extend((self.disk != DiskFill::Room).then_some(Request::Disk(self.disk)));
         for (borrower, Borrowing { terms, credit, finished, .. }) in &mut self.borrowers {
@@ -167,15 +171,13 @@ impl Following {
         &mut self,
         shard: GroupId,
         changes: Vec<FilterChange>,
-        is_last: bool,
-    ) -> Option<Arc<[InterestChange]>> {
+        version: Option<u64>,
+        is_whole: bool,
+    ) -> Option<Vec<InterestChange>> {
         let link = self.link.as_mut()?;
         link.changes.extend(changes);
-        if !is_last {
-            return None;
-        }
-        let is_first = !std::mem::replace(&mut link.has_filters, true);
-        let replaced = if is_first { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
+        self.received = Some(version?);
+        let replaced = if is_whole { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
         let changes = std::mem::take(&mut link.changes).into_iter().map(|((broker, filter, demand), has)| {
             let holder = match demand {
                 Demand::Queue => Holder::Shard(shard),

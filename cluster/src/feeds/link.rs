@@ -153,14 +153,16 @@ impl Link {
                 by_worker.into_iter().for_each(|(worker, its)| self.config.post(worker, FeedEvent::Messages(its)));
                 return result;
             }
-            Reply::Filters { changes, version } => {
-                let changes = self.state.lock().following.on_filters(shard, changes, version.is_some());
+            Reply::Filters { changes, version, is_whole } => {
+                let changes = self.state.lock().following.on_filters(shard, changes, version, is_whole);
                 let Some((changes, version)) = changes.zip(version) else { return Ok(()) };
                 // A mailbox that nobody reads any more must not keep the link.
                 let link = Arc::downgrade(self);
                 let applied = move || _ = link.upgrade().map(|link| link.change(|it| it.on_applied(version)));
                 let receipt = Receipt::new(config.workers.len(), Box::new(applied)).into();
-                config.post_to_all(&FeedEvent::Filters { shard, changes, receipt });
+                let (count, to) = ((!is_whole).then_some(changes.len()), self.config.clone());
+                let post = move |changes| to.post_to_all(&FeedEvent::Filters { shard, changes, receipt });
+                config.filters.apply(changes, count, post);
             }
             Reply::Loans(loans) => {
                 let by_worker = self.state.lock().following.on_loans(loans);

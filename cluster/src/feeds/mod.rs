@@ -10,6 +10,7 @@ mod appends;
 mod chores;
 mod following;
 mod inspect;
+mod journal;
 mod lender;
 mod lending;
 mod lendings;
@@ -43,6 +44,7 @@ pub use self::service::add_service_to;
 use crate::clock::{SharedClock, UnixMillis};
 use crate::consensus::{BoxFuture, SharedConsensus};
 use crate::control::SharedMeta;
+use crate::filter_table::FilterTable;
 use crate::handle::{
     BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Run, Sharding, SharedWorkerPort,
 };
@@ -87,6 +89,8 @@ pub struct FeedsConfig {
     pub clock: SharedClock,
     /// This node's replicas, for the shards that it leads itself.
     pub sources: Sources,
+    /// The table through which the workers get filters.
+    pub filters: FilterTable,
     /// The rest of the node.
     pub host: Box<dyn FeedsHost>,
 }

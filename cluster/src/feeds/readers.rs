@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use imbl::ordmap::DiffItem;
 
+use super::journal::Journal;
 use super::lendings::Lendings;
 use super::pressure::DiskFill;
 use super::wire::{Cursor, LinkId, Reply, Request, frames};
 use crate::handle::{Borrower, FeedOrder, Loan, Reader, Stretch};
 use crate::ids::{Epoch, Incarnation, QueueId};
 use crate::queues::{Amount, Key};
-use crate::sessions::{QueueSize, QueueUsage, QueuedFilters};
+use crate::sessions::{FilterChange, QueueSize, QueueUsage, QueuedFilters};
 
 /// Versions of the filters that a node may not have applied. Further changes are collected into one version.
 const VERSIONS_IN_FLIGHT: usize = 4;
@@ -21,6 +22,7 @@ const TURN_BYTES: usize = 64 << 10;
 pub(super) struct Readers {
     /// `None` until the shard has queues.
     filters: Option<QueuedFilters>,
+    pub(super) journal: Journal,
     /// `None` until this node has led the shard for a moment.
     usage: Option<QueueUsage>,
     by_queue: BTreeMap<QueueId, Reading>,
@@ -45,6 +47,8 @@ struct Follower {
     node: Incarnation,
     /// The queues that may have messages for it, in the order of their turns.
     ready: VecDeque<QueueId>,
+    /// Its [`Request::Filters`].
+    asked: Option<Option<u64>>,
     /// The filters that were last sent to the node.
     sent: Option<QueuedFilters>,
     /// Versions that were sent, and that the node has not confirmed.
@@ -149,6 +153,7 @@ impl Readers {
                 follower.disk = fill;
                 self.wake_all();
             }
+            Request::Filters(after) => follower.asked = Some(after),
             Request::Await(awaits) => (follower.awaits, follower.has_news) = (awaits, awaits),
             Request::Seen(version) => {
                 follower.seen = follower.seen.max(Some(version));
@@ -191,15 +196,18 @@ impl Readers {
     }
 
     /// The filters to send next, after those that the link has.
-    pub(super) fn next_filters(&mut self, link: LinkId) -> Option<(QueuedFilters, QueuedFilters)> {
+    pub(super) fn next_filters(&mut self, link: LinkId) -> Option<NextFilters> {
         let (follower, now) = (self.links.get_mut(&link)?, self.filters.as_ref()?);
         if follower.unseen.len() >= VERSIONS_IN_FLIGHT
             || follower.sent.as_ref().is_some_and(|it| it.version == now.version)
         {
             return None;
         }
+        let after = follower.asked?;
         follower.unseen.push_back(now.version);
-        Some((follower.sent.replace(now.clone()).unwrap_or_default(), now.clone()))
+        let missed = || after.and_then(|after| self.journal.between(after, now.version)).map(Known::AllBut);
+        let known = follower.sent.replace(now.clone()).map(Known::Version).or_else(missed);
+        Some(NextFilters { known, now: now.clone() })
     }
 
     /// What the nodes have seen, if the link wants to know and does not yet.
@@ -253,11 +261,32 @@ impl Readers {
     }
 }
 
-/// The replies that bring a node from one version of the filters to a later one.
-pub(super) fn filter_replies(earlier: &QueuedFilters, now: &QueuedFilters) -> Vec<Reply> {
-    let mut parts = frames(now.changes_since(earlier), |((_, filter, _), _)| filter.len() + 24);
-    let last = Reply::Filters { changes: parts.pop().unwrap_or_default(), version: Some(now.version) };
-    parts.into_iter().map(|changes| Reply::Filters { changes, version: None }).chain([last]).collect()
+/// A version of the filters for a node.
+pub(super) struct NextFilters {
+    known: Option<Known>,
+    now: QueuedFilters,
+}
+
+/// What the node has already.
+enum Known {
+    Version(QueuedFilters),
+    AllBut(Vec<FilterChange>),
+}
+
+impl NextFilters {
+    /// May read all filters, so call it without a lock.
+    pub(super) fn into_replies(self) -> Vec<Reply> {
+        let is_whole = self.known.is_none();
+        let changes = match self.known {
+            None => self.now.changes_since(&QueuedFilters::default()),
+            Some(Known::Version(earlier)) => self.now.changes_since(&earlier),
+            Some(Known::AllBut(missed)) => missed,
+        };
+        let mut parts = frames(changes, |((_, filter, _), _)| filter.len() + 24);
+        let last =
+            Reply::Filters { changes: parts.pop().unwrap_or_default(), version: Some(self.now.version), is_whole };
+        parts.into_iter().map(|changes| Reply::Filters { changes, version: None, is_whole }).chain([last]).collect()
+    }
 }
 
 /// The replies that carry these messages.

@@ -14,7 +14,7 @@ use tokio::time::{Sleep, sleep};
 use super::Sources;
 use super::lending::MemberKey;
 use super::lendings::Lendings;
-use super::readers::{Readers, Turn, filter_replies, message_replies};
+use super::readers::{NextFilters, Readers, Turn, message_replies};
 use super::wire::{FRAME_BYTES, LinkId, Reply, Request};
 use crate::blocking::spawn_blocking;
 use crate::clock::{Moment, UnixMillis};
@@ -152,9 +152,10 @@ impl Source {
     }
 
     /// Only the leader reports, so that each message is counted once.
-    pub(super) fn changed(&self, News { dropped, shared, .. }: News) {
+    pub(super) fn changed(&self, News { dropped, shared, filters, .. }: News) {
         self.lend(|lendings| lendings.changed(shared));
         let State { readers, reports, .. } = &mut *self.state.lock();
+        filters.into_iter().for_each(|(version, change)| readers.journal.push(version, change));
         for (broker, later) in dropped.into_iter().filter(|_| readers.has_links()) {
             reports.entry(broker).or_default().merge(later);
             self.lender.notify_one();
@@ -234,7 +235,7 @@ impl Serving {
             let (news, filters, seen) =
                 self.source.change(|it| (it.next_news(link), it.next_filters(link), it.next_seen(link)));
             self.replies.extend(news);
-            self.replies.extend(filters.iter().flat_map(|(earlier, now)| filter_replies(earlier, now)).chain(seen));
+            self.replies.extend(filters.into_iter().flat_map(NextFilters::into_replies).chain(seen));
             let messages = self.read().await;
             self.replies.extend(message_replies(messages));
         }

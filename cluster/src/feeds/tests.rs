@@ -9,10 +9,11 @@ use super::following::{Following, OutOfOrder};
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
 use crate::clock::UnixMillis;
-use crate::handle::{FeedOrder, Reader, Run, Stretch};
-use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
+use crate::handle::{FeedOrder, InterestChange, Reader, Run, Stretch};
+use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
 use crate::sessions::{
-    Append, BrokerFill, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, Receivers, WhenFull,
+    Append, BrokerFill, Demand, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, QueuedFilters, Receivers,
+    WhenFull,
 };
 
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
@@ -106,7 +107,7 @@ fn the_next_link_goes_on_where_the_last_one_was() {
     following.begin_link();
     assert_eq!(
         following.take_requests(),
-        [Request::Seen(3), Request::Await(false), Request::Feed(READER, open(7, 70))]
+        [Request::Seen(3), Request::Await(false), Request::Filters(None), Request::Feed(READER, open(7, 70))]
     );
 }
 
@@ -169,4 +170,34 @@ fn large_messages_do_not_share_a_reply() {
     let all = [stretch(0, 1), large.clone(), large, stretch(0, 1), stretch(0, 1)].map(|it| (READER, it));
     let turns = |reply| if let Reply::Messages(turns) = reply { turns.len() } else { 0 };
     assert_eq!(Vec::from_iter(message_replies(all.into()).into_iter().map(turns)), [2, 1, 2]);
+}
+
+#[test]
+fn a_new_link_brings_only_the_filters_that_the_node_has_missed() {
+    let (mut following, mut readers) = (Following::default(), Readers::default());
+    // The shard adds a filter with each of these versions, and then the node links again.
+    let mut link_after = |versions: &[u64], filter_bytes| {
+        for version in versions {
+            let mut filters = QueuedFilters::default();
+            filters.version = *version;
+            readers.set_filters(Some(&filters));
+            let filter = format!("{version:0filter_bytes$}").into();
+            readers.journal.push(*version, ((BrokerId(1), filter, Demand::Queue), true));
+        }
+        readers.begin_link(1, A);
+        assert!(readers.next_filters(1).is_none(), "the node has not said what it has");
+        following.begin_link();
+        following.take_requests().into_iter().for_each(|request| readers.on_request(1, request));
+        let reply = readers.next_filters(1).unwrap().into_replies().remove(0);
+        let Reply::Filters { changes, version, is_whole } = reply else { panic!("{reply:?}") };
+        let shown =
+            |change| if let InterestChange::Add { filter, .. } = change { filter.to_string() } else { "all".into() };
+        Vec::from_iter(following.on_filters(GroupId(1), changes, version, is_whole).unwrap().into_iter().map(shown))
+    };
+    link_after(&[1, 2], 1);
+    assert_eq!(link_after(&[3, 4], 1), ["3", "4"]);
+    assert!(link_after(&[], 1).is_empty());
+    assert_eq!(link_after(&[5, 7], 1), ["all"], "a snapshot has skipped a version");
+    assert_eq!(link_after(&[8], 1), ["8"]);
+    assert_eq!(link_after(&Vec::from_iter(9..20), 60_000), ["all"], "the journal is bounded");
 }

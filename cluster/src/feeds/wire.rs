@@ -25,15 +25,19 @@ pub(super) enum Request {
     Borrow(Borrower, BorrowOrder),
     /// How full its disk is, if it has a replica of the shard.
     Disk(DiskFill),
+    /// Asks for the filters after this version, or for all.
+    Filters(Option<u64>),
 }
 
 /// From the leader to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// A part of the changes that lead to a version. Only the last part names it. A link's first version has all filters.
+    /// A part of the changes that lead to a version. Only the last part names it.
     Filters {
         changes: Vec<FilterChange>,
         version: Option<u64>,
+        /// Whether the parts have all filters.
+        is_whole: bool,
     },
     /// The version of the filters that each node has.
     Seen(Vec<(Incarnation, u64)>),

@@ -23,6 +23,7 @@ use super::tunnel::{Replies, Requests, Tunnels};
 use super::{ForwardConfig, ForwardStats, interest_out, wire};
 use crate::backoff::Backoff;
 use crate::clock::SharedClock;
+use crate::filter_table::FilterTable;
 use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
 use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::Input;
@@ -50,6 +51,7 @@ pub(super) struct Inner {
     control: tokio::runtime::Handle,
     live: Mutex<Live>,
     pub(super) interest: Mutex<InterestState>,
+    pub(super) filters: FilterTable,
     /// Notified when a barrier begins while none was waiting.
     pub(super) barrier_began: tokio::sync::Notify,
     pub(super) serving: RwLock<Serving>,
@@ -104,6 +106,7 @@ impl Inner {
             peers: config.peers,
             gateways: RwLock::default(),
             tunnels: Tunnels::default(),
+            filters: FilterTable::new(config.seed, config.control.clone()),
             data: config.data,
             control: config.control,
             live: Mutex::default(),

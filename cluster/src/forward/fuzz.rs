@@ -116,7 +116,7 @@ pub fn interest(requests: Vec<proto::InterestRequest>) -> Result<(), String> {
 pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
     let mut exchange = Exchange::new(WORKERS);
     step(&mut exchange, Input::Live([(PEER.node, PEER.number)].into()))?;
-    step(&mut exchange, Input::Connected { peer: PEER, link: 1 })?;
+    step(&mut exchange, Input::Connected { peer: PEER, link: 1, resumes: false })?;
     // The messages that were sent and acknowledged, and the one that contained each filter.
     let (mut sent, mut seen, mut told_in) = (1, 0, BTreeMap::new());
     for (token, reply) in (0_u64..).zip(replies) {
@@ -132,7 +132,7 @@ pub fn interest_seen(replies: &[proto::InterestReply]) -> Result<(), String> {
                 match output {
                     Output::Send { message: Message { seq, content: Content::Changes(changes) }, .. } => {
                         sent = seq;
-                        told_in.extend(changes.into_keys().map(|interest| (interest.filter, seq)));
+                        told_in.extend(changes.into_iter().map(|(interest, _)| (interest.filter, seq)));
                     }
                     Output::Barrier { token, .. } => {
                         let told = told_in.get(&*format!("f/{token}"));
@@ -153,10 +153,11 @@ fn step(exchange: &mut Exchange, input: Input) -> Result<Vec<Output>, String> {
     while let Some(input) = waiting.pop() {
         let mut out = Vec::new();
         exchange.step(now, input, &mut out);
-        waiting.extend(out.iter().filter_map(|output| match output {
-            Output::Interest { worker, token, .. } => Some(Input::Seen { worker: *worker, token: *token }),
-            _ => None,
-        }));
+        for output in &out {
+            if let Output::Interest { workers, token, .. } = output {
+                waiting.extend(workers.iter().map(|worker| Input::Seen { worker: *worker, token: *token }));
+            }
+        }
         all.extend(out);
         ensure(all.len() < 10_000, || "outputs without end".to_owned())?;
     }

@@ -53,6 +53,11 @@ impl InterestState {
         self.exchange.heard_by(peer)
     }
 
+    /// See [`Exchange::has_filters_of`].
+    pub(super) fn has_filters_of(&self, peer: Incarnation) -> bool {
+        self.exchange.has_filters_of(peer)
+    }
+
     pub(super) fn close_all(&mut self) {
         self.to.clear();
         self.from.values().for_each(|(_, link)| link.close());
@@ -66,10 +71,10 @@ impl Inner {
         self.step(&mut state, input);
     }
 
-    pub(super) fn interest_connected(&self, peer: Incarnation, link: Link, to: Arc<ToPeer>) {
+    pub(super) fn interest_connected(&self, peer: Incarnation, link: Link, resumes: bool, to: Arc<ToPeer>) {
         let mut state = self.interest.lock();
         state.to.insert(peer.node, (link, to));
-        self.step(&mut state, Input::Connected { peer, link });
+        self.step(&mut state, Input::Connected { peer, link, resumes });
     }
 
     pub(super) fn interest_opened(&self, peer: Incarnation, link: Link, from: Arc<FromPeer>) {
@@ -99,8 +104,12 @@ impl Inner {
 
     fn perform(&self, state: &mut InterestState, output: Output) {
         match output {
-            Output::Interest { worker, token, changes } => {
-                self.post(worker, ClusterEvent::Interest { token, changes });
+            Output::Interest { workers, token, list } => {
+                let ports = Vec::from_iter(workers.iter().map(|worker| self.ports[usize::from(worker.0)].clone()));
+                let count = list.count();
+                self.filters.apply(list.into_changes(), count, move |changes| {
+                    ports.iter().for_each(|port| port.post(ClusterEvent::Interest { token, changes: changes.clone() }));
+                });
             }
             Output::Barrier { worker, token, seen } => {
                 if !seen {

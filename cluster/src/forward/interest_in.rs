@@ -5,11 +5,11 @@ use std::sync::Arc;
 use futures_util::stream::{self, Stream};
 use rookery_proto::forward::interest_request::Kind;
 use rookery_proto::forward::{InterestPart, InterestReply, InterestRequest};
-use tonic::{Request, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::driver::{Inner, answer};
 use super::interest_driver::Latest;
-use super::wire::{Assembler, BadPart};
+use super::wire::{Assembler, BadPart, RESUMES};
 use crate::ids::Incarnation;
 use crate::interest::{Input, Link};
 
@@ -31,7 +31,7 @@ impl FromPeer {
 pub(super) async fn serve(
     inner: Arc<Inner>,
     request: Request<Streaming<InterestRequest>>,
-) -> Result<impl Stream<Item = Result<InterestReply, Status>> + Send, Status> {
+) -> Result<Response<impl Stream<Item = Result<InterestReply, Status>> + Send>, Status> {
     let (_, caller, mut requests) = request.into_parts();
     let Some(InterestRequest { kind: Some(Kind::Hello(hello)) }) = answer(requests.message()).await? else {
         return Err(Status::invalid_argument("the first message is not Hello"));
@@ -42,8 +42,13 @@ pub(super) async fn serve(
         inner.interest_opened(origin, link, Arc::clone(&from));
         origin
     })?;
+    let resumes = inner.interest.lock().has_filters_of(peer);
     let served = Served { inner, peer, link, from, requests, assembler: Assembler::default(), told: 0 };
-    Ok(stream::unfold(Some(served), |served| async { served?.next().await }))
+    let mut response = Response::new(stream::unfold(Some(served), |served| async { served?.next().await }));
+    if resumes {
+        response.metadata_mut().insert(RESUMES, 1.into());
+    }
+    Ok(response)
 }
 
 struct Served {

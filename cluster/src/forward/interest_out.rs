@@ -65,9 +65,9 @@ async fn hold(inner: &Inner, peer: Incarnation, link: Link, answered: &mut bool)
         };
         Some((request, (None, body)))
     });
-    let mut replies = answer(client.interest(body)).await?.into_inner();
+    let (headers, mut replies, _) = answer(client.interest(body)).await?.into_parts();
     *answered = true;
-    inner.interest_connected(peer, link, to);
+    inner.interest_connected(peer, link, headers.contains_key(wire::RESUMES), to);
     while let Some(reply) = replies.message().await? {
         inner.input(Input::Acknowledged { peer, link, through: reply.seen });
     }

@@ -42,6 +42,7 @@ pub use service::{ForwardService, Service};
 pub use stats::ForwardStats;
 
 use crate::clock::SharedClock;
+use crate::filter_table::FilterTable;
 use crate::handle::{Need, Replicas, Run, SendError, SharedWorkerPort};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Input, Interest};
@@ -66,6 +67,8 @@ pub struct ForwardConfig {
     pub control: tokio::runtime::Handle,
     /// The store of retained messages. Without it, they are only delivered.
     pub retained: Option<Store>,
+    /// Secret seed for hashing filters.
+    pub seed: u64,
 }
 
 /// Forwards publishes and interest. Cheap to clone. No call blocks.
@@ -145,6 +148,11 @@ impl Forward {
     pub async fn heard_from_all(self) {
         // The sender lives as long as `self`.
         let _ = self.inner.complete.subscribe().wait_for(|complete| *complete).await;
+    }
+
+    /// The table through which the workers get filters.
+    pub fn filters(&self) -> FilterTable {
+        self.inner.filters.clone()
     }
 
     /// Counters since the start.

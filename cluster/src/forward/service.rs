@@ -67,8 +67,7 @@ impl Forward for ForwardService {
         &self,
         request: Request<Streaming<InterestRequest>>,
     ) -> Result<Response<Self::InterestStream>, Status> {
-        let replies = interest_in::serve(self.inner()?, request).await?;
-        Ok(Response::new(Box::pin(replies)))
+        Ok(interest_in::serve(self.inner()?, request).await?.map(|replies| Box::pin(replies) as _))
     }
 
     async fn retained_digests(

@@ -1,6 +1,5 @@
 //! Converts between the messages of `forward.proto` and this crate's types. Publishes are passed on without copying.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,13 +10,15 @@ use super::outbox::{Batch, Reply};
 use crate::clock::UnixMillis;
 use crate::handle::{Need, Retained, Run};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
-use crate::interest::{Content, Interest, Interests, Message};
+use crate::interest::{Changes, Content, Interest, Interests, Message};
 use crate::limits::{INTEREST_MESSAGE_BYTES, INTEREST_MESSAGE_PARTS};
 use crate::retained::store::Write;
 use crate::retained::{Record, Stamp, Time};
 
 /// The version of the messages that this binary uses. Since version 2, publishes of one topic travel in groups.
 pub(super) const VERSION: u32 = 2;
+/// The answer to a call of `Interest` has this header if the callee has the origin's filters from an earlier call.
+pub(super) const RESUMES: &str = "rookery-resumes";
 /// Filters in one part of an interest message, bytes. Far below `limits::MAX_GRPC_MESSAGE_BYTES`, even with a long last
 /// filter.
 const PART_BYTES: usize = 256 << 10;
@@ -192,7 +193,7 @@ impl From<BadPart> for Status {
 pub(super) struct Assembler {
     /// The number of the current message, and whether it is a snapshot.
     begun: Option<(u64, bool)>,
-    changes: BTreeMap<Interest, Option<Need>>,
+    changes: Changes,
     /// Number of its parts so far, and their size.
     parts: usize,
     bytes: usize,
@@ -256,7 +257,7 @@ mod tests {
         for (content, several) in [
             (Content::Snapshot(all), true),
             (Content::Snapshot(Interests::default()), false),
-            (Content::Changes([(Interest { broker: BrokerId(3), filter: "a".into() }, None)].into()), false),
+            (Content::Changes(Changes::unit(Interest { broker: BrokerId(3), filter: "a".into() }, None)), false),
         ] {
             let message = Message { seq: 7, content };
             let parts: Vec<_> = Parts::new(message.clone()).collect();

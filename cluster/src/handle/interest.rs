@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::ids::{BrokerId, GroupId, NodeId, WorkerId};
+use crate::topics::Fingerprints;
 
 /// What the subscribers of a filter need from the nodes of publishers (R11). Each need includes the later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,4 +51,14 @@ pub enum InterestChange {
     Clear { holder: Holder },
     /// The link from `holder` was interrupted. All its filters follow in the same list, and replace the known ones.
     Replace { holder: Holder },
+    /// These replace the broker's filters that have fingerprints, of all holders. Workers get no other change for such a
+    /// filter. `is_new_here`: a worker of this node has added one.
+    Hashed { broker: BrokerId, filters: Fingerprints<(Holder, Need)>, is_new_here: bool },
+}
+
+impl InterestChange {
+    /// Whether a worker of this node has a new filter.
+    pub fn is_new_here(&self) -> bool {
+        matches!(self, Self::Add { holder: Holder::Worker(_), .. } | Self::Hashed { is_new_here: true, .. })
+    }
 }

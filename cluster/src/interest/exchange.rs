@@ -79,6 +79,11 @@ impl Exchange {
         known.is_some_and(|known| known.to.acknowledged() > 0)
     }
 
+    /// Whether this node has the filters of `peer`, so that a new link needs no snapshot.
+    pub fn has_filters_of(&self, peer: Incarnation) -> bool {
+        self.peers.get(&peer.node).is_some_and(|known| known.incarnation == peer.number && known.from.has_snapshot())
+    }
+
     /// The filters that have subscribers on this node.
     pub fn own(&self) -> &Interests {
         &self.own
@@ -97,10 +102,10 @@ impl Exchange {
                 self.change_own(worker, &interest, |own| own.remove((worker, need), &interest), out);
             }
             Input::Seen { worker, token } => self.workers.seen(worker, token),
-            Input::Connected { peer: incarnation, link } => {
+            Input::Connected { peer: incarnation, link, resumes } => {
                 let own = &self.own;
                 if let Some(peer) = live(&mut self.peers, incarnation) {
-                    let message = peer.to.on_connected(link, own);
+                    let message = peer.to.on_connected(link, resumes, own);
                     out.push(Output::Send { peer: incarnation, link, message });
                 }
             }
@@ -169,7 +174,7 @@ impl Exchange {
         }
         if is_there != was_there {
             // The workers of a node are near, and fail together.
-            self.workers.change(Holder::Worker(worker), interest.clone(), is_there.then_some(Need::Acceptance));
+            self.workers.change_own(worker, interest.clone(), is_there.then_some(Need::Acceptance));
         }
     }
 

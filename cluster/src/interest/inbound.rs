@@ -10,7 +10,7 @@ use crate::ids::NodeId;
 #[derive(Default)]
 pub(super) struct Inbound {
     link: Option<Link>,
-    /// Whether this link has delivered its snapshot.
+    /// Whether this link has delivered a message.
     begun: bool,
     last: u64,
     /// (token, message): the message is acknowledged after all workers have seen the token.
@@ -28,7 +28,7 @@ impl Inbound {
         if self.link.is_none_or(|old| old < link) {
             self.link = Some(link);
             self.begun = false;
-            // The new link's snapshot will acknowledge what the old link delivered.
+            // The new link's first message will acknowledge what the old link delivered.
             self.waiting.clear();
         }
     }
@@ -50,29 +50,32 @@ impl Inbound {
                 if self.first.is_none() {
                     // All workers must learn about a new peer, even if it has no subscribers yet.
                     workers.clear(holder);
-                } else {
-                    workers.replace(holder);
                 }
-                all.into_sorted().for_each(|(interest, need)| workers.change(holder, interest, Some(need)));
-                self.begun = true;
-                self.last = message.seq;
+                workers.replace(holder, all);
             }
             _ if self.begun && message.seq <= self.last => {}
-            Content::Changes(changes) if self.begun && message.seq == self.last + 1 => {
-                for (interest, need) in changes {
-                    workers.change(holder, interest, need);
-                }
-                self.last = message.seq;
-            }
+            Content::Changes(changes) if self.is_next(message.seq) => workers.change(holder, changes),
             Content::Snapshot(_) | Content::Changes(_) => {
                 self.link = None;
                 return Err(Broken);
             }
         }
+        self.last = if self.begun { self.last.max(message.seq) } else { message.seq };
+        self.begun = true;
         let token = workers.due();
         self.first.get_or_insert(token);
         self.waiting.push_back((token, self.last));
         Ok(())
+    }
+
+    /// Whether a new link may begin with changes.
+    pub(super) fn has_snapshot(&self) -> bool {
+        self.first.is_some()
+    }
+
+    /// The first changes of a link repeat all that was not acknowledged, so messages may be missing before them.
+    fn is_next(&self, seq: u64) -> bool {
+        if self.begun { seq - 1 == self.last } else { self.has_snapshot() && seq > self.last }
     }
 
     /// The link, and the last message that may be acknowledged on it now.

@@ -5,10 +5,10 @@
 //! Interest travels in two numbered streams:
 //! - To this node's **workers**: lists of changes, numbered by *tokens*. Each worker gets all lists that concern it, in
 //!   order, and reports when it has applied them.
-//! - To each **peer**: messages with this node's filters. Every link begins with a snapshot, and changes follow. The
-//!   peer acknowledges a message when all its workers have applied it.
+//! - To each **peer**: messages with this node's filters. The first is a snapshot, and changes follow. The peer
+//!   acknowledges a message when all its workers have applied it. A new link repeats what was not acknowledged.
 //!
-//! The exchange keeps only this node's filters. Those of peers pass through it, and only the workers keep them.
+//! The exchange keeps only this node's filters. Those of peers pass through it into the [`Table`].
 //!
 //! While a few messages are unacknowledged, further changes are collected, and only the last change of each filter is
 //! kept. So the backlog is bounded by the number of filters, and many SUBSCRIBEs cost few messages.
@@ -21,6 +21,7 @@ mod exchange;
 mod inbound;
 mod own;
 mod sender;
+mod table;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -28,8 +29,10 @@ use std::sync::Arc;
 
 pub use exchange::Exchange;
 pub use own::Interests;
+pub use table::Table;
+pub use workers::List;
 
-use crate::handle::{InterestChange, Need};
+use crate::handle::Need;
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// Messages that may be unacknowledged on one link, and lists that a worker may not have applied. More would not be
@@ -45,13 +48,16 @@ pub struct Interest {
     pub filter: Arc<str>,
 }
 
+/// What the subscribers of each filter need now, or `None` if it has none. Cheap to clone.
+pub type Changes = imbl::OrdMap<Interest, Option<Need>>;
+
 /// The content of a message between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// All filters that have subscribers on the sending node.
     Snapshot(Interests),
-    /// Changes since the previous message: what the subscribers of a filter need now, or `None` if it has none.
-    Changes(BTreeMap<Interest, Option<Need>>),
+    /// Changes since the previous message.
+    Changes(Changes),
 }
 
 /// A numbered message to a peer.
@@ -78,8 +84,8 @@ pub enum Input {
     Unsubscribe { worker: WorkerId, interest: Interest, need: Need },
     /// `worker` has applied all lists up to `token`.
     Seen { worker: WorkerId, token: u64 },
-    /// The link that carries this node's interest to `peer` is up.
-    Connected { peer: Incarnation, link: Link },
+    /// The link that carries this node's interest to `peer` is up. `resumes`: see [`Exchange::has_filters_of`].
+    Connected { peer: Incarnation, link: Link, resumes: bool },
     /// That link is down.
     Disconnected { peer: Incarnation, link: Link },
     /// All workers of `peer` have applied all messages up to `through`.
@@ -97,8 +103,8 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Output {
-    /// Post `ClusterEvent::Interest` to `worker`.
-    Interest { worker: WorkerId, token: u64, changes: Arc<[InterestChange]> },
+    /// Apply `list` to the [`Table`], and post the result to `workers` as `ClusterEvent::Interest`.
+    Interest { workers: Vec<WorkerId>, token: u64, list: List },
     /// Post `ClusterEvent::Barrier` to `worker`.
     Barrier { worker: WorkerId, token: u64, seen: bool },
     /// Post `ClusterEvent::InterestComplete(true)` to all workers. This comes once. A peer that joins the live set

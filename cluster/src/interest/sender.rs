@@ -1,19 +1,31 @@
 //! Sends this node's interest to one peer's incarnation.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
-use super::{Content, IN_FLIGHT, Interest, Interests, Link, Message};
+use super::{Changes, Content, IN_FLIGHT, Interest, Interests, Link, Message};
 use crate::handle::Need;
+
+/// Most bytes of changes that are kept for a peer that acknowledges nothing, while there is no link. After more, the next
+/// link begins with a snapshot.
+const MISSED_BYTES: usize = 32 << 20;
+/// What a change takes besides its filter, bytes.
+const CHANGE_BYTES: usize = 96;
 
 #[derive(Default)]
 pub(super) struct Sender {
     link: Option<Link>,
-    /// The last message before this link's snapshot. Earlier messages do not count as unacknowledged.
+    /// The last message before this link. Earlier messages do not count as unacknowledged.
     base: u64,
     sent: u64,
     acknowledged: u64,
-    /// Changes since `sent`, while there is a link. Without a link, the next snapshot contains them.
-    changed: BTreeMap<Interest, Option<Need>>,
+    /// The message with the last snapshot, as long as all later changes are acknowledged or kept.
+    snapshot: Option<u64>,
+    /// The changes that were sent and not acknowledged, by their messages.
+    in_flight: VecDeque<(u64, Changes)>,
+    /// Changes since `sent`.
+    changed: Changes,
+    /// Of the changes since the last acknowledgement.
+    missed_bytes: usize,
 }
 
 impl Sender {
@@ -27,23 +39,33 @@ impl Sender {
     }
 
     pub(super) fn change(&mut self, interest: &Interest, need: Option<Need>) {
-        if self.link.is_some() {
-            self.changed.insert(interest.clone(), need);
+        if self.snapshot.is_some() && self.changed.insert(interest.clone(), need).is_none() {
+            self.missed_bytes += CHANGE_BYTES + interest.filter.len();
+        }
+        if self.link.is_none() && self.missed_bytes > MISSED_BYTES {
+            (self.snapshot, self.in_flight, self.changed, self.missed_bytes) = Default::default();
         }
     }
 
-    /// Begins a new link with a snapshot.
-    pub(super) fn on_connected(&mut self, link: Link, all: &Interests) -> Message {
+    /// Begins a new link with what the peer may have missed, or else with a snapshot.
+    pub(super) fn on_connected(&mut self, link: Link, resumes: bool, all: &Interests) -> Message {
         self.link = Some(link);
         self.base = self.sent;
-        self.changed.clear();
+        if resumes && self.snapshot.is_some_and(|seq| seq <= self.acknowledged) {
+            // A union keeps the values of its first map, and takes as long as the smaller one.
+            while let Some((_, earlier)) = self.in_flight.pop_back() {
+                self.changed = std::mem::take(&mut self.changed).union(earlier);
+            }
+            return self.next_changes();
+        }
+        (self.in_flight, self.changed, self.missed_bytes) = Default::default();
+        self.snapshot = Some(self.sent + 1);
         self.next(Content::Snapshot(all.clone()))
     }
 
     pub(super) fn on_disconnected(&mut self, link: Link) {
         if self.link == Some(link) {
             self.link = None;
-            self.changed.clear();
         }
     }
 
@@ -52,6 +74,8 @@ impl Sender {
         // the new link brings its own.
         if self.link == Some(link) && through <= self.sent {
             self.acknowledged = self.acknowledged.max(through);
+            self.in_flight.retain(|(seq, _)| *seq > through);
+            self.missed_bytes = 0;
         }
     }
 
@@ -61,8 +85,13 @@ impl Sender {
         if self.changed.is_empty() || self.sent - self.acknowledged.max(self.base) >= IN_FLIGHT {
             return None;
         }
+        Some((link, self.next_changes()))
+    }
+
+    fn next_changes(&mut self) -> Message {
         let changes = std::mem::take(&mut self.changed);
-        Some((link, self.next(Content::Changes(changes))))
+        self.in_flight.push_back((self.sent + 1, changes.clone()));
+        self.next(Content::Changes(changes))
     }
 
     fn next(&mut self, content: Content) -> Message {

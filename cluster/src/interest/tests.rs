@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::clock::Moment;
-use crate::handle::Holder;
+use crate::handle::{Holder, InterestChange};
 use crate::limits;
 
 mod sim;
@@ -23,8 +23,13 @@ fn add(holder: Holder, filter: &str) -> InterestChange {
     InterestChange::Add { holder, broker: B, filter: filter.into(), need: Need::Acceptance }
 }
 
-fn list(worker: WorkerId, token: u64, changes: &[InterestChange]) -> Output {
-    Output::Interest { worker, token, changes: Arc::from(changes) }
+/// Takes the list for the workers out of `out`, and checks it.
+#[track_caller]
+fn after_list(mut out: Vec<Output>, wanted: (&[WorkerId], u64, &[InterestChange])) -> Vec<Output> {
+    let at = out.iter().position(|output| matches!(output, Output::Interest { .. })).expect("a list");
+    let Output::Interest { workers, token, list } = out.remove(at) else { unreachable!() };
+    assert_eq!((&workers[..], token, &Vec::from_iter(list.into_changes())[..]), wanted);
+    out
 }
 
 fn snapshot(seq: u64, filters: &[&str]) -> Message {
@@ -79,7 +84,7 @@ fn settled() -> Exchange {
     let mut exchange = Exchange::new(2);
     for input in [
         live(&[(2, 1)]),
-        Input::Connected { peer: P2, link: 1 },
+        Input::Connected { peer: P2, link: 1, resumes: false },
         Input::Acknowledged { peer: P2, link: 1, through: 1 },
         Input::Opened { peer: P2, link: 1 },
         Input::Received { peer: P2, link: 1, message: snapshot(1, &[]) },
@@ -114,8 +119,8 @@ fn the_other_workers_see_a_filter_before_its_barrier_ends() {
     let mut exchange = Exchange::new(2);
     step(&mut exchange, live(&[]));
     assert_eq!(
-        step(&mut exchange, subscribe(W0, "a", 9)),
-        [serving(&[W0]), list(W1, 1, &[add(Holder::Worker(W0), "a")])]
+        after_list(step(&mut exchange, subscribe(W0, "a", 9)), (&[W1], 1, &[add(Holder::Worker(W0), "a")])),
+        [serving(&[W0])]
     );
     assert_eq!(step(&mut exchange, seen(W1, 1)), [Output::Barrier { worker: W0, token: 9, seen: true }]);
 }
@@ -124,12 +129,8 @@ fn the_other_workers_see_a_filter_before_its_barrier_ends() {
 fn a_live_peer_acknowledges_before_the_barrier_ends() {
     let mut exchange = settled();
     assert_eq!(
-        step(&mut exchange, subscribe(W0, "a", 9)),
-        [
-            serving(&[W0]),
-            list(W1, 2, &[add(Holder::Worker(W0), "a")]),
-            Output::Send { peer: P2, link: 1, message: changes(2, &[("a", true)]) },
-        ]
+        after_list(step(&mut exchange, subscribe(W0, "a", 9)), (&[W1], 2, &[add(Holder::Worker(W0), "a")])),
+        [serving(&[W0]), Output::Send { peer: P2, link: 1, message: changes(2, &[("a", true)]) },]
     );
     assert_eq!(step(&mut exchange, seen(W1, 2)), []);
     assert_eq!(
@@ -138,8 +139,8 @@ fn a_live_peer_acknowledges_before_the_barrier_ends() {
     );
     // The peer knows the filter already.
     assert_eq!(
-        step(&mut exchange, subscribe(W1, "a", 4)),
-        [serving(&[W0, W1]), list(W0, 3, &[add(Holder::Worker(W1), "a")])]
+        after_list(step(&mut exchange, subscribe(W1, "a", 4)), (&[W0], 3, &[add(Holder::Worker(W1), "a")])),
+        [serving(&[W0, W1])]
     );
 }
 
@@ -167,13 +168,8 @@ fn a_peer_that_expires_is_no_longer_waited_for() {
     step(&mut exchange, seen(W1, 3));
     let clear = [InterestChange::Clear { holder: Holder::Peer(P2.node) }];
     assert_eq!(
-        step(&mut exchange, live(&[(2, 2)])),
-        [
-            Output::Expired { peer: P2, token: 4 },
-            list(W0, 4, &clear),
-            list(W1, 4, &clear),
-            Output::Barrier { worker: W0, token: 9, seen: true },
-        ]
+        after_list(step(&mut exchange, live(&[(2, 2)])), (&[W0, W1], 4, &clear)),
+        [Output::Expired { peer: P2, token: 4 }, Output::Barrier { worker: W0, token: 9, seen: true },]
     );
     // The new incarnation is another peer. Messages on links of the old one are ignored.
     assert_eq!(step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 2 }), []);
@@ -187,10 +183,8 @@ fn a_message_is_acknowledged_when_all_workers_have_seen_it() {
     step(&mut exchange, Input::Opened { peer: P2, link: 1 });
     // All workers learn about the peer with its first snapshot.
     let x = [InterestChange::Clear { holder: Holder::Peer(P2.node) }, add(Holder::Peer(P2.node), "x")];
-    assert_eq!(
-        step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &["x"]) }),
-        [list(W0, 1, &x), list(W1, 1, &x)]
-    );
+    let out = step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &["x"]) });
+    assert_eq!(after_list(out, (&[W0, W1], 1, &x)), []);
     assert_eq!(step(&mut exchange, seen(W1, 1)), []);
     assert_eq!(
         step(&mut exchange, seen(W0, 1)),
@@ -210,7 +204,7 @@ fn a_message_is_acknowledged_when_all_workers_have_seen_it() {
     step(&mut exchange, Input::Opened { peer: P2, link: 2 });
     let out = step(&mut exchange, Input::Received { peer: P2, link: 2, message: snapshot(4, &["x", "y"]) });
     let holder = Holder::Peer(P2.node);
-    assert_eq!(out[0], list(W0, 2, &[InterestChange::Replace { holder }, add(holder, "x"), add(holder, "y")]));
+    after_list(out, (&[W0, W1], 2, &[InterestChange::Replace { holder }, add(holder, "x"), add(holder, "y")]));
     // Messages of the replaced link are ignored.
     assert_eq!(step(&mut exchange, Input::Received { peer: P2, link: 1, message: changes(5, &[("x", false)]) }), []);
 }
@@ -234,14 +228,14 @@ fn changes_gather_while_enough_is_in_flight() {
 }
 
 #[test]
-fn a_new_link_begins_with_a_snapshot() {
+fn a_new_link_to_a_peer_that_cannot_resume_begins_with_a_snapshot() {
     let mut exchange = settled();
     step(&mut exchange, subscribe(W0, "a", 1));
     step(&mut exchange, Input::Disconnected { peer: P2, link: 1 });
     step(&mut exchange, subscribe(W0, "b", 2));
     step(&mut exchange, seen(W1, 3));
     assert_eq!(
-        step(&mut exchange, Input::Connected { peer: P2, link: 2 }),
+        step(&mut exchange, Input::Connected { peer: P2, link: 2, resumes: false }),
         [Output::Send { peer: P2, link: 2, message: snapshot(3, &["a", "b"]) }]
     );
     assert_eq!(step(&mut exchange, Input::Acknowledged { peer: P2, link: 1, through: 3 }), []);
@@ -257,13 +251,42 @@ fn workers_hear_of_a_peer_that_wants_nothing() {
     step(&mut exchange, live(&[(2, 1)]));
     step(&mut exchange, Input::Opened { peer: P2, link: 1 });
     let clear = [InterestChange::Clear { holder: Holder::Peer(P2.node) }];
+    let out = step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &[]) });
     assert_eq!(
-        step(&mut exchange, Input::Received { peer: P2, link: 1, message: snapshot(1, &[]) }),
-        [list(W0, 1, &clear)],
+        after_list(out, (&[W0], 1, &clear)),
+        [],
         "the workers must first forward what they collected without the peer"
     );
     assert_eq!(
         step(&mut exchange, seen(W0, 1)),
         [Output::Acknowledge { peer: P2, link: 1, through: 1 }, Output::Complete]
+    );
+}
+
+#[test]
+fn a_link_that_comes_back_carries_what_was_not_acknowledged_up_to_a_bound() {
+    let mut exchange = settled();
+    for input in [
+        subscribe(W0, "known", 1),
+        Input::Acknowledged { peer: P2, link: 1, through: 2 },
+        subscribe(W0, "lost", 2),
+        subscribe(W0, "brief", 3),
+        Input::Disconnected { peer: P2, link: 1 },
+        unsubscribe("brief"),
+    ] {
+        step(&mut exchange, input);
+    }
+    assert_eq!(
+        step(&mut exchange, Input::Connected { peer: P2, link: 2, resumes: true }),
+        [Output::Send { peer: P2, link: 2, message: changes(5, &[("lost", true), ("brief", false)]) }]
+    );
+    step(&mut exchange, Input::Disconnected { peer: P2, link: 2 });
+    for filter in (0..600).map(|number| number.to_string() + &"x".repeat(60_000)) {
+        step(&mut exchange, subscribe(W0, &filter, 4));
+        step(&mut exchange, unsubscribe(&filter));
+    }
+    assert_eq!(
+        step(&mut exchange, Input::Connected { peer: P2, link: 3, resumes: true }),
+        [Output::Send { peer: P2, link: 3, message: snapshot(6, &["known", "lost"]) }]
     );
 }

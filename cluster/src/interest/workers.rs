@@ -1,9 +1,8 @@
 //! Tells this node's workers about changes of interest, in lists with tokens.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
-use super::{IN_FLIGHT, Interest, Output};
+use super::{Changes, IN_FLIGHT, Interest, Interests, Output};
 use crate::handle::{Holder, InterestChange, Need};
 use crate::ids::WorkerId;
 
@@ -12,20 +11,40 @@ pub(super) struct Workers {
     unseen: Vec<VecDeque<u64>>,
     /// The last token.
     last: u64,
-    /// Content of the next list: first, a `Clear` or a `Replace` for these holders.
-    cleared: BTreeMap<Holder, InterestChange>,
-    /// Then these filters changed. Only the last change of each filter counts.
-    changed: BTreeMap<(Holder, Interest), Option<Need>>,
+    next: List,
+}
+
+/// Changes for the workers. The messages of peers stay whole in it, so their size costs the exchange nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct List(BTreeMap<Holder, Update>);
+
+/// What has changed at one holder, in this order.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Update {
+    /// A `Clear` or a `Replace`.
+    reset: Option<InterestChange>,
+    snapshot: Interests,
+    changes: Vec<Changes>,
+}
+
+impl List {
+    /// The number of changes; `None` if one of them clears a holder.
+    pub fn count(&self) -> Option<usize> {
+        self.0.values().map(|it| it.reset.is_none().then(|| it.changes.iter().map(Changes::len).sum::<usize>())).sum()
+    }
+
+    /// The changes, in order.
+    pub fn into_changes(self) -> impl Iterator<Item = InterestChange> + Send {
+        self.0.into_iter().flat_map(|(holder, Update { reset, snapshot, changes })| {
+            let all = snapshot.into_sorted().map(|(it, need)| (it, Some(need))).chain(changes.into_iter().flatten());
+            reset.into_iter().chain(all.map(move |(interest, need)| change(holder, interest, need)))
+        })
+    }
 }
 
 impl Workers {
     pub(super) fn new(count: u16) -> Self {
-        Self {
-            unseen: (0..count).map(|_| VecDeque::new()).collect(),
-            last: 0,
-            cleared: BTreeMap::new(),
-            changed: BTreeMap::new(),
-        }
+        Self { unseen: (0..count).map(|_| VecDeque::new()).collect(), last: 0, next: List::default() }
     }
 
     /// The token of the list that contains all changes up to now.
@@ -38,22 +57,28 @@ impl Workers {
         self.unseen.iter().filter_map(|tokens| tokens.front()).min().map_or(self.last, |first| first - 1)
     }
 
-    pub(super) fn change(&mut self, holder: Holder, interest: Interest, need: Option<Need>) {
+    /// Only the last change of each filter is kept.
+    pub(super) fn change_own(&mut self, worker: WorkerId, interest: Interest, need: Option<Need>) {
         // A worker knows its own filters. If it is the only one, nobody else must be told.
-        if matches!(holder, Holder::Peer(_)) || self.unseen.len() > 1 {
-            self.changed.insert((holder, interest), need);
+        if self.unseen.len() > 1 {
+            let changes = &mut self.next.0.entry(Holder::Worker(worker)).or_default().changes;
+            changes.resize_with(1, Changes::new);
+            changes[0].insert(interest, need);
         }
     }
 
-    pub(super) fn clear(&mut self, holder: Holder) {
-        self.changed.retain(|(of, _), _| *of != holder);
-        self.cleared.insert(holder, InterestChange::Clear { holder });
+    pub(super) fn change(&mut self, holder: Holder, changes: Changes) {
+        self.next.0.entry(holder).or_default().changes.push(changes);
     }
 
-    /// The changes that follow are all filters of `holder`.
-    pub(super) fn replace(&mut self, holder: Holder) {
-        self.changed.retain(|(of, _), _| *of != holder);
-        self.cleared.entry(holder).or_insert(InterestChange::Replace { holder });
+    pub(super) fn clear(&mut self, holder: Holder) {
+        self.next.0.insert(holder, Update { reset: Some(InterestChange::Clear { holder }), ..Update::default() });
+    }
+
+    /// `snapshot` has all filters of `holder`.
+    pub(super) fn replace(&mut self, holder: Holder, snapshot: Interests) {
+        let reset = self.next.0.remove(&holder).and_then(|it| it.reset).or(Some(InterestChange::Replace { holder }));
+        self.next.0.insert(holder, Update { reset, snapshot, changes: Vec::new() });
     }
 
     pub(super) fn seen(&mut self, worker: WorkerId, token: u64) {
@@ -69,28 +94,15 @@ impl Workers {
             return;
         }
         self.last += 1;
-        let cleared = std::mem::take(&mut self.cleared);
-        let changed = std::mem::take(&mut self.changed);
-        let mut list: Vec<(Holder, InterestChange)> = cleared.into_iter().collect();
-        list.extend(changed.into_iter().map(|((holder, interest), need)| (holder, change(holder, interest, need))));
-        let all: Arc<[InterestChange]> = list.iter().map(|(_, change)| change.clone()).collect();
-        for (index, tokens) in self.unseen.iter_mut().enumerate() {
-            let worker = WorkerId(index as u16);
-            let own = Holder::Worker(worker);
-            let changes = if list.iter().any(|(holder, _)| *holder == own) {
-                list.iter().filter(|(holder, _)| *holder != own).map(|(_, change)| change.clone()).collect()
-            } else {
-                Arc::clone(&all)
-            };
-            if !changes.is_empty() {
-                tokens.push_back(self.last);
-                out.push(Output::Interest { worker, token: self.last, changes });
-            }
-        }
+        let list = std::mem::take(&mut self.next);
+        let has_news = |worker: &WorkerId| list.0.keys().any(|holder| *holder != Holder::Worker(*worker));
+        let workers = Vec::from_iter((0..self.unseen.len() as u16).map(WorkerId).filter(has_news));
+        workers.iter().for_each(|worker| self.unseen[usize::from(worker.0)].push_back(self.last));
+        out.push(Output::Interest { workers, token: self.last, list });
     }
 
     fn waiting(&self) -> bool {
-        !self.cleared.is_empty() || !self.changed.is_empty()
+        !self.next.0.is_empty()
     }
 }
 

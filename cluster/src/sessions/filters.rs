@@ -103,6 +103,7 @@ impl ShardState {
         };
         if count == u32::from(is_more) {
             self.queues.filters_version = self.queues.filters_version.wrapping_add(1);
+            self.queues.news.filters.push((self.queues.filters_version, ((broker, filter.clone(), demand), is_more)));
         }
         let [was, is] = [before, count].map(Demand::fanout);
         if demand == Demand::Queue && was != is {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::ClaimKey;
+use super::{ClaimKey, FilterChange};
 pub(super) use crate::handle::{Fate, ReportedMessages as Messages};
 use crate::handle::{QueueReport, QueueReports};
 use crate::ids::BrokerId;
@@ -16,12 +16,14 @@ pub struct News {
     pub shared: BTreeSet<ClaimKey>,
     /// Whether notes without a session have changed.
     pub has_leftovers: bool,
+    /// The changes of the filters, each with the version that it has made.
+    pub filters: Vec<(u64, FilterChange)>,
 }
 
 impl News {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.dropped.is_empty() && self.shared.is_empty() && !self.has_leftovers
+        self.dropped.is_empty() && self.shared.is_empty() && !self.has_leftovers && self.filters.is_empty()
     }
 
     pub(super) fn add(&mut self, owner: &ClaimKey, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {

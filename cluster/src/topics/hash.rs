@@ -9,7 +9,7 @@
 use std::hash::{BuildHasher, Hasher};
 
 /// Makes the hashers of one index.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeded {
     left: u64,
     right: u64,

@@ -1,5 +1,6 @@
 //! The index from topic filters to their subscribers.
 
+mod chunks;
 mod fingerprints;
 mod shapes;
 
@@ -8,7 +9,7 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 
-pub use self::fingerprints::Fingerprints;
+pub use self::fingerprints::{Fingerprints, FingerprintsMut, has_fingerprint};
 use self::shapes::{Pattern, STEP_BYTES, Shapes, hash_of};
 use super::hash::Seeded;
 use crate::small_map::SmallMap;
@@ -139,14 +140,6 @@ impl<K: Ord, V> Index<K, V> {
             }
         });
         walked + compared
-    }
-
-    /// The filters under which `key` has an entry, sorted.
-    pub fn filters_of(&self, key: &K) -> Vec<Arc<str>> {
-        let own = self.filters.iter().filter(|filter| filter.entries.contains_key(key));
-        let mut found: Vec<Arc<str>> = own.map(|filter| filter.text.clone()).collect();
-        found.sort_unstable();
-        found
     }
 }
 

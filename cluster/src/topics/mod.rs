@@ -16,7 +16,7 @@ pub use grammar::{
     MAX_FILTER_LEVELS, MAX_TOPIC_BYTES, ParsedFilter, TopicError, matches, validate_filter, validate_topic,
 };
 pub use hash::Seeded;
-pub use index::{Fingerprints, Index};
+pub use index::{Fingerprints, FingerprintsMut, Index, has_fingerprint};
 pub use named::{MAX_PARTITIONS, NamedQueue, Partition, PartitionTopics, QueueFilter, ReplayFrom};
 pub use share::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash, rendezvous};
 pub use variables::{CLIENT_ID_VARIABLE, Claims, VARIABLES, Variables};

@@ -126,6 +126,7 @@ async fn interest_survives_a_broken_link_and_catches_up() {
     ab.set_down(false);
     let now = BTreeSet::from([of_a("new"), of_a("old")]);
     b.worker(W0).until("b has caught up", |heard| heard.view == now).await;
+    assert_eq!(b.worker(W0).heard.lock().snapshots, 1, "only the changes came");
     a.worker(W0).until("the barrier ends", |heard| heard.barriers.contains(&(3, true))).await;
 }
 

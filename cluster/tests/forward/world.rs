@@ -31,6 +31,7 @@ pub const B: BrokerId = BrokerId(0xb << 100);
 #[derive(Default)]
 pub struct Heard {
     pub view: BTreeSet<(Holder, Arc<str>)>,
+    pub snapshots: usize,
     pub bodies: Vec<(Incarnation, WorkerId, u64, Bytes)>,
     pub accepted: BTreeMap<NodeId, u64>,
     pub rooms: usize,
@@ -108,7 +109,7 @@ impl Worker {
                 heard.expired.push(peer);
             }
             ClusterEvent::Interest { token, changes } => {
-                changes.iter().for_each(|change| apply(&mut heard.view, change));
+                changes.iter().for_each(|change| apply(&mut heard, change));
                 drop(heard);
                 forward.interest_seen(id, token);
             }
@@ -138,11 +139,16 @@ impl Worker {
     }
 }
 
-fn apply(view: &mut BTreeSet<(Holder, Arc<str>)>, change: &InterestChange) {
-    match change {
-        InterestChange::Add { holder, filter, .. } => drop(view.insert((*holder, Arc::clone(filter)))),
-        InterestChange::Remove { holder, filter, .. } => drop(view.remove(&(*holder, Arc::clone(filter)))),
-        InterestChange::Clear { holder } | InterestChange::Replace { holder } => view.retain(|(of, _)| of != holder),
+/// The filters that the tests look for, each with a topic that it matches.
+const FILTERS: [(&str, &str); 5] = [("t/#", "t/x"), ("t", "t"), ("old", "old"), ("gone", "gone"), ("new", "new")];
+
+fn apply(heard: &mut Heard, change: &InterestChange) {
+    heard.snapshots += usize::from(matches!(change, InterestChange::Clear { .. } | InterestChange::Replace { .. }));
+    if let InterestChange::Hashed { filters, .. } = change {
+        heard.view.clear();
+        for (filter, topic) in FILTERS {
+            filters.for_each_match(topic, |key| heard.view.extend(filters.keys()[key].map(|it| (it.0, filter.into()))));
+        }
     }
 }
 
@@ -240,6 +246,7 @@ impl Node {
             data: here.clone(),
             control: here,
             retained,
+            seed: node,
         });
         for (id, (worker, events)) in workers.iter().zip(events).enumerate() {
             tokio::spawn(Arc::clone(worker).run(WorkerId(id as u16), forward.clone(), events));

@@ -33,7 +33,7 @@ pub fn run(input: &[u8]) -> Result<(), String> {
     for (key, filter) in filters.iter().enumerate() {
         ensure(index.remove(filter.filter, &key) == Some(key), || format!("{filter:?} was not in the index"))?;
     }
-    ensure(index.is_empty() && index.filters_of(&0).is_empty(), || "the index is not empty".to_owned())
+    ensure(index.is_empty(), || "the index is not empty".to_owned())
 }
 
 /// Checks `covers`: the covering filter must match every topic that the covered filter matches.

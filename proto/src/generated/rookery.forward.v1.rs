@@ -231,11 +231,11 @@ pub mod interest_request {
 /// A part of message number `seq`. The message takes effect when its last part has arrived.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct InterestPart {
-    /// Numbers have no gaps and continue over all calls between the same two incarnations.
+    /// Numbers have no gaps within a call, and continue over all calls between the same two incarnations.
     #[prost(uint64, tag = "1")]
     pub seq: u64,
-    /// Whether the message has all filters of the origin (always so for the first message of a call), or only what changed
-    /// since the previous message.
+    /// Whether the message has all filters of the origin or only what changed since the previous message. A call begins with
+    /// all filters. If its answer has the header `rookery-resumes`, it may begin with all unacknowledged changes instead.
     #[prost(bool, tag = "2")]
     pub snapshot: bool,
     #[prost(bool, tag = "3")]

@@ -31,7 +31,7 @@ impl Core {
     ///   the store accepts nothing at the moment, the confirmation does not wait.
     pub(in crate::core) fn confirm_interest(&mut self, token: u64, changes: &[InterestChange], out: &mut Vec<Effect>) {
         let begins = changes.iter().any(|change| matches!(change, InterestChange::Clear { .. }));
-        let near = |change: &InterestChange| matches!(change, InterestChange::Add { holder: Holder::Worker(_), .. });
+        let near = InterestChange::is_new_here;
         let waits =
             (begins || changes.iter().any(near) && !self.store_is_blocked()) && self.routes.has_unsent(Holder::Store);
         match &mut self.retention.unconfirmed {

@@ -35,8 +35,16 @@ impl Core {
     }
 
     fn apply_interest(&mut self, changes: &[InterestChange]) {
+        let own = Holder::Worker(self.worker);
         for change in changes {
             match change {
+                InterestChange::Add { holder, .. } | InterestChange::Remove { holder, .. } if *holder == own => {}
+                InterestChange::Hashed { broker, filters, .. } => {
+                    let tenant = self.tenants.of(*broker);
+                    self.tenants[tenant]
+                        .set_fingerprints(filters, |holder| (holder != own).then(|| self.routes.to(holder)));
+                    self.tenants.drop_idle(tenant);
+                }
                 InterestChange::Add { holder, broker, filter, need } => {
                     let route = self.routes.to(*holder);
                     let tenant = self.tenants.of(*broker);

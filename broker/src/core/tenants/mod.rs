@@ -3,6 +3,7 @@
 mod account;
 mod counts;
 mod delivered;
+mod elsewhere;
 mod groups;
 mod kept_bytes;
 mod matches;

@@ -4,12 +4,12 @@ mod counters;
 mod subscriptions;
 mod work;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Need;
+use rookery_cluster::handle::{Holder, Need};
 use rookery_cluster::ids::BrokerId;
 use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
 
@@ -17,6 +17,7 @@ pub use self::subscriptions::Interest;
 use self::subscriptions::Untold;
 use super::account::Account;
 use super::delivered::Delivered;
+use super::elsewhere::Elsewhere;
 use super::groups::{Group, Groups};
 use super::kept_bytes::{self, KeptBytes};
 use super::redelivery::Redelivery;
@@ -54,8 +55,10 @@ enum Subscriber {
 pub struct Tenant {
     broker: BrokerId,
     index: Index<Subscriber, Options>,
-    /// The filters of other workers and nodes by their need, as far as it takes them. The others are in `index`.
-    elsewhere: [Fingerprints<RouteIndex>; Need::ALL.len()],
+    /// The filters of other workers, nodes and shards that have fingerprints. The others are in `index`.
+    elsewhere: Option<Elsewhere>,
+    /// Those in `index` by their routes, so that removing a route reads no other filters.
+    texts: BTreeMap<RouteIndex, BTreeSet<Arc<str>>>,
     groups: Groups,
     /// By need and filter, with the `$share` prefix of shared ones.
     untold: [BTreeMap<Arc<str>, Untold>; Need::ALL.len()],
@@ -91,7 +94,8 @@ impl Tenant {
         Self {
             broker,
             index: Index::new(seed),
-            elsewhere: Need::ALL.map(|_| Fingerprints::new(seed)),
+            elsewhere: None,
+            texts: BTreeMap::new(),
             groups: Groups::default(),
             untold: Default::default(),
             remembered: HashMap::with_hasher(Seeded::new(seed)),
@@ -120,7 +124,7 @@ impl Tenant {
 
     /// Whether it has no clients, subscriptions or messages on this worker.
     pub(super) fn is_idle(&self) -> bool {
-        let has_filters = !self.index.is_empty() || !self.elsewhere.iter().all(Fingerprints::is_empty);
+        let has_filters = !self.index.is_empty() || self.elsewhere.is_some();
         self.connections == 0 && self.parked == 0 && !has_filters && self.redelivery.is_empty()
     }
 
@@ -188,10 +192,8 @@ impl Tenant {
                 own: None,
             }),
         });
-        self.count_steps(topic, steps);
-        for (filters, routes) in self.elsewhere.iter().zip(&mut by_need).filter(|(filters, _)| !filters.is_empty()) {
-            filters.for_each_match(topic, |route| routes.push(route));
-        }
+        let hashed = self.elsewhere.as_ref().map_or(0, |elsewhere| elsewhere.find(topic, &mut by_need));
+        self.count_steps(topic, steps + hashed);
         let [mut routes, copies, unqueued] = by_need;
         let named = self.groups.take_partitions(&mut groups, topic);
         routes.extend(&named);
@@ -267,6 +269,16 @@ impl Tenant {
         }
     }
 
+    /// Replaces the fingerprints. `route_to` gives `None` for this worker.
+    pub fn set_fingerprints(
+        &mut self,
+        filters: &Fingerprints<(Holder, Need)>,
+        route_to: impl FnMut(Holder) -> Option<RouteIndex>,
+    ) {
+        self.elsewhere = Elsewhere::next(self.elsewhere.take(), filters, route_to);
+        self.changed();
+    }
+
     /// The worker or node at the end of `route` has subscribers of `filter`, or members if it is shared.
     pub fn add_route(&mut self, route: RouteIndex, filter: &Arc<str>, need: Need) {
         if is_shared(filter) {
@@ -275,25 +287,21 @@ impl Tenant {
             return self.queue_changed(route);
         }
         self.remove_route(route, filter);
-        let elsewhere = &mut self.elsewhere[need as usize];
-        if elsewhere.takes(filter) {
-            elsewhere.insert(filter, route);
-        } else if self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none() {
+        if self.index.insert(filter.clone(), Subscriber::Route(need, route), ELSEWHERE).is_none() {
+            self.texts.entry(route).or_default().insert(filter.clone());
             self.kept_bytes.filters += kept_bytes::of_entry(filter);
         }
         self.changed();
     }
 
-    /// Removes all interest of the worker or node at the end of `route`. Returns whether it wanted client events.
+    /// Removes the filters of `route` that are kept as text. Returns whether it wanted client events.
     pub(super) fn clear_route(&mut self, route: RouteIndex) -> bool {
         let mut wanted_events = false;
-        let filters = Need::ALL.map(|need| self.index.filters_of(&Subscriber::Route(need, route)));
-        for filter in filters.iter().flatten().chain(&self.groups.on_route(route)) {
+        let filters = self.texts.remove(&route).unwrap_or_default();
+        for filter in filters.iter().chain(&self.groups.on_route(route)) {
             wanted_events |= is_below(EVENTS, inner(filter));
             self.remove_route(route, filter);
         }
-        self.elsewhere.iter_mut().for_each(|filters| filters.clear(route));
-        self.changed();
         wanted_events
     }
 
@@ -304,9 +312,8 @@ impl Tenant {
             self.forget_group(group);
             return self.queue_changed(route);
         }
-        if self.elsewhere[0].takes(filter) {
-            self.elsewhere.iter_mut().for_each(|filters| filters.remove(filter, route));
-        } else if Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()) {
+        if Need::ALL.iter().any(|need| self.index.remove(filter, &Subscriber::Route(*need, route)).is_some()) {
+            self.texts.entry(route).and_modify(|texts| _ = texts.remove(filter));
             self.kept_bytes.filters -= kept_bytes::of_entry(filter);
         }
         self.changed();

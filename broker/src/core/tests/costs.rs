@@ -2,6 +2,7 @@
 //! same in every run. If a change must raise one, raise its figure here, and say why in the commit.
 
 use allocation_counter::measure;
+use rookery_cluster::interest::Table;
 
 use super::*;
 
@@ -86,10 +87,24 @@ fn a_client_that_connects_and_subscribes() {
 }
 
 #[test]
-fn a_filter_of_another_node() {
-    for last in ["", "/+"] {
-        let mut w = World::new();
-        let counted = measure(|| (0..TIMES).for_each(|n| w.peer_wants(&format!("cmd/dev-{n}{last}"))));
-        check("bytes", counted.bytes_current.unsigned_abs(), 39.0);
+fn a_filter_of_another_node_for_eight_workers_together() {
+    const THOUSANDS: u64 = 40;
+    let (mut table, mut workers) = (Table::new(1), Vec::from_iter((0..8).map(|_| World::new())));
+    let add = |n: u64| {
+        let filter = format!("cmd/dev-{n}/{}", ["a/b", "#", "+/b"][n as usize % 3]).into();
+        InterestChange::Add { holder: PEER, broker: B, filter, need: Need::Acceptance }
+    };
+    let counted = measure(|| {
+        for token in 0..THOUSANDS {
+            let changes = table.apply((token * TIMES..).take(TIMES as usize).map(add));
+            workers.iter_mut().for_each(|w| _ = w.step(Input::Interest { token, changes: &changes }));
+        }
+    });
+    check("bytes", counted.bytes_current.unsigned_abs() / THOUSANDS, 11.4);
+    let tenants = &mut workers[7].core.tenants;
+    let tenant = tenants.of(B);
+    for n in (0..2 * THOUSANDS * TIMES).step_by(7) {
+        let routes = tenants[tenant].matches(&format!("cmd/dev-{n}/a/b")).routes.len();
+        assert_eq!(routes, usize::from(n < THOUSANDS * TIMES), "{n}");
     }
 }

@@ -8,7 +8,8 @@ use super::*;
 
 const NODES: u64 = 3;
 const WORKERS: u16 = 2;
-const FILTERS: [&str; 2] = ["a", "b"];
+/// The last one has no fingerprint.
+const FILTERS: [&str; 3] = ["a", "b", "$c"];
 
 /// One step of a schedule; the numbers choose among what is possible.
 #[derive(Clone, Debug)]
@@ -35,6 +36,7 @@ struct Worker {
 struct Node {
     incarnation: Incarnation,
     exchange: Exchange,
+    table: Table,
     workers: Vec<Worker>,
     complete: bool,
     /// How much of the membership log this node knows.
@@ -69,7 +71,14 @@ impl World {
         let incarnation = Incarnation { node: NodeId(node), number: IncarnationNumber(incarnation) };
         self.members.push(incarnation);
         let workers = (0..WORKERS).map(|_| Worker::default()).collect();
-        let started = Node { incarnation, exchange: Exchange::new(WORKERS), workers, complete: false, known: 0 };
+        let started = Node {
+            incarnation,
+            exchange: Exchange::new(WORKERS),
+            table: Table::new(node),
+            workers,
+            complete: false,
+            known: 0,
+        };
         self.nodes.insert(node, started);
         self.learn_live(node);
     }
@@ -93,8 +102,11 @@ impl World {
     fn perform(&mut self, node: u64, output: Output) {
         let me = self.nodes.get_mut(&node).unwrap();
         match output {
-            Output::Interest { worker, token, changes } => {
-                me.workers[usize::from(worker.0)].mailbox.push_back((token, changes));
+            Output::Interest { workers, token, list } => {
+                let changes = me.table.apply(list.into_changes());
+                for worker in workers {
+                    me.workers[usize::from(worker.0)].mailbox.push_back((token, changes.clone()));
+                }
             }
             Output::Barrier { worker, token, seen } => {
                 assert!(seen);
@@ -176,7 +188,9 @@ impl World {
         };
         self.wires.insert((from, to), wire);
         self.input(to, Input::Opened { peer: from_incarnation, link });
-        self.input(from, Input::Connected { peer: to_incarnation, link });
+        // Now and then, the peer answers as one of 0.1.0.
+        let resumes = self.nodes[&to].exchange.has_filters_of(from_incarnation) && !link.is_multiple_of(4);
+        self.input(from, Input::Connected { peer: to_incarnation, link, resumes });
     }
 
     fn deliver(&mut self, from: u64, to: u64, again: bool) -> bool {
@@ -210,8 +224,17 @@ impl World {
                 InterestChange::Remove { holder, broker, filter } => {
                     worker.view.remove(&(holder, Interest { broker, filter }));
                 }
+                InterestChange::Hashed { filters, .. } => {
+                    worker.view.retain(|(_, interest), _| interest.filter.starts_with('$'));
+                    for topic in FILTERS {
+                        filters.for_each_match(topic, |key| {
+                            let (holder, need) = filters.keys()[key].unwrap();
+                            assert_eq!(worker.view.insert((holder, interest(topic)), need), None);
+                        });
+                    }
+                }
                 InterestChange::Clear { holder } | InterestChange::Replace { holder } => {
-                    worker.view.retain(|(of, _), _| *of != holder)
+                    worker.view.retain(|(of, interest), _| *of != holder || !interest.filter.starts_with('$'))
                 }
             }
         }

@@ -1,44 +1,49 @@
 //! An index that keeps a hash of each filter instead of its text.
 
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
-use hashbrown::HashTable;
+use super::chunks::{Chunks, Hash};
+use super::shapes::STEP_BYTES;
+use crate::topics::{Seeded, mix};
 
-use super::shapes::{extended, hash_of};
-use crate::topics::Seeded;
+/// Most levels of a filter that are `+`, besides the last one. This bounds the shapes that a look-up tries.
+const INNER_WILDCARDS: u32 = 2;
 
-/// A set of (filter, `K`) for the usual filters of a fleet, such as `cmd/DEVICE` and `cmd/DEVICE/#`: see
-/// [`Fingerprints::takes`]. An entry has 16 bytes if `K` has two.
+/// One version of a set of (filter, `K`). Versions share their memory, so all workers of a node need the set only once.
 ///
-/// A look-up never misses a filter. It compares 64 bits of the hash, so a collision could give a false match. Adding
-/// and removing compare 96 bits. Clients cannot cause collisions on purpose, because the seed is secret.
-#[derive(Debug)]
+/// Two filters count as the same if 72 bits of their hashes are. Clients cannot cause that, because the seed is secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fingerprints<K> {
-    entries: HashTable<Entry<K>>,
-    /// How many entries have each [`Shape::ending`], by [`Shape::names`].
-    shapes: Vec<[usize; 3]>,
-    hasher: Seeded,
-    checker: Seeded,
+    entries: Chunks,
+    /// By the tags of the entries.
+    keys: Arc<Vec<Option<K>>>,
+    /// How many keys have filters of each shape.
+    shapes: Arc<BTreeMap<Shape, usize>>,
+    hashers: [Seeded; 2],
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Entry<K> {
-    hash: u64,
-    /// More bits, of another hash.
-    check: u32,
-    shape: Shape,
-    key: K,
+/// Makes the versions of [`Fingerprints`], for up to 65,536 keys.
+#[derive(Debug)]
+pub struct FingerprintsMut<K> {
+    current: Fingerprints<K>,
+    /// The tag of each key, and how many filters of each shape it has.
+    keys: BTreeMap<K, (u16, BTreeMap<Shape, usize>)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Together with a topic, a shape spells the only filter of that shape that can match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Shape {
-    /// The levels before the wildcard, or all.
-    names: u8,
+    /// A bit for each of `levels` that is `+`.
+    inner: u8,
+    /// The levels before a final wildcard, or all.
+    levels: u8,
     ending: Ending,
 }
 
 /// The last level of a filter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ending {
     Name,
     Single,
@@ -47,103 +52,147 @@ enum Ending {
 
 impl Shape {
     fn of(filter: &str) -> Option<Self> {
-        let (before, last) = filter.rsplit_once('/').unwrap_or(("", filter));
-        if filter.starts_with('$') || before.contains('+') {
-            return None;
-        }
-        let ending = match last {
-            "+" => Ending::Single,
-            "#" => Ending::Multi,
+        let ending = match filter.as_bytes() {
+            [b'$', ..] => return None,
+            [.., b'+'] => Ending::Single,
+            [.., b'#'] => Ending::Multi,
             _ => Ending::Name,
         };
-        let names = filter.matches('/').count() + usize::from(ending == Ending::Name);
-        Some(Self { names: names.try_into().ok()?, ending })
+        let levels = u8::try_from(filter.matches('/').count() + usize::from(ending == Ending::Name)).ok()?;
+        let mut wildcards = (0..levels).zip(filter.split('/')).filter(|(_, level)| *level == "+");
+        let inner = wildcards.try_fold(0, |bits, (at, _)| Some(bits | 1_u8.checked_shl(at.into())?))?;
+        (u8::count_ones(inner) <= INNER_WILDCARDS).then_some(Self { inner, levels, ending })
     }
 }
 
-impl<K: Copy + Eq> Fingerprints<K> {
-    /// An empty set. See [`Index::new`](super::Index::new) for `seed`.
-    pub fn new(seed: u64) -> Self {
-        Self { entries: HashTable::new(), shapes: Vec::new(), hasher: Seeded::new(seed), checker: Seeded::new(!seed) }
+/// Whether [`Fingerprints`] can keep a valid filter. It must not begin with `$`. Besides its last level, only two of its
+/// first eight may be wildcards.
+pub fn has_fingerprint(filter: &str) -> bool {
+    Shape::of(filter).is_some()
+}
+
+impl<K> Fingerprints<K> {
+    /// The keys that have filters. It stays the same `Arc` until they change.
+    pub fn keys(&self) -> &Arc<Vec<Option<K>>> {
+        &self.keys
     }
 
-    /// Whether a valid filter can be kept here: it does not begin with `$`, and only its last level may be a wildcard.
-    pub fn takes(&self, filter: &str) -> bool {
-        Shape::of(filter).is_some()
+    /// For every entry whose filter matches `topic`, calls `visit` with the index of its key in [`Fingerprints::keys`].
+    /// Returns the work, as [`Index::for_each_match`](super::Index::for_each_match) does.
+    pub fn for_each_match(&self, topic: &str, mut visit: impl FnMut(usize)) -> usize {
+        // §4.7.2: only filters that begin with `$` match such a topic.
+        if topic.starts_with('$') {
+            return 0;
+        }
+        let (depth, mut steps) = (topic.split('/').count(), self.shapes.len());
+        // Shapes are sorted, so the next one mostly goes on from the hash of the last.
+        let (mut inner, mut hashed, mut hash, mut levels) = (0, 0, [0; 2], topic.split('/'));
+        for shape in self.shapes.keys() {
+            let wildcard = match (shape.ending, depth.checked_sub(shape.levels.into())) {
+                (Ending::Name, Some(0)) => None,
+                (Ending::Single, Some(1)) => Some("+"),
+                (Ending::Multi, Some(_)) => Some("#"),
+                _ => continue,
+            };
+            if shape.inner != inner {
+                (inner, hashed, hash, levels) = (shape.inner, 0, [0; 2], topic.split('/'));
+            }
+            for (at, level) in (hashed..shape.levels).zip(&mut levels) {
+                hash = self.extended(hash, if inner.unbounded_shr(at.into()) & 1 == 1 { "+" } else { level });
+                steps += 1 + level.len() / STEP_BYTES;
+            }
+            hashed = shape.levels;
+            let whole = wildcard.map_or(hash, |wildcard| self.extended(hash, wildcard));
+            self.entries.tags(shortened(whole)).for_each(|tag| visit(tag.into()));
+        }
+        steps
+    }
+
+    fn extended(&self, hash: [u64; 2], level: &str) -> [u64; 2] {
+        [0, 1].map(|half| self.hashers[half].hash_one((hash[half], level)))
+    }
+
+    fn hash_of(&self, filter: &str) -> Hash {
+        shortened(filter.split('/').fold([0; 2], |hash, level| self.extended(hash, level)))
+    }
+}
+
+fn shortened([first, second]: [u64; 2]) -> Hash {
+    (first as u8, second)
+}
+
+impl<K: Copy + Ord> FingerprintsMut<K> {
+    /// An empty set. See [`Index::new`](super::Index::new) for `seed`.
+    pub fn new(seed: u64) -> Self {
+        let ((entries, keys, shapes), hashers) = (Default::default(), [seed, mix(seed)].map(Seeded::new));
+        Self { current: Fingerprints { entries, keys, shapes, hashers }, keys: BTreeMap::new() }
+    }
+
+    /// The current version.
+    pub fn current(&self) -> &Fingerprints<K> {
+        &self.current
     }
 
     /// Whether there are no entries.
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.keys.is_empty()
     }
 
-    /// Adds an entry. Ignores duplicates, and filters that [`Fingerprints::takes`] rejects.
+    /// Adds an entry. Ignores duplicates, and filters that [have no fingerprint](has_fingerprint).
     pub fn insert(&mut self, filter: &str, key: K) {
-        let Some(entry) = self.entry(filter, key) else { return };
-        self.entries.entry(entry.hash, |known| *known == entry, |known| known.hash).or_insert_with(|| {
-            let names = usize::from(entry.shape.names);
-            self.shapes.resize(self.shapes.len().max(names + 1), [0; 3]);
-            self.shapes[names][entry.shape.ending as usize] += 1;
-            entry
+        let Some(shape) = Shape::of(filter) else { return };
+        let (tag, shapes) = self.keys.entry(key).or_insert_with(|| {
+            let keys = Arc::make_mut(&mut self.current.keys);
+            let free = keys.iter().position(Option::is_none).unwrap_or(keys.len());
+            keys.resize(keys.len().max(free + 1), None);
+            keys[free] = Some(key);
+            (free as u16, BTreeMap::new())
         });
+        if self.current.entries.insert(self.current.hash_of(filter), *tag) && count_up(shapes, shape) {
+            count_up(Arc::make_mut(&mut self.current.shapes), shape);
+        }
     }
 
     /// Removes an entry, if it is there.
     pub fn remove(&mut self, filter: &str, key: K) {
-        let Some(entry) = (!self.is_empty()).then(|| self.entry(filter, key)).flatten() else { return };
-        if let Ok(found) = self.entries.find_entry(entry.hash, |known| *known == entry) {
-            found.remove();
-            self.shapes[usize::from(entry.shape.names)][entry.shape.ending as usize] -= 1;
-            self.shrink();
-        }
-    }
-
-    /// Removes all entries of `key`.
-    pub fn clear(&mut self, key: K) {
-        for Entry { shape, .. } in self.entries.extract_if(|entry| entry.key == key) {
-            self.shapes[usize::from(shape.names)][shape.ending as usize] -= 1;
-        }
-        self.shrink();
-    }
-
-    /// Calls `visit` for every entry whose filter matches `topic`.
-    pub fn for_each_match(&self, topic: &str, mut visit: impl FnMut(K)) {
-        // §4.7.2: only filters that begin with `$` match such a topic.
-        if topic.starts_with('$') {
-            return;
-        }
-        let mut probe = |hash| self.entries.iter_hash(hash).filter(|it| it.hash == hash).for_each(|it| visit(it.key));
-        let (mut hash, mut levels) = (0, topic.split('/').peekable());
-        for &[name, single, multi] in &self.shapes {
-            if multi > 0 {
-                probe(extended(self.hasher, hash, "#"));
+        if let Some((tag, shapes)) = self.keys.get_mut(&key)
+            && let Some(shape) = Shape::of(filter)
+            && self.current.entries.remove(self.current.hash_of(filter), *tag)
+            && count_down(shapes, shape)
+        {
+            count_down(Arc::make_mut(&mut self.current.shapes), shape);
+            if shapes.is_empty() {
+                self.forget(key);
             }
-            let Some(level) = levels.next() else {
-                if name > 0 {
-                    probe(hash);
-                }
-                return;
-            };
-            if single > 0 && levels.peek().is_none() {
-                probe(extended(self.hasher, hash, "+"));
-            }
-            hash = extended(self.hasher, hash, level);
         }
     }
 
-    fn entry(&self, filter: &str, key: K) -> Option<Entry<K>> {
-        let shape = Shape::of(filter)?;
-        Some(Entry { hash: hash_of(self.hasher, filter), check: self.checker.hash_one(filter) as u32, shape, key })
+    /// Removes all entries of these keys. Returns whether there were any; then it has read the whole set.
+    pub fn clear(&mut self, keys: &[K]) -> bool {
+        let tags = Vec::from_iter(keys.iter().filter_map(|key| self.forget(*key)));
+        if !tags.is_empty() {
+            self.current.entries.clear(&tags);
+        }
+        !tags.is_empty()
     }
 
-    fn shrink(&mut self) {
-        while self.shapes.last() == Some(&[0; 3]) {
-            self.shapes.pop();
-        }
-        if self.entries.capacity() > 4 * self.entries.len() + 16 {
-            self.entries.shrink_to_fit(|entry| entry.hash);
-        }
+    /// Frees the tag of a key, and returns it.
+    fn forget(&mut self, key: K) -> Option<u16> {
+        let (tag, shapes) = self.keys.remove(&key)?;
+        shapes.into_keys().for_each(|shape| _ = count_down(Arc::make_mut(&mut self.current.shapes), shape));
+        Arc::make_mut(&mut self.current.keys)[usize::from(tag)] = None;
+        Some(tag)
     }
+}
+
+/// Returns whether the shape is new.
+fn count_up(counts: &mut BTreeMap<Shape, usize>, shape: Shape) -> bool {
+    *counts.entry(shape).and_modify(|count| *count += 1).or_insert(1) == 1
+}
+
+/// Returns whether the shape is gone.
+fn count_down(counts: &mut BTreeMap<Shape, usize>, shape: Shape) -> bool {
+    *counts.entry(shape).and_modify(|count| *count -= 1).or_default() == 0 && counts.remove(&shape).is_some()
 }
 
 #[cfg(test)]
@@ -157,15 +206,13 @@ mod tests {
     use crate::topics::{matches, validate_filter};
 
     fn path(levels: &'static [&'static str]) -> impl Strategy<Value = String> {
-        proptest::collection::vec(select(levels), 1..4).prop_map(|levels| levels.join("/"))
+        proptest::collection::vec(select(levels), 1..5).prop_map(|levels| levels.join("/"))
     }
 
     #[test]
-    fn the_filters_of_a_fleet_take_16_bytes_each() {
-        let set = Fingerprints::<u16>::new(1);
-        assert!(["cmd/d", "cmd/d/+", "cmd/d/#", "#", "+", "a/$b"].iter().all(|filter| set.takes(filter)));
-        assert!(!["cmd/+/d", "+/#", "$SYS/a", "$share/g/a"].iter().any(|filter| set.takes(filter)));
-        assert_eq!(size_of::<Entry<u16>>(), 16);
+    fn the_filters_of_a_fleet_have_fingerprints() {
+        assert!(["cmd/d", "cmd/d/+", "cmd/d/#", "#", "+", "a/$b", "+/d/+/+"].into_iter().all(has_fingerprint));
+        assert!(!["+/+/+/d", "0/1/2/3/4/5/6/7/+/d", "$SYS/a", "$share/g/a"].into_iter().any(has_fingerprint));
     }
 
     proptest! {
@@ -174,14 +221,14 @@ mod tests {
             steps in proptest::collection::vec((0..8, path(&["", "a", "b", "$a", "+", "#"]), 0u16..3), 0..60),
             topics in proptest::collection::vec(path(&["", "a", "b", "$a"]), 8),
         ) {
-            let (mut set, mut model) = (Fingerprints::new(7), BTreeSet::new());
+            let (mut set, mut model) = (FingerprintsMut::new(7), BTreeSet::new());
             for (action, filter, key) in steps {
-                if validate_filter(&filter).is_err() || !set.takes(&filter) {
+                if validate_filter(&filter).is_err() || !has_fingerprint(&filter) {
                     continue;
                 }
                 match action {
                     0 => {
-                        set.clear(key);
+                        set.clear(&[key]);
                         model.retain(|(_, of)| *of != key);
                     }
                     1 | 2 => {
@@ -195,7 +242,7 @@ mod tests {
                 }
                 for topic in &topics {
                     let mut found = Vec::new();
-                    set.for_each_match(topic, |key| found.push(key));
+                    set.current.for_each_match(topic, |at| found.push(set.current.keys[at].unwrap()));
                     let mut wanted: Vec<u16> = model.iter().filter(|it| matches(&it.0, topic)).map(|it| it.1).collect();
                     found.sort_unstable();
                     wanted.sort_unstable();
@@ -203,7 +250,7 @@ mod tests {
                 }
             }
             model.iter().for_each(|(filter, key)| set.remove(filter, *key));
-            prop_assert!(set.is_empty() && set.shapes.is_empty());
+            prop_assert!(set.is_empty() && set.current.shapes.is_empty());
         }
     }
 }

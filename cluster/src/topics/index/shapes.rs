@@ -67,7 +67,7 @@ pub(super) fn hash_of(hasher: Seeded, filter: &str) -> u64 {
 }
 
 /// The hash of a filter with one more level.
-pub(super) fn extended(hasher: Seeded, hash: u64, level: &str) -> u64 {
+fn extended(hasher: Seeded, hash: u64, level: &str) -> u64 {
     hasher.hash_one((hash, level))
 }
 

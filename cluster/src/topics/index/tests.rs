@@ -36,7 +36,6 @@ fn entries_come_and_go() {
     assert_eq!(index.insert("#".into(), 1, "all"), None);
     assert_eq!(index.insert("a//".into(), 3, "three"), None);
     assert_eq!(index.len(), 4);
-    assert_eq!(index.filters_of(&1), ["#".into(), "a/+/#".into()]);
     assert_eq!(index.get("a/+/#", &1), Some(&"uno"));
     assert_eq!(index.get("a/+", &1), None);
     assert_eq!(index.get("#", &1), Some(&"all"));
@@ -125,8 +124,6 @@ proptest! {
             }
         }
         prop_assert_eq!(index.len(), model.len());
-        let filters = model.keys().filter(|(_, key)| *key == 0).map(|(filter, _)| filter.as_str().into());
-        prop_assert_eq!(index.filters_of(&0), filters.collect::<Vec<std::sync::Arc<str>>>());
         let reserved = model.keys().any(|(filter, _)| filter.split('/').next() == Some("$a"));
         prop_assert_eq!(index.has_first_level("$a"), reserved);
         for topic in topics {
