@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rcgen::CustomExtension;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{CertificateError, RootCertStore};
@@ -14,6 +13,7 @@ use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, ParsedExtension, X509
 
 use super::PkiError;
 use super::clients::{NO_END, NamedIn, authorities};
+use super::crypto_provider;
 use crate::clock::UnixMillis;
 
 /// The extension for a comment, which every TLS library tolerates. A certificate has its topics there.
@@ -99,7 +99,7 @@ fn verify_path<C: AsRef<[u8]>>(chain: &[C], roots: &[X509Certificate<'_>], now: 
     let mut store = RootCertStore::empty();
     roots.iter().try_for_each(|root| store.add(root.as_raw().into()))?;
     let chain = Vec::from_iter(chain.iter().map(|der| CertificateDer::from(der.as_ref())));
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), Arc::new(default_provider()))
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(store), Arc::new(crypto_provider()))
         .build()
         .map_err(|_| PkiError::AuthorityExpired)?;
     let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));

@@ -11,7 +11,6 @@ use rcgen::{
 };
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::ResolvesServerCert;
@@ -23,6 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use super::PkiError;
 use super::ca::params;
 use super::chains::topics_extension;
+use super::crypto_provider;
 use super::tls::Time;
 use crate::clock::{SharedClock, UnixMillis};
 use crate::rng::Rng;
@@ -188,7 +188,7 @@ pub fn server_config_with_certificates(
     alpn: &[&[u8]],
     clock: SharedClock,
 ) -> Result<Arc<ServerConfig>, PkiError> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut config = ServerConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_client_cert_verifier(Arc::new(HasKey(provider)))

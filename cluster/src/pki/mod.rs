@@ -17,6 +17,10 @@ mod tls;
 use std::fmt;
 use std::str::FromStr;
 
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::default_provider;
+use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
+
 pub use ca::{ClusterCa, IssuedKey, KeyAndRequest, NODE_CERT_LIFETIME, SERVER_CERT_LIFETIME, request_key_hash};
 pub use chains::{ClientCertificate, ClientTrust, Serial, subject_of, verify_client};
 pub use clients::{ClientCa, MAX_COMMON_NAME, NamedIn, NewClient, check_authorities, server_config_with_certificates};
@@ -28,11 +32,17 @@ pub use tls::{
     ALPN_DATA, ALPN_JOIN, ALPN_PEER, ALPN_RELAY, ALPN_SHARDS, NodeTls, join_client_config, server_config_for_clients,
 };
 
-/// Makes ring the TLS provider of this process. Call it first in every `main` and test that uses TLS. Further calls
-/// change nothing.
+/// ring, with key exchange groups in our own order. A client sends a key for its first group, and a handshake with P-384
+/// costs several times as much as one with X25519. The default order of rustls changes between its patch releases.
+pub fn crypto_provider() -> CryptoProvider {
+    CryptoProvider { kx_groups: vec![X25519, SECP256R1, SECP384R1], ..default_provider() }
+}
+
+/// Makes [`crypto_provider`] the TLS provider of this process. Call it first in every `main` and test that uses TLS.
+/// Further calls change nothing.
 pub fn install_crypto() {
     // An error means that a provider is already installed, which is fine.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crypto_provider().install_default();
 }
 
 /// Why a key, certificate or request was refused. Nothing was changed.

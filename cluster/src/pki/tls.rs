@@ -9,7 +9,7 @@ use parking_lot::RwLock;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::{default_provider, sign::any_supported_type};
+use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert, WebPkiClientVerifier};
@@ -22,6 +22,7 @@ use rustls::{
 
 use super::ageless::{Called, Calling, moment_of, name_in};
 use super::ca::certificate;
+use super::crypto_provider;
 use super::names::{NodeName, node_of, validity_of};
 use super::{CaHash, PkiError};
 use crate::clock::{SharedClock, UnixMillis};
@@ -74,7 +75,7 @@ impl NodeTls {
         roots.add(ca.clone())?;
         let (roots, time) = (Arc::new(roots), Arc::new(Time(clock)));
         let config = |provider, any| client_config(provider, roots.clone(), current.clone(), time.clone(), any);
-        let (client, any_client) = (config(default_provider(), false)?, config(default_provider(), true)?);
+        let (client, any_client) = (config(crypto_provider(), false)?, config(crypto_provider(), true)?);
         let mut data_client = config(data_provider(), false)?;
         data_client.alpn_protocols = vec![ALPN_DATA.to_vec()];
         let mut shards_client = data_client.clone();
@@ -170,7 +171,7 @@ impl fmt::Debug for NodeTls {
 
 /// For a node without a certificate. Accepts any node whose authority has the hash `pin`.
 pub fn join_client_config(pin: CaHash, clock: SharedClock) -> Result<Arc<ClientConfig>, PkiError> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut config = ClientConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
@@ -187,7 +188,7 @@ pub fn server_config_for_clients(
     alpn: &[&[u8]],
     clock: SharedClock,
 ) -> Result<Arc<ServerConfig>, PkiError> {
-    let mut config = ServerConfig::builder_with_details(Arc::new(default_provider()), Arc::new(Time(clock)))
+    let mut config = ServerConfig::builder_with_details(Arc::new(crypto_provider()), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_no_client_auth()
         .with_cert_resolver(resolver);
@@ -197,7 +198,7 @@ pub fn server_config_for_clients(
 
 /// Puts the fastest cipher for publishes first. The server follows the client's order.
 fn data_provider() -> CryptoProvider {
-    let mut provider = default_provider();
+    let mut provider = crypto_provider();
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     provider
 }
@@ -225,7 +226,7 @@ fn client_config(
 }
 
 fn server_config(roots: Arc<RootCertStore>, own: Arc<Current>, time: Arc<Time>) -> Result<ServerConfig, PkiError> {
-    let provider = Arc::new(default_provider());
+    let provider = Arc::new(crypto_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
         .allow_unauthenticated()
         .build()
