@@ -63,6 +63,8 @@ impl Memory {
 
 /// Serves one connection until it ends.
 pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<Incoming>) {
+    // This future is a whole task, so its waker stays the same.
+    shared.register(key, poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
     let mut watched = false;
     let mut memory = Memory { hold: incoming.charge().map(|charge| charge.hold()), is_authenticated: false };
     let end = poll_fn(|cx| {
@@ -149,7 +151,6 @@ fn turn(
     memory: &mut Memory,
     cx: &mut Context<'_>,
 ) -> Poll<End> {
-    shared.register(key, cx.waker());
     let mut messages = 0;
     while messages < READS_PER_TURN * MESSAGES_PER_READ {
         if !memory.settle(shared, key, cx) {

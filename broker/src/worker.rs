@@ -7,6 +7,7 @@ mod handover;
 mod loops;
 mod mail;
 mod programs;
+mod wakers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use tokio::task::LocalSet;
 
 use self::loops::{flusher, ticker, wind_down};
 use self::mail::sweep;
+use self::wakers::Wakers;
 use super::Accountant;
 use super::Services;
 use super::budgets::WorkerBudget;
@@ -161,7 +163,7 @@ pub(super) struct Shared {
     effects: RefCell<Vec<Effect>>,
     dirty: RefCell<Vec<ConnKey>>,
     usage: RefCell<Vec<Usage>>,
-    wakers: RefCell<BTreeMap<ConnKey, Waker>>,
+    wakers: RefCell<Wakers>,
     releases: RefCell<BTreeMap<ConnKey, Vec<Effect>>>,
     flusher: RefCell<Option<Waker>>,
     flush_due: Cell<bool>,
@@ -257,7 +259,7 @@ impl Shared {
             Effect::ReadRetained { conn, broker, filter, after, most } => {
                 self.read_retained(conn, broker, filter, after, most);
             }
-            Effect::Close { conn } => self.wake(conn),
+            Effect::Close { conn } => self.wakers.borrow().wake(conn),
             Effect::Persist(changes) => services.persist(changes),
             Effect::Recall { broker, client, nonce } => services.clone().recall(worker, broker, client, nonce),
             Effect::FindEnded(kept) => services.find_ended(worker, kept),
@@ -320,36 +322,23 @@ impl Shared {
     }
 
     /// Stores the waker of a connection's task.
-    pub fn register(&self, conn: ConnKey, waker: &Waker) {
-        let mut wakers = self.wakers.borrow_mut();
-        if wakers.get(&conn).is_none_or(|known| !known.will_wake(waker)) {
-            wakers.insert(conn, waker.clone());
-        }
+    pub fn register(&self, conn: ConnKey, waker: Waker) {
+        self.wakers.borrow_mut().set(conn, Some(waker));
     }
 
     /// Cleans up after a connection whose task ends.
     pub fn forget(&self, conn: ConnKey) {
         self.flushed(conn);
-        self.wakers.borrow_mut().remove(&conn);
+        self.wakers.borrow_mut().set(conn, None);
         self.step(Input::Closed { conn });
         self.flushed(conn);
-    }
-
-    fn wake(&self, conn: ConnKey) {
-        if let Some(waker) = self.wakers.borrow().get(&conn) {
-            waker.wake_by_ref();
-        }
     }
 
     fn wake_dirty(&self) {
         let mut dirty = self.dirty.borrow_mut();
         self.core.borrow_mut().take_dirty(&mut dirty);
         let wakers = self.wakers.borrow();
-        for conn in dirty.drain(..) {
-            if let Some(waker) = wakers.get(&conn) {
-                waker.wake_by_ref();
-            }
-        }
+        dirty.drain(..).for_each(|conn| wakers.wake(conn));
     }
 
     /// Schedules a flush of messages for other workers and nodes. The flusher runs after all tasks that are ready now,

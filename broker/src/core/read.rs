@@ -5,7 +5,9 @@ use rookery_cluster::clock::Moment;
 use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 use super::{ConnKey, Core, Effect};
-use crate::mqtt::codec::{DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, split, split_mqtt_31};
+use crate::mqtt::codec::{
+    DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, packet_len, split, split_mqtt_31,
+};
 use crate::mqtt::session::Ending;
 
 /// The rest of a buffer moves to a new one once this much of it was parsed, bytes.
@@ -54,16 +56,17 @@ impl From<Ending> for Fault {
 }
 
 impl Core {
-    pub(super) fn on_read(&mut self, now: Moment, key: ConnKey, bytes: &[u8], out: &mut Vec<Effect>) {
+    pub(super) fn on_read(&mut self, now: Moment, key: ConnKey, mut bytes: &[u8], out: &mut Vec<Effect>) {
         let Some((mut unread, tenant)) = self.clients.take_unread(key) else { return };
         if let Some(tenant) = tenant {
             self.tenants[tenant].count_bytes_received(bytes.len());
         }
-        if unread.is_empty() {
-            let used = self.parse(now, key, bytes, out);
-            unread = BytesMut::from(&bytes[used..]);
-        } else {
-            unread.extend_from_slice(bytes);
+        if !unread.is_empty() {
+            // Only the rest of a packet that has begun is copied. The packets after it are parsed where they are.
+            let missing = packet_len(&unread).filter(|total| *total > unread.len()).map(|total| total - unread.len());
+            let (first, later) = bytes.split_at(missing.unwrap_or(usize::MAX).min(bytes.len()));
+            unread.extend_from_slice(first);
+            bytes = later;
             // A large packet may take longer than the keep-alive, and no ping can pass it.
             if unread.len() > USUAL_PACKET_BYTES
                 && let Some(client) = self.clients.active(key)
@@ -76,6 +79,12 @@ impl Core {
             if used > KEPT_BUFFER_BYTES.max(unread.len()) {
                 unread = BytesMut::from(&unread[..]);
             }
+        }
+        if unread.is_empty() {
+            let used = self.parse(now, key, bytes, out);
+            unread = BytesMut::from(&bytes[used..]);
+        } else {
+            unread.extend_from_slice(bytes);
         }
         self.clients.keep_unread(key, unread);
     }

@@ -50,7 +50,7 @@ pub(super) struct Queues {
     /// The queue of the last publish. The next one is mostly of the same broker.
     last: usize,
     bytes: usize,
-    /// Size of the last chunk that was sent, at most a quantum.
+    /// Size of the last chunk that was sent, at most two quanta. A full chunk has somewhat more than one.
     grown: usize,
 }
 
@@ -237,7 +237,7 @@ impl Queues {
                 queue.bytes -= len;
                 queue.weight -= chunk.weight;
                 self.bytes -= len;
-                self.grown = (len - chunk.weight).min(FORWARD_QUANTUM_BYTES);
+                self.grown = (len - chunk.weight).min(2 * FORWARD_QUANTUM_BYTES);
                 taken.extend(queue.chunks.pop_front());
             }
             self.ring.pop_front();

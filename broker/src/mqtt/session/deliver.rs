@@ -207,8 +207,11 @@ impl Session {
     /// delivered (MQTT-3.1.2-25).
     pub(super) fn outgrown(&self, kept: &Kept) -> bool {
         let rough = kept.message.size() + 5 * kept.ids.len() + PUBLISH_OVERHEAD;
+        if rough <= self.window.max_packet {
+            return false;
+        }
         let message = Message::of_kept(kept, kept.message.expiry);
-        rough > self.window.max_packet && self.too_large(&message, &head(&message, kept.qos, kept.retain, &kept.ids))
+        self.too_large(&message, &head(&message, kept.qos, kept.retain, &kept.ids))
     }
 
     pub(super) fn write_kept(

@@ -194,7 +194,7 @@ impl<'a> Message<'a> {
             share: kept.share.clone(),
             dedup_key: DedupKey::default(),
             encoded: Default::default(),
-            shared: Some(stored.payload.clone()),
+            shared: (stored.payload.len() >= SHARE_FROM).then(|| stored.payload.clone()),
             stored: Some(kept.message.clone()),
         }
     }
@@ -267,7 +267,11 @@ impl<'a> Message<'a> {
             retain: self.retain,
             expiry: self.expiry,
             properties: properties.freeze(),
-            payload: self.shared_payload(),
+            // The first clone of `Bytes` allocates, and sockets get copies of small payloads anyway.
+            payload: match self.shared.is_none() && self.payload.len() < SHARE_FROM {
+                true => Bytes::copy_from_slice(self.payload),
+                false => self.shared_payload(),
+            },
             dedup_key: self.dedup_key.value(),
         });
         self.stored.insert(stored).clone()
