@@ -13,6 +13,7 @@ mod retained;
 mod seats;
 mod serve;
 mod services;
+pub mod tls;
 pub mod transport;
 pub mod worker;
 

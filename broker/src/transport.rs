@@ -15,7 +15,6 @@ use futures_util::{Sink, Stream};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
@@ -25,6 +24,7 @@ use tokio_tungstenite::tungstenite::{self, Message};
 use super::budgets::{Charge, NoMemory};
 use super::core::OutBuffer;
 use super::measured::{Measured, UNMASKED};
+use super::tls::TlsStream;
 use super::{Seat, Source, pings};
 
 /// Slices in one vectored write: enough for the shared payloads of a turn, and small enough for the stack.
@@ -241,9 +241,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
     fn socket(&mut self) -> Option<&mut S> {
         Some(match self {
             Self::Tcp(socket) => socket,
-            Self::Tls(tls) => tls.get_mut().0,
+            Self::Tls(tls) => tls.get_mut(),
             Self::Ws(ws) => ws.get_mut().get_mut(),
-            Self::Wss(ws) => ws.get_mut().get_mut().get_mut().0,
+            Self::Wss(ws) => ws.get_mut().get_mut().get_mut(),
             Self::Local(_) => return None,
         })
     }
@@ -251,8 +251,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
     /// The certificates that the client showed (DER), its own one first. A resumed TLS session still has them.
     pub fn certificates(&self) -> Option<Arc<[Bytes]>> {
         let shown = match self {
-            Self::Tls(tls) => tls.get_ref().1.peer_certificates(),
-            Self::Wss(ws) => ws.get_ref().get_ref().get_ref().1.peer_certificates(),
+            Self::Tls(tls) => tls.state().peer_certificates(),
+            Self::Wss(ws) => ws.get_ref().get_ref().state().peer_certificates(),
             Self::Tcp(_) | Self::Ws(_) | Self::Local(_) => None,
         }?;
         Some(shown.iter().map(|certificate| Bytes::copy_from_slice(certificate)).collect())
@@ -344,7 +344,11 @@ fn poll_drain<T: AsyncWrite>(mut to: Pin<&mut T>, cx: &mut Context<'_>, out: &mu
     while !out.is_empty() {
         let mut slices = [IoSlice::new(&[]); SLICES];
         let used = out.slices(&mut slices);
-        let n = ready!(to.as_mut().poll_write_vectored(cx, &slices[..used]))?;
+        let n = ready!(match &slices[..used] {
+            // The kernel has a shorter path for one slice.
+            [only] => to.as_mut().poll_write(cx, only),
+            several => to.as_mut().poll_write_vectored(cx, several),
+        })?;
         if n == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
@@ -401,7 +405,8 @@ where
     Pin::new(ws).poll_close(cx).map_err(to_io)
 }
 
-fn to_io(error: tungstenite::Error) -> io::Error {
+/// An error of the WebSocket library as one of its stream.
+pub fn to_io(error: tungstenite::Error) -> io::Error {
     match error {
         tungstenite::Error::Io(error) => error,
         other => io::Error::other(other),

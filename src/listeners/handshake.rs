@@ -4,18 +4,17 @@ use std::io;
 use std::sync::Arc;
 
 use rookery_broker::core::Transport;
+use rookery_broker::tls::TlsStream;
 use rookery_broker::transport::{Incoming, Movable};
 use rustls::HandshakeKind;
-use tokio_rustls::StartHandshake;
-use tokio_rustls::server::TlsStream;
 
 use super::Failure;
 use super::lost::Lost;
 use super::naming::Names;
-use super::records::read_hello;
+use super::records::{read_hello, wanted_size};
 use super::tls::ClientTls;
 use super::visit::{Stream, Visit};
-use super::websocket::{Request, accept, request};
+use super::websocket::{READ_BUFFER_BYTES, Request, TLS_READ_BUFFER_BYTES, accept, request};
 
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {
@@ -59,7 +58,7 @@ pub(super) async fn shake(
         }
         Transport::Ws => {
             let (stream, server_name) = match request(&mut socket, None, hubs).await? {
-                Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
+                Request::Mqtt(answer) => accept(socket, answer, &charge, READ_BUFFER_BYTES).await?,
                 Request::Hub(read) => return visit(Stream::Plain(socket), read),
             };
             names.own = server_name;
@@ -69,7 +68,7 @@ pub(super) async fn shake(
             let mut stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
             let (stream, server_name) = match request(&mut stream, names.own.clone(), hubs).await? {
-                Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
+                Request::Mqtt(answer) => accept(stream, answer, &charge, TLS_READ_BUFFER_BYTES).await?,
                 Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
             };
             names.own = server_name;
@@ -85,17 +84,17 @@ async fn secure(
     names: &mut Names,
 ) -> Result<TlsStream<Movable>, Lost> {
     let tls = tls.ok_or(Failure::Tls)?;
-    let (hello, record_bytes) = read_hello(&mut socket).await.map_err(|error| fault(&error))?;
-    names.own = hello.client_hello().server_name().map(|name| name.to_ascii_lowercase().into());
+    let (name, read) = read_hello(&mut socket).await.map_err(|error| fault(&error))?;
+    names.own = name;
     let mut config = tls.config(transport, names.chosen().as_deref());
-    if record_bytes.is_some() {
+    if let record_bytes @ Some(_) = wanted_size(&read) {
         Arc::make_mut(&mut config).max_fragment_size = record_bytes;
     }
-    StartHandshake::from_parts(hello, socket).into_stream(config).await.map_err(|error| fault(&error))
+    TlsStream::accept(socket, config, read).await.map_err(|error| fault(&error))
 }
 
 fn resumed(stream: &TlsStream<Movable>) -> bool {
-    stream.get_ref().1.handshake_kind() == Some(HandshakeKind::Resumed)
+    stream.state().handshake_kind() == Some(HandshakeKind::Resumed)
 }
 
 fn fault(error: &io::Error) -> Lost {

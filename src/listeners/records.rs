@@ -2,8 +2,9 @@
 //! usual 16 KiB.
 
 use std::io;
+use std::sync::Arc;
 
-use rustls::server::{Accepted, Acceptor};
+use rustls::server::Acceptor;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// RFC 6066 §4.
@@ -12,17 +13,16 @@ const MAX_FRAGMENT_LENGTH: [u8; 2] = [0, 1];
 const RECORD_SIZE_LIMIT: [u8; 2] = [0, 28];
 /// The headers of the record and of the message, the version and the random bytes.
 const FIXED_BYTES: usize = 5 + 4 + 2 + 32;
-/// The request is looked for in about so many bytes. Small devices send far fewer.
-const KEPT_BYTES: usize = 2048;
+/// Enough for the usual ClientHello.
+const READ_BYTES: usize = 2048;
 
-/// Reads the ClientHello. Also returns the size of the records that it asks for.
+/// Reads the ClientHello. Returns its server name, and the bytes that were read. rustls bounds their number.
 pub(super) async fn read_hello(
     socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
-) -> io::Result<(Accepted, Option<usize>)> {
+) -> io::Result<(Option<Arc<str>>, Vec<u8>)> {
     let (mut acceptor, mut read) = (Acceptor::default(), Vec::new());
     loop {
-        read.truncate(KEPT_BYTES);
-        read.reserve_exact(KEPT_BYTES);
+        read.reserve_exact(READ_BYTES);
         let before = read.len();
         if socket.read_buf(&mut read).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -31,7 +31,9 @@ pub(super) async fn read_hello(
         while !fresh.is_empty() && acceptor.read_tls(&mut fresh)? > 0 {}
         match acceptor.accept() {
             Ok(None) => {}
-            Ok(Some(accepted)) => return Ok((accepted, wanted_size(&read))),
+            Ok(Some(accepted)) => {
+                return Ok((accepted.client_hello().server_name().map(|name| name.to_ascii_lowercase().into()), read));
+            }
             Err((error, mut alert)) => {
                 let mut bytes = Vec::new();
                 alert.write_all(&mut bytes)?;
@@ -43,7 +45,8 @@ pub(super) async fn read_hello(
     }
 }
 
-fn wanted_size(hello: &[u8]) -> Option<usize> {
+/// The size of the records that a ClientHello asks for.
+pub(super) fn wanted_size(hello: &[u8]) -> Option<usize> {
     // The session ID, the cipher suites and the compression methods.
     let rest =
         [1, 2, 1].into_iter().try_fold(hello.get(FIXED_BYTES..)?, |rest, digits| Some(vector(rest, digits)?.1))?;

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
 use rookery_broker::budgets::Charge;
+use rookery_broker::tls::TlsStream;
 use rookery_broker::transport::Movable;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::server::TlsStream;
 
 /// The kernel ends the connection after the client has been unreachable for about so long. Only MQTT has a keep-alive.
 const UNREACHABLE: Duration = Duration::from_secs(90);
@@ -59,13 +59,13 @@ impl Visit {
     /// The certificates that the client has shown (DER), its own one first.
     pub fn certificates(&self) -> Vec<Bytes> {
         let Stream::Secure(tls) = &self.stream else { return Vec::new() };
-        tls.get_ref().1.peer_certificates().into_iter().flatten().map(|der| Bytes::copy_from_slice(der)).collect()
+        tls.state().peer_certificates().into_iter().flatten().map(|der| Bytes::copy_from_slice(der)).collect()
     }
 
     fn socket(&mut self) -> &mut Movable {
         match &mut self.stream {
             Stream::Plain(socket) => socket,
-            Stream::Secure(tls) => tls.get_mut().0,
+            Stream::Secure(tls) => tls.get_mut(),
         }
     }
 

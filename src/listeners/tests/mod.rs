@@ -7,6 +7,7 @@ mod opening;
 mod pem;
 mod pings;
 mod proxied;
+mod records;
 mod secure;
 mod transports;
 mod workers;
@@ -165,13 +166,7 @@ impl World {
     }
 
     fn client_tls_of(&self, versions: &[&'static SupportedProtocolVersion], alpn: &[&str]) -> ClientConfig {
-        let mut roots = RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_slice(self.ca_pem.as_bytes()).unwrap()).unwrap();
-        let mut config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .with_protocol_versions(versions)
-            .unwrap()
-            .with_root_certificates(roots)
-            .with_no_client_auth();
+        let mut config = trusting(&self.ca_pem, versions);
         config.alpn_protocols = alpn.iter().map(|name| name.as_bytes().to_vec()).collect();
         config
     }
@@ -256,4 +251,14 @@ async fn message(client: &mut Client) -> Publish {
         Event::Message(message) => *message,
         other => panic!("{other:?}"),
     }
+}
+
+fn trusting(ca: &str, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
+    ClientConfig::builder_with_provider(Arc::new(rookery_cluster::pki::crypto_provider()))
+        .with_protocol_versions(versions)
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth()
 }

@@ -1,0 +1,182 @@
+//! The server's end of a client's TLS connection.
+//!
+//! The stream of `tokio_rustls` keeps a buffer of 4 KiB for each connection, and reads no more than that in one system call.
+//! This one uses a buffer of its thread, so an idle connection has none.
+
+mod records;
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf, BytesMut};
+use rustls::{CommonState, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use self::records::{Records, UNFINISHED_BYTES};
+
+/// Most bytes in one read, and most plain bytes in one write.
+const MOST_BYTES: usize = 64 << 10;
+/// So many bytes are read even if the caller wants fewer.
+const FEWEST_BYTES: usize = 16 << 10;
+
+thread_local! {
+    /// For writes, the second half has room for the headers of even the smallest records.
+    static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; UNFINISHED_BYTES + MOST_BYTES]);
+}
+
+/// TLS over `S`. What is written may need a flush.
+pub struct TlsStream<S> {
+    socket: S,
+    records: Records,
+    /// Plain bytes for which the caller had no room.
+    unread: BytesMut,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
+    /// Performs the handshake. `read`: the bytes that the client has sent so far.
+    ///
+    /// # Errors
+    /// The client is gone, or is refused with the [`rustls::Error`] inside.
+    pub async fn accept(socket: S, config: Arc<ServerConfig>, mut read: Vec<u8>) -> io::Result<Self> {
+        let mut stream = Self { socket, records: Records::new(config).map_err(invalid)?, unread: BytesMut::new() };
+        stream.records.receive(&mut read, |plain| stream.unread.extend_from_slice(plain));
+        drop(read);
+        loop {
+            let sent = poll_fn(|cx| stream.poll_unsent(cx)).await;
+            match &stream.records.end {
+                Some(Err(error)) => return Err(invalid(error.clone())),
+                _ if !stream.state().is_handshaking() => return sent.map(|()| stream),
+                Some(Ok(())) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                None => sent?,
+            }
+            poll_fn(|cx| stream.poll_records(cx, &mut ReadBuf::new(&mut []))).await?;
+        }
+    }
+
+    /// What the handshake has agreed on.
+    pub fn state(&self) -> &CommonState {
+        self.records.state()
+    }
+
+    /// The socket.
+    pub fn get_mut(&mut self) -> &mut S {
+        &mut self.socket
+    }
+
+    /// Reads from the socket once.
+    fn poll_records(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        BUFFER.with_borrow_mut(|buffer| {
+            let (at, most) = (self.records.unfinished(), into.remaining().clamp(FEWEST_BYTES, MOST_BYTES));
+            let mut fresh = ReadBuf::new(&mut buffer[at..at + most]);
+            ready!(Pin::new(&mut self.socket).poll_read(cx, &mut fresh))?;
+            let read @ 1.. = fresh.filled().len() else { return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())) };
+            self.records.receive(&mut buffer[..at + read], |plain| {
+                let (now, later) = plain.split_at(plain.len().min(into.remaining()));
+                into.put_slice(now);
+                self.unread.extend_from_slice(later);
+            });
+            Poll::Ready(Ok(()))
+        })
+    }
+
+    fn poll_unsent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let unsent = &mut self.records.unsent;
+        let written = write_some(&mut self.socket, cx, unsent)?;
+        if written > 0 {
+            *unsent = unsent[written..].to_vec();
+        }
+        if unsent.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
+    }
+
+    /// Sends the records of these parts, see [`Records::encrypt`]. Nothing may be unsent.
+    fn send<'a>(&mut self, cx: &mut Context<'_>, parts: impl IntoIterator<Item = Option<&'a [u8]>>) -> io::Result<()> {
+        BUFFER.with_borrow_mut(|buffer| {
+            let mut end = 0;
+            for part in parts {
+                end += self.records.encrypt(part, &mut buffer[end..])?;
+            }
+            let written = write_some(&mut self.socket, cx, &buffer[..end])?;
+            self.records.unsent = buffer[written..end].to_vec();
+            Ok(())
+        })
+    }
+}
+
+/// Writes until the socket is full. Returns how many bytes it took.
+fn write_some(socket: &mut (impl AsyncWrite + Unpin), cx: &mut Context<'_>, bytes: &[u8]) -> io::Result<usize> {
+    let mut written = 0;
+    while written < bytes.len() {
+        match Pin::new(&mut *socket).poll_write(cx, &bytes[written..])? {
+            Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
+            Poll::Ready(more) => written += more,
+            Poll::Pending => break,
+        }
+    }
+    Ok(written)
+}
+
+fn invalid(error: rustls::Error) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let room = into.remaining();
+        if !self.unread.is_empty() {
+            let count = room.min(self.unread.len());
+            into.put_slice(&self.unread[..count]);
+            self.unread.advance(count);
+            if self.unread.is_empty() {
+                self.unread = BytesMut::new();
+            }
+        }
+        while room > 0 && into.remaining() == room {
+            if let Some(end) = self.records.end.clone() {
+                // The alert is sent if the socket has room.
+                return Poll::Ready(end.map_err(invalid).inspect_err(|_| _ = self.poll_unsent(cx)));
+            }
+            ready!(self.poll_records(cx, into))?;
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    /// Each slice gets its own records, so this is for a few large ones.
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        all: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        ready!(self.poll_unsent(cx))?;
+        let mut taken = 0;
+        let parts = all.iter().map(|slice| {
+            let part = &slice[..slice.len().min(MOST_BYTES - taken)];
+            taken += part.len();
+            part
+        });
+        self.send(cx, parts.filter(|part| !part.is_empty()).map(Some))?;
+        Poll::Ready(Ok(taken))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_unsent(cx))?;
+        Pin::new(&mut self.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_unsent(cx))?;
+        // rustls makes the closing record only once.
+        self.send(cx, [None])?;
+        ready!(self.poll_unsent(cx))?;
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
