@@ -11,6 +11,7 @@ use super::credentials::Fresh;
 use super::options::BenchOptions;
 use super::report::{Latency, Report, Timing};
 use super::setup::Link;
+use super::stream::Server;
 use super::{BenchError, Credential, Credentials};
 
 /// The default of `--clients`.
@@ -54,7 +55,7 @@ impl Who<'_> {
 
 /// Runs the scenario.
 pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
-    let servers = options.servers();
+    let servers = Server::all(options)?;
     let credentials = Credentials::load(options.credentials.as_deref())?;
     let count = options.clients.unwrap_or(CLIENTS);
     let fresh = Fresh::from(credentials.clone());
@@ -99,7 +100,7 @@ pub(super) fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
 
 fn connect_until(
     span: Span,
-    server: &str,
+    server: &Server,
     who: &Who<'_>,
     options: &BenchOptions,
 ) -> Result<Histogram<u64>, BenchError> {

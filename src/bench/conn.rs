@@ -1,13 +1,15 @@
 //! A connection in the hot loop: a non-blocking socket with its buffers.
 
 use std::io::{ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
 
-use mio::net::TcpStream;
+use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use rookery_broker::mqtt::codec::{ReasonCode, Version};
 
 use super::BenchError;
 use super::setup::Link;
+use super::stream::Stream;
 use super::wire::{Seen, scan};
 
 /// Size of the read buffer, which all connections of the loop share. Packets are scanned where they are in it.
@@ -15,7 +17,7 @@ pub(super) const SCRATCH_BYTES: usize = 256 << 10;
 
 /// A connection.
 pub(super) struct Conn {
-    stream: TcpStream,
+    stream: Stream,
     server: String,
     client_id: String,
     rest: Vec<u8>,
@@ -30,10 +32,10 @@ pub(super) struct Conn {
 impl Conn {
     /// Takes over a connection that is set up.
     pub(super) fn new(link: Link, registry: &Registry, token: Token) -> Result<Self, BenchError> {
-        link.stream.set_nonblocking(true)?;
-        let mut conn = Self::of(link);
-        registry.register(&mut conn.stream, token, Interest::READABLE | Interest::WRITABLE)?;
-        Ok(conn)
+        let tcp = link.stream.tcp();
+        tcp.set_nonblocking(true)?;
+        registry.register(&mut SourceFd(&tcp.as_raw_fd()), token, Interest::READABLE | Interest::WRITABLE)?;
+        Ok(Self::of(link))
     }
 
     /// Ends a connection. It keeps its place in the loop, where nothing happens to it.
@@ -44,7 +46,7 @@ impl Conn {
     }
 
     fn of(link: Link) -> Self {
-        let (rest, stream) = (link.rest(), TcpStream::from_std(link.stream));
+        let (rest, stream) = (link.rest(), link.stream);
         let (server, client_id, is_scanned) = (link.server, link.client_id, rest.is_empty());
         Self { stream, server, client_id, rest, is_scanned, out: Vec::new(), written: 0, blocked: false }
     }
@@ -84,7 +86,7 @@ impl Conn {
             self.rest.clear();
             self.rest.extend_from_slice(&scratch[at..end]);
             // The read did not fill the buffer, so the socket is empty (epoll(7)). Later bytes cause a new event.
-            if end < scratch.len() {
+            if end < scratch.len() && self.stream.is_plain() {
                 return Ok(());
             }
         }
@@ -92,21 +94,22 @@ impl Conn {
 
     /// Writes what is buffered. Returns whether everything was written.
     pub(super) fn flush(&mut self) -> Result<bool, BenchError> {
+        self.blocked = match self.write_out() {
+            Ok(()) => false,
+            Err(error) if error.kind() == ErrorKind::WouldBlock => true,
+            Err(_) => return Err(self.closed(None)),
+        };
+        Ok(!self.blocked)
+    }
+
+    fn write_out(&mut self) -> std::io::Result<()> {
         while self.written < self.out.len() {
-            match self.stream.write(&self.out[self.written..]) {
-                Ok(n) => self.written += n,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    self.blocked = true;
-                    return Ok(false);
-                }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => return Err(self.closed(None)),
-            }
+            self.written += self.stream.write(&self.out[self.written..])?;
         }
+        self.stream.flush()?;
         self.out.clear();
         self.written = 0;
-        self.blocked = false;
-        Ok(true)
+        Ok(())
     }
 
     /// Whether nothing waits to be written.

@@ -2,6 +2,7 @@
 
 use super::options::BenchOptions;
 use super::report::{Latency, Report, Timing};
+use super::stream::Server;
 use super::{BenchError, Credentials, idle, setup};
 
 /// The default of `--clients`.
@@ -13,7 +14,7 @@ const TOGETHER: usize = 100;
 
 /// Runs the scenario. All clients connect to the first server. The latency is that of one SUBSCRIBE.
 pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
-    let server = options.servers().swap_remove(0);
+    let server = Server::all(options)?.swap_remove(0);
     let clients = Credentials::load(options.credentials.as_deref())?.take(options.clients.unwrap_or(CLIENTS))?;
     let who: Vec<_> = clients.into_iter().map(|client| (server.clone(), client)).collect();
     let mut links = setup::connect_all(&who, options.version())?;

@@ -10,6 +10,7 @@ use super::options::BenchOptions;
 use super::process::memory;
 use super::report::{Held, Latency, Report, Timing};
 use super::setup::{self, Link};
+use super::stream::Server;
 use super::{BenchError, Credentials};
 
 /// The default of `--clients`.
@@ -33,7 +34,7 @@ impl Memory {
 /// Runs the scenario. The latency is that of connecting and subscribing, for each group of clients that does it at the
 /// same time.
 pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
-    let servers = options.servers();
+    let servers = Server::all(options)?;
     let clients = Credentials::load(options.credentials.as_deref())?.take(options.clients.unwrap_or(CLIENTS))?;
     let who: Vec<_> = servers.iter().cloned().cycle().zip(clients).collect();
     let topic = |n: usize| vec![format!("bench/{}/{n}", std::process::id())];
@@ -64,5 +65,5 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
 /// Whether the connection is open and the server sent nothing.
 fn is_open(link: &Link) -> bool {
     let silent = |error: std::io::Error| error.kind() == ErrorKind::WouldBlock;
-    link.stream.set_nonblocking(true).is_ok() && link.stream.peek(&mut [0]).is_err_and(silent)
+    link.stream.tcp().set_nonblocking(true).is_ok() && link.stream.tcp().peek(&mut [0]).is_err_and(silent)
 }

@@ -16,6 +16,7 @@ use super::options::{BenchOptions, Scenario};
 use super::plan::Plan;
 use super::report::{Latency, Report, Timing};
 use super::setup::Link;
+use super::stream::Server;
 use super::wire::{Seen, Stamp, Template};
 use super::{BenchError, Credential, Credentials, setup};
 
@@ -53,7 +54,7 @@ struct Load {
     version: Version,
     conns: Vec<Conn>,
     /// The subscribers and their servers, if their sessions outlive their connections.
-    kept: Vec<(String, Credential)>,
+    kept: Vec<(Server, Credential)>,
     publishers: Vec<Publisher>,
     flows: Vec<Flow>,
     /// Publishers that may be able to send again.
@@ -97,7 +98,7 @@ struct Publisher {
 
 impl Load {
     fn set_up(options: &BenchOptions) -> Result<Self, BenchError> {
-        let servers = options.servers();
+        let servers = Server::all(options)?;
         let version = options.version();
         let plan = Plan::new(options, servers.len(), std::process::id());
         let qos = QoS::from_u8(options.qos).unwrap_or(QoS::AtMostOnce);

@@ -21,6 +21,7 @@ mod process;
 mod report;
 mod sessions;
 mod setup;
+mod stream;
 mod takeover;
 mod wild;
 mod wire;

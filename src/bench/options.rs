@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use rookery_broker::mqtt::codec::{QoS, Version};
 
 use super::{BenchError, wild};
+use crate::client::ServerUrl;
 
 use crate::units::{fractional_seconds, small_size};
 
@@ -24,6 +25,16 @@ pub struct BenchOptions {
     /// The server's port for plain MQTT, if --hosts is not given.
     #[arg(long, default_value_t = 1883)]
     pub port: u16,
+    /// The server as mqtts://HOST[:PORT], wss://, ws:// or mqtt://. With --hosts, it gives only the transport and the
+    /// host name.
+    #[arg(long, conflicts_with_all = ["host", "port"])]
+    pub url: Option<ServerUrl>,
+    /// PEM file of the certificate authority to trust, instead of the system's.
+    #[arg(long, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
+    /// Resume no TLS session.
+    #[arg(long)]
+    pub full_handshakes: bool,
     /// Several servers. Clients are spread over them, and the two clients of a pair use neighbouring ones.
     #[arg(long, value_name = "HOST:PORT,..", value_delimiter = ',')]
     pub hosts: Vec<String>,
@@ -179,6 +190,12 @@ impl BenchOptions {
         if (self.kept || self.away) && !self.scenario.has_subscribers() {
             return bad("--kept and --away are for fanout, fanin, pairs, wild, shared, latency and fleet");
         }
+        if (self.ca.is_some() || self.full_handshakes) && !self.has_tls() {
+            return bad("--ca and --full-handshakes need a --url with mqtts:// or wss://");
+        }
+        if self.url.is_some() && self.scenario == Scenario::Admin {
+            return bad("admin takes --endpoint, not --url");
+        }
         if self.away && self.qos == 0 {
             return bad("--away needs --qos 1 or 2, because messages of QoS 0 do not wait for a subscriber");
         }
@@ -207,8 +224,13 @@ impl BenchOptions {
     }
 
     /// The servers as `host:port`.
-    pub(super) fn servers(&self) -> Vec<String> {
-        if self.hosts.is_empty() { vec![format!("{}:{}", self.host, self.port)] } else { self.hosts.clone() }
+    pub(super) fn addresses(&self) -> Vec<String> {
+        let only = self.url.as_ref().map_or_else(|| format!("{}:{}", self.host, self.port), ServerUrl::authority);
+        if self.hosts.is_empty() { vec![only] } else { self.hosts.clone() }
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        self.url.as_ref().is_some_and(|url| url.scheme.is_tls())
     }
 
     pub(super) fn quality(&self) -> QoS {

@@ -10,6 +10,7 @@ use super::churn::join;
 use super::options::BenchOptions;
 use super::report::{Latency, Report, Timing};
 use super::setup::Link;
+use super::stream::Server;
 use super::{BenchError, Credential, Credentials, idle};
 
 /// The default of `--clients`.
@@ -18,14 +19,14 @@ const TOGETHER: usize = 30;
 const SESSIONS: usize = 10_000;
 
 /// The clients, each with its server.
-fn clients(options: &BenchOptions) -> Result<Vec<(String, Credential)>, BenchError> {
+fn clients(options: &BenchOptions) -> Result<Vec<(Server, Credential)>, BenchError> {
     let clients = Credentials::load(options.credentials.as_deref())?.take(options.count.unwrap_or(SESSIONS))?;
-    Ok(options.servers().into_iter().cycle().zip(clients).collect())
+    Ok(Server::all(options)?.into_iter().cycle().zip(clients).collect())
 }
 
 /// Makes a session with one subscription for each client. Returns how long each took.
-fn make(all: &[(String, Credential)], options: &BenchOptions) -> Result<Histogram<u64>, BenchError> {
-    let one = |(server, who): &(String, Credential)| {
+fn make(all: &[(Server, Credential)], options: &BenchOptions) -> Result<Histogram<u64>, BenchError> {
+    let one = |(server, who): &(Server, Credential)| {
         let mut link = Link::resume(server, who, options.version())?;
         link.welcome()?;
         link.subscribe(&[format!("cmd/{}", who.client_id)], options.quality())?;
@@ -34,7 +35,7 @@ fn make(all: &[(String, Credential)], options: &BenchOptions) -> Result<Histogra
         link.await_close();
         Ok::<_, BenchError>(())
     };
-    let some = |some: &[(String, Credential)]| {
+    let some = |some: &[(Server, Credential)]| {
         let mut latency = Latency::histogram();
         some.iter().try_for_each(|client| Latency::time(&mut latency, || one(client)))?;
         Ok::<_, BenchError>(latency)
@@ -68,7 +69,7 @@ pub(super) fn storm(options: &BenchOptions) -> Result<Report, BenchError> {
     }
     std::thread::sleep(Duration::from_secs_f64(options.warmup));
     let (mut timing, mut latency, began) = (Timing::start(&options.pid)?, Latency::histogram(), SystemClock.now());
-    let connect = |(server, who): &(String, Credential)| Link::resume(server, who, options.version()).ok();
+    let connect = |(server, who): &(Server, Credential)| Link::resume(server, who, options.version()).ok();
     let mut links: Vec<Link> = all.iter().filter_map(connect).collect();
     for link in &mut links {
         if link.welcome().is_ok_and(|connack| connack.session_present || options.fresh) {

@@ -2,8 +2,6 @@
 //! all connections before the first answer is awaited, so the server can work on them at the same time.
 
 use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use rookery_broker::mqtt::codec::{
@@ -11,10 +9,9 @@ use rookery_broker::mqtt::codec::{
     Version, decode, encode, split,
 };
 
+use super::stream::{Server, Stream};
 use super::{BenchError, Credential};
 
-/// Time limit for one answer of the server.
-const ANSWER: Duration = Duration::from_secs(30);
 /// Longer than any run, so that the clients need no pings.
 const KEEP_ALIVE_SECONDS: u16 = 3600;
 
@@ -23,7 +20,7 @@ const SESSION_SECONDS: u32 = 3600;
 
 /// A connection with a blocking socket.
 pub(super) struct Link {
-    pub(super) stream: TcpStream,
+    pub(super) stream: Stream,
     pub(super) server: String,
     pub(super) client_id: String,
     pub(super) version: Version,
@@ -32,33 +29,23 @@ pub(super) struct Link {
 
 impl Link {
     /// Connects the socket and sends CONNECT.
-    pub(super) fn open(server: &str, who: &Credential, version: Version) -> Result<Self, BenchError> {
+    pub(super) fn open(server: &Server, who: &Credential, version: Version) -> Result<Self, BenchError> {
         Self::dial(server, who, Connect::new(version, who.client_id.clone()))
     }
 
     /// As [`Link::open`], with a session that outlives the connection.
-    pub(super) fn resume(server: &str, who: &Credential, version: Version) -> Result<Self, BenchError> {
+    pub(super) fn resume(server: &Server, who: &Credential, version: Version) -> Result<Self, BenchError> {
         let mut connect = Connect { clean_start: false, ..Connect::new(version, who.client_id.clone()) };
         connect.properties.session_expiry = (version == Version::V5).then_some(SESSION_SECONDS);
         Self::dial(server, who, connect)
     }
 
-    fn dial(server: &str, who: &Credential, connect: Connect) -> Result<Self, BenchError> {
-        let refuse = |error| BenchError::Connect { server: server.to_owned(), error };
-        let addresses = server.to_socket_addrs().map_err(refuse)?;
-        let mut last = std::io::Error::new(std::io::ErrorKind::NotFound, "the name has no address");
-        for address in addresses {
-            match TcpStream::connect(address) {
-                Ok(stream) => return Self::greet(stream, server, who, connect).map_err(refuse),
-                Err(error) => last = error,
-            }
-        }
-        Err(refuse(last))
+    fn dial(server: &Server, who: &Credential, connect: Connect) -> Result<Self, BenchError> {
+        let refuse = |error| BenchError::Connect { server: server.address.to_string(), error };
+        server.dial().and_then(|stream| Self::greet(stream, server, who, connect)).map_err(refuse)
     }
 
-    fn greet(stream: TcpStream, server: &str, who: &Credential, mut connect: Connect) -> std::io::Result<Self> {
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+    fn greet(stream: Stream, server: &Server, who: &Credential, mut connect: Connect) -> std::io::Result<Self> {
         connect.keep_alive = KEEP_ALIVE_SECONDS;
         if let Some(token) = &who.token {
             connect.user_name = Some(who.client_id.clone());
@@ -66,7 +53,7 @@ impl Link {
         }
         let mut link = Self {
             stream,
-            server: server.to_owned(),
+            server: server.address.to_string(),
             client_id: who.client_id.clone(),
             version: connect.version,
             input: BytesMut::new(),
@@ -144,7 +131,8 @@ impl Link {
     pub(super) fn send(&mut self, packet: &Packet) -> std::io::Result<()> {
         let mut out = BytesMut::new();
         encode(packet, self.version, &mut out).map_err(std::io::Error::other)?;
-        self.stream.write_all(&out)
+        self.stream.write_all(&out)?;
+        self.stream.flush()
     }
 
     /// The bytes that arrived and were not decoded yet.
@@ -173,12 +161,12 @@ impl Link {
 }
 
 /// Connects all clients without a session; returns them in the same order.
-pub(super) fn connect_all(who: &[(String, Credential)], version: Version) -> Result<Vec<(Link, Connack)>, BenchError> {
+pub(super) fn connect_all(who: &[(Server, Credential)], version: Version) -> Result<Vec<(Link, Connack)>, BenchError> {
     connect_with(Link::open, who, version)
 }
 
 /// Ends the sessions that these clients may have.
-pub(super) fn end_sessions(who: &[(String, Credential)], version: Version) -> Result<(), BenchError> {
+pub(super) fn end_sessions(who: &[(Server, Credential)], version: Version) -> Result<(), BenchError> {
     let mut links = connect_all(who, version)?;
     links.iter_mut().for_each(|(link, _)| link.leave());
     links.iter_mut().for_each(|(link, _)| link.await_close());
@@ -187,8 +175,8 @@ pub(super) fn end_sessions(who: &[(String, Credential)], version: Version) -> Re
 
 /// Connects all clients with `open`; returns them in the same order.
 pub(super) fn connect_with(
-    open: fn(&str, &Credential, Version) -> Result<Link, BenchError>,
-    who: &[(String, Credential)],
+    open: fn(&Server, &Credential, Version) -> Result<Link, BenchError>,
+    who: &[(Server, Credential)],
     version: Version,
 ) -> Result<Vec<(Link, Connack)>, BenchError> {
     let opened: Result<Vec<Link>, _> = who.iter().map(|(server, who)| open(server, who, version)).collect();

@@ -11,6 +11,7 @@ use super::churn::{Span, join, measure};
 use super::options::BenchOptions;
 use super::report::{Latency, Report, Told};
 use super::setup::Link;
+use super::stream::Server;
 use super::{BenchError, Credential, Credentials};
 
 /// An old connection that is open this long after the new CONNACK counts as still open.
@@ -42,7 +43,7 @@ struct Seen {
 
 /// Runs the scenario.
 pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
-    let servers = options.servers();
+    let servers = Server::all(options)?;
     let clients = Credentials::load(options.credentials.as_deref())?.take(options.clients.unwrap_or(1))?;
     let every = Duration::from_secs_f64(1.0 / options.rate.unwrap_or(RATE));
     let apart = every / u32::try_from(clients.len()).unwrap_or(u32::MAX);
@@ -76,7 +77,7 @@ pub(super) fn run(options: &BenchOptions) -> Result<Report, BenchError> {
 
 fn take_over_until(
     span: Span,
-    servers: &[String],
+    servers: &[Server],
     who: &Credential,
     pace: Pace,
     options: &BenchOptions,
@@ -117,10 +118,10 @@ fn take_over_until(
 /// sockets are on this machine, and the CONNACK has been read.
 fn end_of(mut old: Link, told: &mut Told) -> Result<(), BenchError> {
     let mut byte = [0];
-    old.stream.set_nonblocking(true)?;
-    let early = old.stream.peek(&mut byte).is_ok();
-    old.stream.set_nonblocking(false)?;
-    old.stream.set_read_timeout(Some(PATIENCE))?;
+    old.stream.tcp().set_nonblocking(true)?;
+    let early = old.stream.tcp().peek(&mut byte).is_ok();
+    old.stream.tcp().set_nonblocking(false)?;
+    old.stream.tcp().set_read_timeout(Some(PATIENCE))?;
     match old.receive() {
         Ok(Packet::Disconnect(end)) if end.reason == ReasonCode::SESSION_TAKEN_OVER && early => told.before += 1,
         Ok(Packet::Disconnect(end)) if end.reason == ReasonCode::SESSION_TAKEN_OVER => told.after += 1,

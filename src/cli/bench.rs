@@ -9,6 +9,7 @@ pub(super) fn run(options: &BenchOptions) -> Result<(), Failure> {
         BenchError::Connect { ref server, .. } if server.contains("://") => {
             Failure::unreachable(error).hint("is the administration API of a node there?")
         }
+        BenchError::Connect { .. } if options.url.is_some() => Failure::unreachable(error),
         BenchError::Connect { .. } => Failure::unreachable(error).hint("is a plain MQTT listener on there?"),
         _ => Failure::refused(error),
     })?;

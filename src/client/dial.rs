@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use rookery_cluster::net::Stream;
+use rookery_cluster::pki::crypto_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -13,7 +14,7 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
-use tokio_tungstenite::tungstenite::http::HeaderValue;
+use tokio_tungstenite::tungstenite::http::{HeaderValue, Request};
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 
 use super::ClientError;
@@ -71,7 +72,7 @@ pub fn check_identity(chain: &str, key: &str) -> Result<(), ClientError> {
 }
 
 fn with_roots(roots: RootCertStore, identity: Option<(&str, &str)>) -> Result<ClientConfig, ClientError> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
@@ -99,7 +100,7 @@ async fn tcp(to: &str) -> Result<TcpStream, ClientError> {
 }
 
 /// Names under `localhost` mean this machine (RFC 6761 §6.3), even if the resolver does not know them.
-fn loopback_name(to: &str) -> String {
+pub fn loopback_name(to: &str) -> String {
     match to.rsplit_once(':') {
         Some((host, port)) if host.ends_with(".localhost") => format!("localhost:{port}"),
         _ => to.to_owned(),
@@ -162,14 +163,23 @@ async fn websocket(
     url: &ServerUrl,
     most: Option<usize>,
 ) -> Result<Pin<Box<dyn Stream>>, ClientError> {
-    let scheme = if url.scheme.is_tls() { "wss" } else { "ws" };
-    let mut request = format!("{scheme}://{}{}", url.authority(), url.path)
-        .into_client_request()
-        .map_err(|error| ClientError::WebSocket(error.to_string()))?;
-    request.headers_mut().insert("Sec-WebSocket-Protocol", HeaderValue::from_static("mqtt"));
+    let request = websocket_request(url)?;
     let config = most.map(|_| WebSocketConfig::default().max_message_size(most).max_frame_size(most));
     let (socket, _) = tokio_tungstenite::client_async_with_config(request, stream, config)
         .await
         .map_err(|error| ClientError::WebSocket(error.to_string()))?;
     Ok(Box::pin(WsStream::new(socket)))
+}
+
+/// The request that opens a WebSocket for MQTT.
+///
+/// # Errors
+/// The URL cannot stand in a request.
+pub fn websocket_request(url: &ServerUrl) -> Result<Request<()>, ClientError> {
+    let scheme = if url.scheme.is_tls() { "wss" } else { "ws" };
+    let mut request = format!("{scheme}://{}{}", url.authority(), url.path)
+        .into_client_request()
+        .map_err(|error| ClientError::WebSocket(error.to_string()))?;
+    request.headers_mut().insert("Sec-WebSocket-Protocol", HeaderValue::from_static("mqtt"));
+    Ok(request)
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 use bytes::Bytes;
 pub(crate) use connection::Connection;
 pub use dial::system_authorities;
-pub(crate) use dial::{check_identity, tls_config, upgrade};
+pub(crate) use dial::{check_identity, loopback_name, tls_config, upgrade, websocket_request};
 pub(crate) use duplex::Duplex;
 pub use error::ClientError;
 pub use options::{Options, Scheme, ServerUrl, Trust};

@@ -463,7 +463,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "broker/src",
-        &["futures_util", "parking_lot", "rustix", "tokio", "tokio_rustls", "tokio_tungstenite"],
+        &["futures_util", "parking_lot", "rustix", "rustls", "tokio", "tokio_tungstenite"],
         &[
             BLOCKING,
             CLOCK,
@@ -481,7 +481,7 @@ pub const MODULES: &[Module] = &[
     ),
     driver(
         "src/listeners",
-        &["futures_util", "parking_lot", "rustix", "rustls", "socket2", "tokio", "tokio_rustls", "tokio_tungstenite"],
+        &["futures_util", "parking_lot", "rustix", "rustls", "socket2", "tokio", "tokio_tungstenite"],
         &[CLOCK, LIMITS, PANICS, PKI, "broker/src", "broker/src/core", "src/config", "src/refusals", "src/text"],
     ),
     driver("src/refusals", &["parking_lot"], &[CLOCK, CODEC, HANDLE, IDS, METADATA, "broker/src/core"]),
@@ -503,12 +503,12 @@ pub const MODULES: &[Module] = &[
     driver(
         "src/client",
         &["futures_util", "rustls", "tokio", "tokio_rustls", "tokio_tungstenite"],
-        &[CLOCK, NET, CODEC, "src/text"],
+        &[CLOCK, NET, CODEC, PKI, "src/text"],
     ),
     driver(
         "src/bench",
-        &["clap", "hdrhistogram", "mio", "rustix", "serde_json", "tokio", "tonic"],
-        &[CLOCK, PROTO, RNG, "src/client", CODEC, "src/units"],
+        &["clap", "hdrhistogram", "mio", "rustix", "rustls", "serde_json", "tokio", "tokio_tungstenite", "tonic"],
+        &[CLOCK, PROTO, RNG, "broker/src", "src/client", CODEC, "src/units"],
     ),
     pure("src/features/hooks/queue", &[], &[CLOCK, IDS]),
     pure("src/features/hooks/batch", &["base64", "serde_json"], &[CLOCK, "broker/src/core", LIMITS]),
