@@ -1,0 +1,166 @@
+"""A cluster and its clients, for bench-queues and bench-fleet."""
+
+import asyncio
+import contextlib
+import json
+import os
+import signal
+import struct
+import subprocess
+import time
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+PAYLOAD_BYTES = 100
+# Publishes that one publisher sends before it waits for their PUBACKs.
+WINDOW = 200
+CLIENTS_AT_ONCE = 500
+CREDENTIALS_PER_CALL = 100
+PATIENCE_SECONDS = 300
+HEADER = "| step | time | memory of a node | its peak | its disk |\n" + "| --- " * 5 + "|"
+
+
+class Refused(Exception):
+    """A node has not admitted a client."""
+
+
+class Cluster:
+    """`rookery dev`."""
+
+    def __init__(self, program: str, folder: Path) -> None:
+        self.program, self.folder = program, folder
+        self.tokens: dict[str, str] = {}
+        self.start()
+
+    def start(self) -> None:
+        command = [self.program, "dev", "--ports", "auto", "--output", "json", "--data-dir", str(self.folder)]
+        self.dev = subprocess.Popen(command, stdout=subprocess.PIPE)
+        assert self.dev.stdout
+        self.nodes = json.loads(self.dev.stdout.readline())["nodes"]
+
+    def kill(self) -> None:
+        for node in self.nodes:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(node["pid"], signal.SIGKILL)
+        self.dev.wait()
+
+    def run(self, *command: str) -> Any:
+        where = ["--data-dir" if command[0] == "dev" else "--dev-dir", str(self.folder), "--output", "json"]
+        return json.loads(subprocess.check_output([self.program, *command, *where]))
+
+    def broker(self, action: str, *flags: str) -> Any:
+        return self.run("broker", action, "hello", "--namespace", "demo", *flags)
+
+    def issue(self, count: int) -> list[str]:
+        new: dict[str, str] = {}
+        while len(new) < count:
+            new |= self.broker("issue", "--number", str(min(CREDENTIALS_PER_CALL, count - len(new))))
+        self.tokens |= new
+        return list(new)
+
+    def memory_mib(self, field: str) -> int:
+        statuses = (Path(f"/proc/{node['pid']}/status").read_text() for node in self.nodes)
+        return max(int(status.split(f"{field}:")[1].split()[0]) for status in statuses) >> 10
+
+    def disk_mib(self) -> int:
+        def size(node: Path) -> int:
+            # Nodes remove files meanwhile, which du reports and goes on.
+            return int(subprocess.run(["du", "-sm", node], capture_output=True, check=False).stdout.split()[0])
+
+        return max(size(node) for node in self.folder.iterdir() if node.is_dir())
+
+    async def step(self, what: str, work: Awaitable[object]) -> None:
+        """Prints a row of the table when the work is done."""
+        began = time.monotonic()
+        await work
+        seconds = time.monotonic() - began
+        cells = [what, f"{seconds:.1f} s", *(f"{self.memory_mib(field)} MiB" for field in ("VmRSS", "VmHWM"))]
+        print("|", " | ".join(cells), f"| {self.disk_mib()} MiB |", flush=True)
+
+
+def text(value: str) -> bytes:
+    return struct.pack("!H", len(value)) + value.encode()
+
+
+def packet(kind: int, body: bytes) -> bytes:
+    length = len(body)
+    return bytes([kind, length] if length < 128 else [kind, length & 127 | 128, length >> 7]) + body
+
+
+class Client:
+    """A connection of MQTT 3.1.1, for packets below 16 KiB."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.reader, self.writer, self.unread = reader, writer, b""
+        self.has_session = False
+
+    @classmethod
+    async def connect(cls, cluster: Cluster, name: str, number: int, clean: bool = False) -> "Client":
+        host, port = cluster.nodes[number % len(cluster.nodes)]["mqtt"].rsplit(":", 1)
+        # A single address has too few ports for a fleet.
+        source = (f"127.0.1.{number % 200 + 1}", 0)
+        client = cls(*await asyncio.open_connection(host, port, local_addr=source))
+        head = text("MQTT") + bytes([4, 0xC2 if clean else 0xC0, 0, 0])
+        client.writer.write(packet(0x10, head + text(name) + text(name) + text(cluster.tokens[name])))
+        _, _, present, code = await client.reader.readexactly(4)
+        if code:
+            client.writer.close()
+            raise Refused(f"{name}: CONNACK {code}")
+        client.has_session = bool(present)
+        return client
+
+    async def packets(self) -> list[bytes]:
+        """The bodies of the packets that have arrived."""
+        more = await asyncio.wait_for(self.reader.read(1 << 18), PATIENCE_SECONDS)
+        assert more, "a node has closed a connection"
+        data, at, bodies = self.unread + more, 0, []
+        while len(data) - at > 2:
+            length, start = data[at + 1], at + 2
+            if length > 127:
+                length, start = length & 127 | data[start] << 7, start + 1
+            if start + length > len(data):
+                break
+            bodies.append(data[start : start + length])
+            at = start + length
+        self.unread = data[at:]
+        return bodies
+
+    async def publish(self, messages: list[tuple[str, int]], retain: bool = False) -> None:
+        """Publishes numbers to topics at QoS 1, and waits for all PUBACKs."""
+        padding = bytes(PAYLOAD_BYTES - 4)
+        bodies = (text(topic) + struct.pack("!HI", at + 1, number) + padding for at, (topic, number) in enumerate(messages))
+        self.writer.write(b"".join(packet(0x32 | retain, body) for body in bodies))
+        await asyncio.wait_for(self.reader.readexactly(4 * len(messages)), PATIENCE_SECONDS)
+
+    async def publish_all(self, messages: Iterator[tuple[str, int]]) -> None:
+        while window := [message for _, message in zip(range(WINDOW), messages)]:
+            await self.publish(window)
+
+    async def subscribe(self, *filters: str, qos: int = 1) -> None:
+        self.writer.write(packet(0x82, b"\0\1" + b"".join(text(it) + bytes([qos]) for it in filters)))
+        answer = await self.reader.readexactly(4 + len(filters))
+        assert answer == packet(0x90, b"\0\1" + bytes([qos]) * len(filters)), answer
+
+    async def receive(self, count: int, first: int = 0) -> None:
+        """Acknowledges so many messages, which must have the numbers from `first` on."""
+        numbers: list[int] = []
+        while len(numbers) < count:
+            bodies = await self.packets()
+            numbers += (int.from_bytes(body[-PAYLOAD_BYTES:][:4]) for body in bodies)
+            self.writer.write(b"".join(b"\x40\x02" + body[-PAYLOAD_BYTES - 2 : -PAYLOAD_BYTES] for body in bodies))
+        assert numbers == list(range(first, first + count)), numbers
+
+    async def leave(self) -> None:
+        self.writer.write(packet(0xE0, b""))
+        assert not await self.reader.read(), "a message too many"
+        self.writer.close()
+
+
+async def each(numbers: Iterable[int], work: Callable[[int], Awaitable[None]]) -> None:
+    async def some(left: Iterator[int]) -> None:
+        for number in left:
+            await work(number)
+
+    left = iter(numbers)
+    await asyncio.gather(*(some(left) for _ in range(CLIENTS_AT_ONCE)))
