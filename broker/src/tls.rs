@@ -20,11 +20,11 @@ use self::records::{Records, UNFINISHED_BYTES};
 
 /// Most bytes in one read, and most plain bytes in one write.
 const MOST_BYTES: usize = 64 << 10;
-/// So many bytes are read even if the caller wants fewer.
+/// A read asks for at least this many bytes, even if the caller wants fewer.
 const FEWEST_BYTES: usize = 16 << 10;
 
 thread_local! {
-    /// For writes, the second half has room for the headers of even the smallest records.
+    /// Also large enough for a write in the smallest records, whose overhead adds a half.
     static BUFFER: RefCell<Vec<u8>> = RefCell::new(vec![0; UNFINISHED_BYTES + MOST_BYTES]);
 }
 

@@ -53,6 +53,8 @@ pub enum Input<'a> {
     /// The incarnation of `holder` is over. It need not accept anything any more, and its next incarnation gets batches
     /// from number 1 on.
     Expired { holder: Holder },
+    /// The peer has no members of shared subscriptions any more. The list that clears all its filters may come much later.
+    Left { holder: Holder },
     /// The interest of other workers or nodes changed.
     Interest { token: u64, changes: &'a [InterestChange] },
     /// A barrier ended. `seen`: all workers and live nodes know the filter.

@@ -298,6 +298,7 @@ impl Core {
                 self.drop_requests(holder, out);
                 self.on_expired(holder);
             }
+            Input::Left { holder } => self.clear_interest(holder),
             Input::Interest { token, changes } => self.on_interest(token, changes, view, out),
             Input::Barrier { token, seen } => {
                 for conn in self.on_barrier(token, seen, out) {

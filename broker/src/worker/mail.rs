@@ -133,6 +133,7 @@ fn on_cluster(shared: &Shared, event: ClusterEvent) {
             let holder = Holder::Peer(peer.node);
             shared.step(Input::Sent { to: holder, through: sent });
             shared.step(Input::Expired { holder });
+            shared.step(Input::Left { holder });
         }
         ClusterEvent::Interest { token, changes } => shared.step(Input::Interest { token, changes: &changes }),
         ClusterEvent::Barrier { token, seen } => shared.step(Input::Barrier { token, seen }),

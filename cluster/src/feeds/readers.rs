@@ -47,7 +47,7 @@ struct Follower {
     node: Incarnation,
     /// The queues that may have messages for it, in the order of their turns.
     ready: VecDeque<QueueId>,
-    /// Its [`Request::Filters`].
+    /// The version in its [`Request::Filters`], once that has come.
     asked: Option<Option<u64>>,
     /// The filters that were last sent to the node.
     sent: Option<QueuedFilters>,

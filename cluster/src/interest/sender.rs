@@ -24,7 +24,7 @@ pub(super) struct Sender {
     in_flight: VecDeque<(u64, Changes)>,
     /// Changes since `sent`.
     changed: Changes,
-    /// Of the changes since the last acknowledgement.
+    /// Size of the changes since the last acknowledgement.
     missed_bytes: usize,
 }
 

@@ -68,7 +68,10 @@ impl Workers {
     }
 
     pub(super) fn change(&mut self, holder: Holder, changes: Changes) {
-        self.next.0.entry(holder).or_default().changes.push(changes);
+        let all = &mut self.next.0.entry(holder).or_default().changes;
+        // A peer has no more unacknowledged messages, unless new links repeat them.
+        let earlier = if all.len() as u64 >= IN_FLIGHT { all.pop() } else { None };
+        all.push(changes.union(earlier.unwrap_or_default()));
     }
 
     pub(super) fn clear(&mut self, holder: Holder) {

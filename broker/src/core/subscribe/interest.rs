@@ -57,18 +57,21 @@ impl Core {
                         self.tenants.drop_idle(tenant);
                     }
                 }
-                InterestChange::Clear { holder } => {
-                    let route = self.routes.to(*holder);
-                    let had_events = self.tenants.clear_route(route);
-                    if !self.feeds.are_on() {
-                        self.events.pause(self.clock, had_events);
-                    }
-                }
+                InterestChange::Clear { holder } => self.clear_interest(*holder),
                 InterestChange::Replace { holder } => {
                     let route = self.routes.to(*holder);
                     self.tenants.clear_route(route);
                 }
             }
+        }
+    }
+
+    /// Removes the filters of `holder` that are kept as text.
+    pub(in crate::core) fn clear_interest(&mut self, holder: Holder) {
+        let route = self.routes.to(holder);
+        let had_events = self.tenants.clear_route(route);
+        if !self.feeds.are_on() {
+            self.events.pause(self.clock, had_events);
         }
     }
 

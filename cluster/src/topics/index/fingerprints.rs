@@ -8,8 +8,9 @@ use super::chunks::{Chunks, Hash};
 use super::shapes::STEP_BYTES;
 use crate::topics::{Seeded, mix};
 
-/// Most levels of a filter that are `+`, besides the last one. This bounds the shapes that a look-up tries.
-const INNER_WILDCARDS: u32 = 2;
+/// Most levels of a filter with a `+` before its last level. A look-up tries every shape that fits its topic, so there
+/// must be few, whatever clients subscribe to.
+const LEVELS_WITH_INNER: u8 = 8;
 
 /// One version of a set of (filter, `K`). Versions share their memory, so all workers of a node need the set only once.
 ///
@@ -35,8 +36,8 @@ pub struct FingerprintsMut<K> {
 /// Together with a topic, a shape spells the only filter of that shape that can match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Shape {
-    /// A bit for each of `levels` that is `+`.
-    inner: u8,
+    /// The one of `levels` that is `+`.
+    inner: Option<u8>,
     /// The levels before a final wildcard, or all.
     levels: u8,
     ending: Ending,
@@ -60,13 +61,17 @@ impl Shape {
         };
         let levels = u8::try_from(filter.matches('/').count() + usize::from(ending == Ending::Name)).ok()?;
         let mut wildcards = (0..levels).zip(filter.split('/')).filter(|(_, level)| *level == "+");
-        let inner = wildcards.try_fold(0, |bits, (at, _)| Some(bits | 1_u8.checked_shl(at.into())?))?;
-        (u8::count_ones(inner) <= INNER_WILDCARDS).then_some(Self { inner, levels, ending })
+        let inner = wildcards.next().map(|(at, _)| at);
+        (inner.is_none() || levels <= LEVELS_WITH_INNER && wildcards.next().is_none()).then_some(Self {
+            inner,
+            levels,
+            ending,
+        })
     }
 }
 
-/// Whether [`Fingerprints`] can keep a valid filter. It must not begin with `$`. Besides its last level, only two of its
-/// first eight may be wildcards.
+/// Whether [`Fingerprints`] can keep a valid filter. It must not begin with `$`. It may have one `+` before its last
+/// level if it has at most eight levels, not counting a final wildcard.
 pub fn has_fingerprint(filter: &str) -> bool {
     Shape::of(filter).is_some()
 }
@@ -84,24 +89,30 @@ impl<K> Fingerprints<K> {
         if topic.starts_with('$') {
             return 0;
         }
-        let (depth, mut steps) = (topic.split('/').count(), self.shapes.len());
-        // Shapes are sorted, so the next one mostly goes on from the hash of the last.
-        let (mut inner, mut hashed, mut hash, mut levels) = (0, 0, [0; 2], topic.split('/'));
-        for shape in self.shapes.keys() {
-            let wildcard = match (shape.ending, depth.checked_sub(shape.levels.into())) {
-                (Ending::Name, Some(0)) => None,
-                (Ending::Single, Some(1)) => Some("+"),
-                (Ending::Multi, Some(_)) => Some("#"),
+        let depth = u8::try_from(topic.split('/').count()).unwrap_or(u8::MAX);
+        // Shapes with an inner `+` come last.
+        let last = self.shapes.keys().next_back().and_then(|shape| shape.inner);
+        let inners = (0..depth).map(Some).take_while(|inner| *inner <= last);
+        [None].into_iter().chain(inners).map(|inner| self.try_shapes(inner, (topic, depth), &mut visit)).sum()
+    }
+
+    /// The same for the shapes with this inner `+`. Each goes on from the hash of the one before it.
+    fn try_shapes(&self, inner: Option<u8>, (topic, depth): (&str, u8), visit: &mut impl FnMut(usize)) -> usize {
+        let (mut steps, mut hashed, mut hash, mut levels) = (0, 0, [0; 2], topic.split('/'));
+        let fitting =
+            Shape { inner, levels: 0, ending: Ending::Name }..=Shape { inner, levels: depth, ending: Ending::Multi };
+        for (shape, _) in self.shapes.range(fitting) {
+            let wildcard = match (shape.ending, depth - shape.levels) {
+                (Ending::Name, 0) => None,
+                (Ending::Single, 1) => Some("+"),
+                (Ending::Multi, _) => Some("#"),
                 _ => continue,
             };
-            if shape.inner != inner {
-                (inner, hashed, hash, levels) = (shape.inner, 0, [0; 2], topic.split('/'));
-            }
             for (at, level) in (hashed..shape.levels).zip(&mut levels) {
-                hash = self.extended(hash, if inner.unbounded_shr(at.into()) & 1 == 1 { "+" } else { level });
-                steps += 1 + level.len() / STEP_BYTES;
+                hash = self.extended(hash, if inner == Some(at) { "+" } else { level });
+                steps += level.len() / STEP_BYTES;
             }
-            hashed = shape.levels;
+            (hashed, steps) = (shape.levels, steps + 1);
             let whole = wildcard.map_or(hash, |wildcard| self.extended(hash, wildcard));
             self.entries.tags(shortened(whole)).for_each(|tag| visit(tag.into()));
         }
@@ -211,8 +222,19 @@ mod tests {
 
     #[test]
     fn the_filters_of_a_fleet_have_fingerprints() {
-        assert!(["cmd/d", "cmd/d/+", "cmd/d/#", "#", "+", "a/$b", "+/d/+/+"].into_iter().all(has_fingerprint));
-        assert!(!["+/+/+/d", "0/1/2/3/4/5/6/7/+/d", "$SYS/a", "$share/g/a"].into_iter().any(has_fingerprint));
+        assert!(["cmd/d", "cmd/d/+", "cmd/d/#", "#", "+", "a/$b", "+/d/+"].into_iter().all(has_fingerprint));
+        assert!(!["+/+/d", "+/1/2/3/4/5/6/7/d", "$SYS/a", "$share/g/a"].into_iter().any(has_fingerprint));
+    }
+
+    #[test]
+    fn p12_the_shapes_of_one_client_cost_the_topics_of_others_little() {
+        let mut set = FingerprintsMut::new(1);
+        for (levels, inner) in (1..40).flat_map(|levels| (0..=levels).map(move |inner| (levels, inner))) {
+            let filter = String::from_iter((0..levels).map(|at| if at == inner { "+/" } else { "me/" }));
+            ["x", "+", "#"].iter().for_each(|last| set.insert(&format!("{filter}{last}"), ()));
+        }
+        let steps = |levels| set.current.for_each_match(&vec!["t"; levels].join("/"), |_| {});
+        assert!(steps(3) <= 20 && (1..50).all(|levels| steps(levels) <= 60 + levels));
     }
 
     proptest! {
