@@ -164,7 +164,7 @@ impl Observer for Replayed {
         self.0.add_all(queued.by_body());
     }
 
-    fn finished(&mut self) {}
+    fn finished(&mut self, _: u64) {}
 }
 
 impl Old<'_> {

@@ -20,7 +20,7 @@ use crate::pulse::{IDLE_HEARTBEAT, Times};
 
 /// Log bytes after which the metadata group makes a snapshot.
 const META_SNAPSHOT_BYTES: u64 = 8 << 20;
-/// Log bytes after which a session shard makes a snapshot.
+/// Log bytes after which a session shard makes a snapshot, unless its last snapshot is larger than this.
 const SHARD_SNAPSHOT_BYTES: u64 = 16 << 20;
 /// Log bytes that stay behind a snapshot, so that a follower that lags a little need not get the whole snapshot.
 const META_KEPT_BYTES: u64 = 256 << 10;

@@ -28,6 +28,8 @@ impl Purge {
 #[derive(Debug)]
 pub(crate) struct LogSizes {
     snapshot_bytes: u64,
+    /// See [`LogSizes::set_state_bytes`].
+    state_bytes: u64,
     kept_bytes: u64,
     /// Bytes of all entries so far, and at the last snapshot.
     total: u64,
@@ -45,6 +47,7 @@ impl LogSizes {
         Self {
             snapshot_bytes,
             kept_bytes,
+            state_bytes: 0,
             total: 0,
             at_snapshot: 0,
             last: None,
@@ -53,10 +56,21 @@ impl LogSizes {
         }
     }
 
+    /// The last snapshot has this size. The next one is due only when as much log follows it, so that the snapshots of a
+    /// large state cost no more than its log.
+    pub(crate) fn set_state_bytes(&mut self, bytes: usize) {
+        self.state_bytes = bytes as u64;
+    }
+
+    /// Bytes of log between two snapshots.
+    fn interval(&self) -> u64 {
+        self.snapshot_bytes.max(self.state_bytes)
+    }
+
     /// Counts an applied entry.
     pub(crate) fn add(&mut self, index: u64, bytes: u64) {
         (self.total, self.last) = (self.total + bytes, Some(index));
-        if self.total - self.marks.back().map_or(0, |(_, total)| *total) >= self.snapshot_bytes / MARKS {
+        if self.total - self.marks.back().map_or(0, |(_, total)| *total) >= self.interval() / MARKS {
             self.marks.push_back((index, self.total));
         }
         if self.marks.len() as u64 > 2 * PINNED_SNAPSHOTS * MARKS {
@@ -71,13 +85,13 @@ impl LogSizes {
 
     /// Whether a snapshot is due.
     pub(crate) fn is_due(&self) -> bool {
-        self.total - self.at_snapshot >= self.snapshot_bytes
+        self.total - self.at_snapshot >= self.interval()
     }
 
     /// A snapshot of all entries so far begins.
     pub(crate) fn snapshot(&mut self) -> Purge {
         self.at_snapshot = self.total;
-        let pinned = self.kept_bytes.saturating_add(self.snapshot_bytes.saturating_mul(PINNED_SNAPSHOTS));
+        let pinned = self.kept_bytes.saturating_add(self.interval().saturating_mul(PINNED_SNAPSHOTS));
         Purge { upto: self.followed_by(self.kept_bytes).or(self.restored), overdue: self.followed_by(pinned) }
     }
 
@@ -122,6 +136,17 @@ mod tests {
         let sizes = &mut LogSizes::new(6400, 1000);
         sizes.restored(Some(70));
         assert_eq!(after(71..=72, 100, sizes), (Some(70), None));
+    }
+
+    #[test]
+    fn a_large_state_has_more_log_between_snapshots_and_for_slow_followers() {
+        let sizes = &mut LogSizes::new(100, 0);
+        sizes.set_state_bytes(6400);
+        sizes.add(1, 6399);
+        assert!(!sizes.is_due());
+        sizes.add(2, 1);
+        assert!(sizes.is_due());
+        assert_eq!(after(3..=1000, 100, sizes), (Some(1000), Some(1000 - 64 * PINNED_SNAPSHOTS)));
     }
 
     #[test]

@@ -133,7 +133,7 @@ impl Machine {
         let index = LogIndex(meta.last_log_id.map_or(0, |id| id.index()));
         let state = self.state.get_mut();
         guard(|| {
-            state.restore(bytes)?;
+            run_blocking(|| state.restore(bytes))?;
             state.applied(index);
             Ok(())
         })
@@ -141,7 +141,15 @@ impl Machine {
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.sizes.restored(meta.last_log_id.map(|id| id.index()));
+        self.note_size(bytes);
         Ok(())
+    }
+
+    fn note_size(&mut self, snapshot: &Bytes) {
+        // Only the segment log is made for long logs.
+        if self.group != GroupId::METADATA {
+            self.sizes.set_state_bytes(snapshot.len());
+        }
     }
 }
 
@@ -204,6 +212,9 @@ impl RaftStateMachine<Types> for Machine {
         let state = self.state.get_mut();
         let bytes =
             guard(|| Ok(run_blocking(|| state.snapshot()))).map_err(|e| self.signals.stop(self.group, e.to_string()));
+        if let Ok(bytes) = &bytes {
+            self.note_size(bytes);
+        }
         let meta = SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() };
         Builder {
             meta,

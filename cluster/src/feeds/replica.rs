@@ -121,7 +121,7 @@ impl Observer for Watcher {
         self.source.changed(news);
     }
 
-    fn finished(&mut self) {
-        self.source.store.note_finished();
+    fn finished(&mut self, bytes: u64) {
+        self.source.store.note_finished(bytes);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The recent messages of one shard never take much more than this. That bounds a file, which is made in memory.
 const SHARD_BYTES: usize = 32 << 20;
 
-/// Bytes for recent messages. Beyond them, shards make snapshots; beyond twice as many, they wait for the disk.
+/// Bytes for recent messages. Beyond them, shards write files; beyond twice as many, they wait for the disk.
 #[derive(Debug)]
 pub struct Budget {
     bytes: usize,
@@ -46,7 +46,7 @@ impl Share {
         self.budget.users.fetch_add(usize::from(used > 0).wrapping_sub(usize::from(before > 0)), Ordering::Relaxed);
     }
 
-    /// Whether the shard should make a snapshot.
+    /// Whether the shard should write a file soon.
     pub(super) fn is_large(&self) -> bool {
         self.exceeds(SHARD_BYTES / 2, self.budget.bytes)
     }

@@ -13,6 +13,8 @@
 //! others are postcard's. Checksums are CRC-32C. The last one covers header, directory and offset. Those of runs and
 //! bodies begin with their key or offset, so that bytes in the wrong place do not pass.
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::io;
 use std::ops::Range;
 
@@ -252,6 +254,23 @@ impl Directory {
         };
         self.among(keys).map(share).sum()
     }
+}
+
+/// The keys of all messages in these files. It reads each directory once, and keeps only the result in memory.
+pub(super) fn keys_of<'a>(directories: impl Iterator<Item = &'a Directory>) -> Keys {
+    let mut runs = Vec::from_iter(directories.map(Directory::runs));
+    let files = 0..runs.len();
+    let mut next_of = |file: usize| runs[file].next().map(|run| Reverse((run.keys.start, run.keys.end, file)));
+    let mut firsts: BinaryHeap<_> = files.filter_map(&mut next_of).collect();
+    let mut keys: Vec<Range<Key>> = Vec::new();
+    while let Some(Reverse((start, end, file))) = firsts.pop() {
+        match keys.last_mut().filter(|last| start <= last.end) {
+            Some(last) => last.end = last.end.max(end),
+            None => keys.push(start..end),
+        }
+        firsts.extend(next_of(file));
+    }
+    keys.into()
 }
 
 /// A part of a file in memory.

@@ -5,6 +5,7 @@
 //! of finished messages, and copies what a replica lacks from the others.
 
 mod budget;
+mod changes;
 mod copies;
 mod file;
 mod keys;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +22,7 @@ use crate::limits::disk_reserve;
 pub struct Upkeep {
     /// The pause between two rounds. A round frees space, repairs what is missing, and checks one file.
     pub pause: Duration,
-    /// While messages are being finished, a shard makes a snapshot at least this often. Only that frees their space.
+    /// How often a shard decides whether its finished messages are worth a snapshot. Only that frees their space.
     pub snapshot_every: Duration,
     /// The pause after all files were checked.
     pub check_every: Duration,
@@ -77,6 +78,19 @@ impl ShardFiles {
 
     /// Runs for ever. It sleeps while the shard has no messages.
     pub(super) async fn run_upkeep(self: Arc<Self>) {
+        // A round may wait for other shards and other nodes, and a flush must not.
+        join(self.run_flushes(), self.run_rounds()).await;
+    }
+
+    /// After a failure, the next round asks again.
+    async fn run_flushes(&self) {
+        loop {
+            self.store.flush_due.notified().await;
+            self.logged(self.with_store(|store| store.flush(None)).await);
+        }
+    }
+
+    async fn run_rounds(&self) {
         let mut progress = Progress::default();
         loop {
             if self.store.is_unused() {
@@ -90,9 +104,8 @@ impl ShardFiles {
     /// A step that fails is tried again in the next round, and does not hold up the others.
     async fn round(&self, progress: &mut Progress) {
         let (now, upkeep) = (self.node.config.clock.now(), self.node.config.upkeep);
-        if now >= progress.next_snapshot && self.store.has_finished() || self.store.is_large() {
+        if self.store.free_memory() || now >= progress.next_snapshot && self.store.free_finished() {
             progress.next_snapshot = now + upkeep.snapshot_every;
-            self.store.snapshot_due.notify_one();
         }
         // First, because on a full disk only removing files lets the other steps succeed.
         let revision = self.store.revision();
@@ -235,7 +248,7 @@ impl SnapshotFiles for ShardFiles {
     }
 
     fn saved(&self, snapshot: &[u8]) -> io::Result<()> {
-        (self.node.config.retention_of)(snapshot).map(|retention| self.store.saved(retention))
+        (self.node.config.retention_of)(snapshot).map(|retention| self.store.saved(retention, snapshot.len()))
     }
 
     fn fetch(self: Arc<Self>, snapshot: Option<Bytes>, leader: NodeId) -> BoxFuture<'static, io::Result<()>> {

@@ -18,6 +18,8 @@ use tokio::sync::Notify;
 use self::folder::{File, Folder};
 pub use self::read::{Amount, CopyCursor, ReadError};
 use super::budget::{Budget, Share};
+use super::changes::Changes;
+use super::file::keys_of;
 use super::keys::{Key, Keys, Retention};
 use super::recent::{BodyId, Recent};
 use crate::disk::SharedDisk;
@@ -37,6 +39,8 @@ pub struct MessageStore {
     rewriting: Mutex<()>,
     /// A snapshot would free memory or disk space.
     pub(super) snapshot_due: Notify,
+    /// Memory must be freed, but too little has changed for a snapshot.
+    pub(super) flush_due: Notify,
     /// The store has got its first message, or needs repair.
     pub(super) upkeep_due: Notify,
 }
@@ -56,17 +60,20 @@ struct State {
     retention: Arc<Retention>,
     /// Counts the changes of `retention`, and the losses of messages.
     revision: u64,
-    /// Snapshots that must be saved to free the space of the finished messages.
-    snapshots_owed: u8,
+    changes: Changes,
     /// Whether a damaged file was set aside since a snapshot was saved.
     has_lost: bool,
-    /// Whether `snapshot_due` was notified since then, because of the memory.
+    /// Whether the store waits for a snapshot or a flush to free its memory.
     has_asked: bool,
 }
 
 impl State {
+    fn memory(&self) -> usize {
+        self.recent.bytes() + self.sealed.iter().map(|sealed| sealed.bytes()).sum::<usize>()
+    }
+
     fn count_memory(&mut self) {
-        self.share.set(self.recent.bytes() + self.sealed.iter().map(|sealed| sealed.bytes()).sum::<usize>());
+        self.share.set(self.memory());
     }
 
     /// All messages in memory. They do not change any more, so they can be read without the lock.
@@ -105,7 +112,7 @@ impl Drop for Appender<'_> {
     fn drop(&mut self) {
         self.state.count_memory();
         if self.state.share.is_large() && !std::mem::replace(&mut self.state.has_asked, true) {
-            self.store.snapshot_due.notify_one();
+            self.store.ask_for_memory(&self.state);
         }
         if self.was_empty {
             self.store.upkeep_due.notify_one();
@@ -129,12 +136,12 @@ impl MessageStore {
             suspects: BTreeSet::new(),
             retention: Arc::default(),
             revision: 0,
-            snapshots_owed: 0,
+            changes: Changes::default(),
             has_lost: false,
             has_asked: false,
         };
-        let (flushing, rewriting, snapshot_due, upkeep_due) = Default::default();
-        Ok(Self { group, folder, state: Mutex::new(state), flushing, rewriting, snapshot_due, upkeep_due })
+        let (flushing, rewriting, snapshot_due, flush_due, upkeep_due) = Default::default();
+        Ok(Self { group, folder, state: Mutex::new(state), flushing, rewriting, snapshot_due, flush_due, upkeep_due })
     }
 
     /// Begins to add messages.
@@ -152,10 +159,14 @@ impl MessageStore {
         }
     }
 
-    /// Notes that messages were finished. A snapshot then follows in time, which frees their space.
-    pub fn note_finished(&self) {
-        // The next one to be saved may have begun already.
-        self.state.lock().snapshots_owed = 2;
+    /// Notes that so many bytes of messages were finished. A snapshot then follows in time, which frees their space.
+    pub fn note_finished(&self, bytes: u64) {
+        self.state.lock().changes.finished(bytes);
+    }
+
+    fn ask_for_memory(&self, state: &State) {
+        let due = if state.changes.has_added_enough(state.memory()) { &self.snapshot_due } else { &self.flush_due };
+        due.notify_one();
     }
 
     /// Whether it must be [flushed](Self::flush) before it takes more.
@@ -179,17 +190,22 @@ impl MessageStore {
             content.map_or(Ok(()), |content| self.add_file(&content))?;
             let mut state = self.state.lock();
             state.sealed.remove(0);
+            state.changes.flushed(recent.bytes());
             state.count_memory();
+        }
+        if snapshot.is_none() {
+            self.state.lock().has_asked = false;
         }
         Ok(())
     }
 
     /// A snapshot with this retention is durable. Only now may files lose what it calls finished: an older snapshot
     /// would need that again after a crash.
-    pub fn saved(&self, retention: Retention) {
+    pub fn saved(&self, retention: Retention, snapshot_bytes: usize) {
         let mut state = self.state.lock();
         (state.retention, state.revision, state.has_asked) = (Arc::new(retention), state.revision + 1, false);
-        (state.snapshots_owed, state.has_lost) = (state.snapshots_owed.saturating_sub(1), false);
+        state.has_lost = false;
+        state.changes.snapshot_saved(snapshot_bytes);
         if state.is_empty() && !state.retention.needed.is_empty() {
             self.upkeep_due.notify_one();
         }
@@ -198,8 +214,7 @@ impl MessageStore {
     /// Those of `needed` that no file has. Takes time by the size of the directories.
     pub fn lacks(&self, needed: &Keys) -> Keys {
         let files = self.state.lock().files.clone();
-        let lacks = |left: Keys, file: &Arc<File>| left.without(&file.directory.runs().map(|run| run.keys).collect());
-        files.values().fold(needed.clone(), lacks)
+        needed.without(&keys_of(files.values().map(|file| &file.directory)))
     }
 
     /// The messages that the saved snapshot needs.

@@ -20,8 +20,8 @@ pub trait Observer: Send + 'static {
     /// An entry has done more to queues. Comes after [`Observer::queued`].
     fn changed(&mut self, _news: News) {}
 
-    /// Messages have left their queues.
-    fn finished(&mut self);
+    /// Messages of about so many bytes have left their queues.
+    fn finished(&mut self, bytes: u64);
 }
 
 /// One replica of a shard.
@@ -79,7 +79,7 @@ impl<O: Observer> Replicated for Machine<O> {
         if std::mem::replace(&mut self.entry.0, index) != index {
             self.end_entry();
         }
-        let finishes = self.state.queues.finishes;
+        let before = self.state.queues.finished_bytes;
         let outcome = match Append::decode(command) {
             Some(append) => self.state.append(&append?, &mut self.entry.1, &mut self.effects),
             None => match Command::decode(command)? {
@@ -87,8 +87,9 @@ impl<O: Observer> Replicated for Machine<O> {
                 command => self.state.apply_queueing(command, &mut self.entry.1, &mut self.effects),
             },
         };
-        if self.state.queues.finishes != finishes {
-            self.observer.finished();
+        let finished = self.state.queues.finished_bytes.wrapping_sub(before);
+        if finished > 0 {
+            self.observer.finished(finished);
         }
         Ok(outcome.encode())
     }

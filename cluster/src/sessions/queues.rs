@@ -17,6 +17,9 @@ use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, Epoch, Incarnation, QueueId, SessionId, WorkerId};
 use crate::queues::{Key, Retention};
 
+/// About the bytes that a message takes in a file besides its topic and content.
+const STORED_OVERHEAD: u64 = 16;
+
 /// What the queues of each broker hold in a shard. Only brokers that have messages there. Cheap to clone.
 pub type QueueUsage = OrdMap<BrokerId, QueueSize>;
 
@@ -49,8 +52,8 @@ pub(super) struct Queues {
     pub(super) refusing: BTreeMap<BrokerId, (QueueLimits, BTreeSet<QueueId>)>,
     /// Whether a backup is being restored. Its sessions keep their IDs, so any queue may be yet to come.
     pub(super) is_restoring: bool,
-    /// Changes whenever messages are finished.
-    pub(super) finishes: u64,
+    /// About the bytes that all finished messages took in files. It wraps.
+    pub(super) finished_bytes: u64,
     /// See [`super::ShardView::queue_commands`].
     pub(super) commands: u64,
     /// See [`super::QueuedFilters::version`].
@@ -91,8 +94,10 @@ impl Queues {
                 self.usage.remove(&queue.owner.broker);
             }
         }
-        if queue.size().messages < size.messages.saturating_add(queue.next() - next) {
-            self.finishes = self.finishes.wrapping_add(1);
+        let finished = size + QueueSize { messages: queue.next() - next, bytes: 0 } - queue.size();
+        if finished.messages > 0 {
+            let bytes = finished.messages.saturating_mul(STORED_OVERHEAD).saturating_add(finished.bytes);
+            self.finished_bytes = self.finished_bytes.wrapping_add(bytes);
         }
         if queue.due() != due {
             due.into_iter().for_each(|at| _ = self.due.remove(&(at, id)));

@@ -1,5 +1,6 @@
 //! The shard's state as versioned, deterministic bytes.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -38,20 +39,20 @@ const FIRST_LEVEL: [u8; 1] = [1];
 /// No shard ever grants this many claims. A snapshot with a larger epoch is invalid, so epochs never overflow.
 pub(super) const EPOCHS: u64 = 1 << 63;
 
-/// The stored fields. All others are derived from them.
+/// The stored fields. All others are derived from them. Large tables are borrowed, so a snapshot copies no session.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct Stored<'a> {
     last_epoch: Epoch,
     time: u64,
     ticker: Option<(Incarnation, u64)>,
     expired: BTreeMap<NodeId, IncarnationNumber>,
-    records: BTreeMap<ClaimKey, Record>,
+    records: Cow<'a, BTreeMap<ClaimKey, Record>>,
     buckets: BTreeMap<ClaimKey, Bucket>,
     sweep: Option<Sweep>,
     streams: BTreeMap<Incarnation, Sequence>,
-    attached: BTreeMap<Claimant, Attached>,
-    sessions: BTreeMap<ClaimKey, Session>,
-    due_wills: BTreeMap<ClaimKey, DueWill>,
+    attached: Cow<'a, BTreeMap<Claimant, Attached>>,
+    sessions: Cow<'a, BTreeMap<ClaimKey, Session>>,
+    due_wills: Cow<'a, BTreeMap<ClaimKey, DueWill>>,
     firing: BTreeMap<(ClaimKey, Epoch), Bytes>,
     will_times: BTreeMap<(ClaimKey, Epoch), u64>,
     unstarted: BTreeSet<(u64, Timer)>,
@@ -83,13 +84,13 @@ impl ShardState {
             time: self.time,
             ticker: self.ticker,
             expired: self.expired.iter().map(|(n, i)| (*n, *i)).collect(),
-            records: self.records.clone(),
+            records: Cow::Borrowed(&self.records),
             buckets: self.buckets.clone(),
             sweep: self.sweep.clone(),
             streams: self.streams.clone(),
-            attached: self.attached.clone(),
-            sessions: self.sessions.clone(),
-            due_wills: self.due_wills.clone(),
+            attached: Cow::Borrowed(&self.attached),
+            sessions: Cow::Borrowed(&self.sessions),
+            due_wills: Cow::Borrowed(&self.due_wills),
             firing: self.firing.iter().map(|(k, m)| (k.clone(), m.clone())).collect(),
             will_times: self.will_times.iter().map(|(k, time)| (k.clone(), *time)).collect(),
             unstarted: self.unstarted.keys().cloned().collect(),
@@ -126,7 +127,7 @@ impl ShardState {
     pub fn restore(bytes: &[u8]) -> Result<Self, UnknownCommand> {
         const WHAT: &str = "shard snapshot";
         let (mut queues, mut owners, mut notes) = (Queues::default(), Owners::default(), BTreeMap::new());
-        let (stored, events): (Stored, Events) = match bytes.first() {
+        let (stored, events): (Stored<'_>, Events) = match bytes.first() {
             Some(&WITH_NOTES) => {
                 let all: (Retention, _, _, _, _, _) = decode(WITH_NOTES, bytes, WHAT)?;
                 (queues, owners, notes) = (all.3, all.4, all.5);
@@ -156,10 +157,10 @@ impl ShardState {
         if stored.numbers.len() != stored.unstarted.len() {
             return Err(UnknownCommand(format!("{WHAT}: not one number for each timer")));
         }
-        let expired = expired.into_iter().collect();
+        let (expired, records) = (expired.into_iter().collect(), records.into_owned());
         let mut state = ShardState { last_epoch, time, ticker, expired, buckets, sweep, events, ..Self::default() };
         streams.keys().chain(queues.streams.keys().map(|(of, _)| of)).for_each(|incarnation| state.count(*incarnation));
-        (state.queues, state.sessions) = (queues, stored.sessions);
+        (state.queues, state.sessions) = (queues, stored.sessions.into_owned());
         if !state.derive_queues() {
             return Err(UnknownCommand(format!("{WHAT}: a queue has no owner, or messages behind its end")));
         }
@@ -173,7 +174,7 @@ impl ShardState {
             }
         }
         (state.records, state.streams) = (records, streams);
-        (state.attached, state.due_wills) = (stored.attached, stored.due_wills);
+        (state.attached, state.due_wills) = (stored.attached.into_owned(), stored.due_wills.into_owned());
         state.names = state.sessions.values().map(|session| session.id).collect();
         state.firing = stored.firing.into_iter().collect();
         state.will_times = stored.will_times.into_iter().collect();

@@ -182,7 +182,7 @@ struct Seen(Vec<(LogIndex, usize, Vec<Effect>)>, std::sync::Arc<std::sync::atomi
 impl Observer for Seen {
     fn queued(&mut self, _: &Queued, _: &ShardState) {}
 
-    fn finished(&mut self) {}
+    fn finished(&mut self, _: u64) {}
 
     fn applied(&mut self, index: LogIndex, view: ShardView, effects: Vec<Effect>) {
         self.1.fetch_add(effects.len(), std::sync::atomic::Ordering::Relaxed);

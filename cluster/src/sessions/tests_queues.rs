@@ -48,7 +48,7 @@ impl Observer for Stored {
         }
     }
 
-    fn finished(&mut self) {
+    fn finished(&mut self, _: u64) {
         self.has_finished = true;
     }
 }

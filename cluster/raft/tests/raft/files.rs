@@ -102,6 +102,39 @@ fn memory_stays_within_its_budget_long_before_the_log_asks_for_a_snapshot() {
 }
 
 #[test]
+fn a_shard_with_many_sessions_writes_no_more_snapshots_than_changes() {
+    const MESSAGES: u64 = 1000;
+    // With few sessions, the log and the memory would each ask for a snapshot after every 20 messages.
+    let storage = Storage { memory: 20 * LEN, ..Storage::SMALL };
+    let kept = |_: &_| Kept { is_shard: true, snapshot_bytes: 20 * LEN as u64, ..Kept::default() };
+    let (mut cluster, mut commands) = (Cluster::with_storage(1, storage, kept), Commands::default());
+    let node = &mut cluster.nodes[0];
+    for some in commands.sessions(2000).chunks(100) {
+        eventually("they are applied", || {
+            node.on(async |groups| groups.propose_all(GROUP, some.to_vec()).await).is_ok()
+        });
+    }
+    let (mut snapshot, mut written) = (Vec::new(), 0);
+    for first in (0..MESSAGES).step_by(25) {
+        publish(node, &mut commands, 1, first..first + 25);
+        eventually("the memory is free", || node.memory() <= storage.memory);
+        let saved = fs::read(node.dir.join(format!("{GROUP}.snap"))).unwrap_or_default();
+        written += if saved == snapshot { 0 } else { saved.len() };
+        snapshot = saved;
+    }
+    assert!(
+        snapshot.len() > 150 * LEN && written < 3 * MESSAGES as usize * LEN,
+        "{written} bytes in snapshots of {}",
+        snapshot.len()
+    );
+    node.kill();
+    node.restart();
+    eventually("all messages are back", || has(node, 1, 0..MESSAGES));
+    propose(node, commands.finish(1, 0..MESSAGES));
+    eventually("their space is free", || files(node, "messages").is_empty());
+}
+
+#[test]
 fn finished_messages_free_their_space_while_another_queue_sleeps() {
     let (cluster, mut commands) = cluster(3, 500_000);
     for round in 0..5 {

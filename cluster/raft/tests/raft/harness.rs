@@ -262,7 +262,12 @@ impl Cluster {
 
     /// The same, with what each node keeps.
     pub fn with(n: u64, kept: impl Fn(&Node) -> Kept) -> Cluster {
-        let mut cluster = Cluster::bare(n);
+        Cluster::with_storage(n, Storage::SMALL, kept)
+    }
+
+    /// The same, with other message stores.
+    pub fn with_storage(n: u64, storage: Storage, kept: impl Fn(&Node) -> Kept) -> Cluster {
+        let mut cluster = Cluster::bare_with(n, storage);
         for node in &mut cluster.nodes {
             let kept = kept(node);
             node.kept.insert(GROUP, kept);

@@ -2,6 +2,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use futures_util::FutureExt;
 use proptest::prelude::*;
 
 use super::*;
@@ -65,7 +66,7 @@ impl Model {
 
     fn snapshot(&self, store: &MessageStore) {
         store.flush(Some(&self.retention())).unwrap();
-        store.saved(self.retention());
+        store.saved(self.retention(), 0);
     }
 
     fn is_in(&self, store: &MessageStore) -> bool {
@@ -113,6 +114,38 @@ fn files_and_copies_hold_a_message_of_more_than_16_mib() {
         copy(&store, &other, model.retention().needed);
         assert!(model.is_in(&store) && model.is_in(&other));
     }
+}
+
+#[test]
+fn a_large_shard_frees_memory_without_a_snapshot_also_after_a_full_disk() {
+    let (disk, mut model) = (MemDisk::new(1), Model::default());
+    let store = MessageStore::open(Arc::new(disk.clone()), Path::new(DIR), GroupId(3), Budget::new(5000)).unwrap();
+    let asked = || [&store.flush_due, &store.snapshot_due].map(|due| due.notified().now_or_never().is_some());
+    store.saved(model.retention(), 25_000);
+    for _ in 0..2 {
+        model.publish(&store, [1], 10_000);
+        assert_eq!(asked(), [true, false]);
+        disk.set_capacity(Some(0));
+        assert!(store.flush(None).is_err() && model.is_in(&store) && store.free_memory());
+        assert_eq!(asked(), [true, false]);
+        disk.set_capacity(None);
+        store.flush(None).unwrap();
+        assert!(model.is_in(&store) && !store.free_memory());
+    }
+    model.publish(&store, [1], 10_000);
+    assert_eq!(asked(), [false, true]);
+}
+
+#[test]
+fn only_the_gaps_between_overlapping_files_are_missing() {
+    let store = open(&MemDisk::new(1));
+    for positions in [8..9, 0..5, 1..3, 5..6] {
+        let messages = Vec::from_iter(positions.flat_map(|position| [1, 2].map(|queue| (key(queue, position), 0))));
+        store.add_all([(&b"body"[..], &messages[..])].into_iter());
+        store.flush(None).unwrap();
+    }
+    let needed = Keys::from(vec![key(1, 0)..key(1, 10), key(2, 2)..key(2, 7)]);
+    assert_eq!(store.lacks(&needed).ranges(), [key(1, 6)..key(1, 8), key(1, 9)..key(1, 10), key(2, 6)..key(2, 7)]);
 }
 
 #[test]
@@ -167,7 +200,7 @@ fn a_rewrite_keeps_what_only_an_unsaved_snapshot_calls_finished() {
     store.flush(Some(&model.retention())).unwrap();
     free_space(&store).unwrap();
     assert!(saved.is_in(&store));
-    store.saved(model.retention());
+    store.saved(model.retention(), 0);
     free_space(&store).unwrap();
     assert!(names(&disk).is_empty());
 }
@@ -201,7 +234,7 @@ fn every_flipped_bit_is_found_and_repaired_and_no_read_skips_a_message() {
             break;
         }
         let store = open(&disk);
-        store.saved(model.retention());
+        store.saved(model.retention(), 0);
         for (queue, (_, messages)) in &model.queues {
             assert!(messages.starts_with(&store.read(key(*queue, 0), ALL).unwrap_or_default()), "byte {offset}");
         }
@@ -233,7 +266,7 @@ fn a_merge_keeps_the_intact_copy_of_a_message_that_is_damaged_in_another_file() 
     let store = open(&disk);
     (0..3).for_each(|_| model.publish(&other, [1, 2], 100));
     (0..2).for_each(|_| _ = copy(&other, &store, Keys::all()));
-    store.saved(model.retention());
+    store.saved(model.retention(), 0);
     assert!(disk.flip(&Path::new(DIR).join("3-1.messages"), 150, 1));
     store.rewrite(&[1, 2]).unwrap();
     assert!(store.missing().is_empty() && model.is_in(&store));
@@ -247,7 +280,7 @@ fn a_file_that_is_gone_or_cut_is_missing() {
     model.snapshot(&store);
     disk.open(&only_file(&disk)).unwrap().set_len(60).unwrap();
     let again = open(&disk);
-    again.saved(model.retention());
+    again.saved(model.retention(), 0);
     assert_eq!(again.missing(), model.retention().needed);
     assert!(matches!(store.read(key(1, 0), ALL), Err(ReadError::Missing)));
     store.check(store.suspects()[0]).unwrap();
@@ -329,7 +362,7 @@ impl Replica {
                 store.flush(Some(&self.state.retention()))?;
                 // The snapshot's own file.
                 disk.create(Path::new("/snapshot"))?;
-                store.saved(self.state.retention());
+                store.saved(self.state.retention(), 0);
                 (self.saved, self.log) = (self.state.clone(), Vec::new());
                 return Ok(());
             }
@@ -357,7 +390,7 @@ proptest! {
             if replica.take(step, &store, &disk).is_err() {
                 disk.crash();
                 store = open(&disk);
-                store.saved(replica.saved.retention());
+                store.saved(replica.saved.retention(), 0);
                 prop_assert!(store.missing().is_empty() && replica.saved.is_in(&store));
                 prop_assert!(names(&disk).iter().all(|name| name.ends_with(".messages")), "{:?}", names(&disk));
                 replica.state = replica.saved.clone();

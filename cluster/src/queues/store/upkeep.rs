@@ -147,13 +147,23 @@ impl MessageStore {
         state.is_empty() && state.retention.needed.is_empty()
     }
 
-    /// Whether a snapshot would free the space of finished messages.
-    pub(in crate::queues) fn has_finished(&self) -> bool {
-        self.state.lock().snapshots_owed > 0
+    /// Asks for a snapshot if the space of the finished messages is worth one. Each call counts as a period of waiting.
+    /// Returns whether there are finished messages.
+    pub(in crate::queues) fn free_finished(&self) -> bool {
+        let changes = &mut self.state.lock().changes;
+        if changes.has_finished() && changes.count_period() {
+            self.snapshot_due.notify_one();
+        }
+        changes.has_finished()
     }
 
-    /// Whether it has more than its share of the node's memory.
-    pub(in crate::queues) fn is_large(&self) -> bool {
-        self.state.lock().share.is_large()
+    /// Asks for a snapshot or a flush if the store has more than its share of the node's memory. Returns whether it has.
+    pub(in crate::queues) fn free_memory(&self) -> bool {
+        let state = self.state.lock();
+        let is_large = state.share.is_large();
+        if is_large {
+            self.ask_for_memory(&state);
+        }
+        is_large
     }
 }
