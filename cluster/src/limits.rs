@@ -189,15 +189,18 @@ pub const MAX_VOTERS: usize = 7;
 pub const REQUEST_MEMORY: usize = 65_536;
 /// Credentials that one call may issue.
 pub const MAX_CREDENTIALS_PER_CALL: usize = 100;
-/// Most sessions of one broker that outlive their connections, even if the broker's own limit is higher: shards keep
-/// sessions in memory. Further sessions are refused (CONNACK 0x97).
-pub const SESSIONS: u32 = 1_000_000;
-/// Most bytes of the filters of these sessions, even if the broker's own limit is higher. Further subscriptions are
-/// refused (SUBACK 0x97).
-pub const SESSION_FILTER_BYTES: u64 = 1 << 30;
+/// Sessions of one broker that outlive their connections, unless it has a limit of its own. Only the operator may set a
+/// higher one, because shards keep sessions in memory. Further sessions are refused (CONNACK 0x97).
+pub const USUAL_SESSIONS: u32 = 1_000_000;
+/// The same for the bytes of their filters. Further subscriptions are refused (SUBACK 0x97).
+pub const USUAL_SESSION_FILTER_BYTES: u64 = 1 << 30;
+/// Most sessions of one broker in one shard, whatever its limit is: a replica takes in a snapshot of at most 4 GiB.
+pub const SHARD_SESSIONS: u32 = 10_000_000;
+/// The same for the bytes of their filters.
+pub const SHARD_FILTER_BYTES: u64 = 1 << 30;
 /// Most bytes of the note of one session or connection.
 pub const NOTE_BYTES: u64 = 1 << 20;
-/// Most bytes of all notes of a broker. Each shard has an equal share.
+/// Most bytes of all notes of a broker for each [`USUAL_SESSIONS`] that it may have, and in one shard.
 pub const BROKER_NOTE_BYTES: u64 = 1 << 30;
 /// Bytes of the messages that a broker may have in its queues, unless it has a limit of its own. A message counts once
 /// for each queue, so this allows a thousand broadcasts to 100,000 absent clients.

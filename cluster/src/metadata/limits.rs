@@ -126,9 +126,9 @@ by_name::limits! {
         pub username_is_client_id: bool,
         /// How a member of a shared subscription is chosen.
         pub shared_strategy: ShareStrategy,
-        /// Persistent sessions in the whole cluster. Each shard enforces its share. 0: as many as the cluster allows.
+        /// Persistent sessions in the whole cluster. Each shard enforces its share. 0: a million.
         pub sessions: u32,
-        /// Bytes of the filters of persistent sessions, each with 32 more. 0: as many as the cluster allows.
+        /// Bytes of the filters of persistent sessions, each with 32 more. 0: 1 GiB.
         pub session_filter_bytes: u64,
         /// Whether the beginning and the end of each connection are published below `$events/`.
         pub client_events: bool,

@@ -9,7 +9,9 @@ use super::durable::Session;
 use super::state::Claim;
 use super::{ClaimKey, Numbered, Outcome, ShardState};
 use crate::ids::BrokerId;
-use crate::limits::{SESSION_FILTER_BYTES, SESSIONS};
+use crate::limits::{
+    BROKER_NOTE_BYTES, SHARD_FILTER_BYTES, SHARD_SESSIONS, USUAL_SESSION_FILTER_BYTES, USUAL_SESSIONS,
+};
 
 /// Bytes that a filter counts besides its text.
 const FILTER_OVERHEAD: u64 = 32;
@@ -50,18 +52,23 @@ pub struct Tally {
 }
 
 impl ShardLimits {
-    /// Divides a broker's limits among the shards. 0 means that the broker has no limit of its own; then the limit of
-    /// all brokers holds. Client IDs spread over the shards by chance, so a shard may hold the average and four
+    /// Divides a broker's limits among the shards. 0 means that the broker has no limit of its own; then the usual
+    /// limit holds. Client IDs spread over the shards by chance, so a shard may hold the average and four
     /// standard deviations more.
     pub fn share(sessions: u32, filter_bytes: u64, shards: u32) -> Self {
-        let least = |limit: u64, bound: u64| if limit == 0 { bound } else { limit.min(bound) };
-        let (sessions, shards) = (least(sessions.into(), SESSIONS.into()), u64::from(shards.max(1)));
-        let average = u32::try_from(sessions.div_ceil(shards)).unwrap_or(SESSIONS);
+        let sessions = if sessions == 0 { USUAL_SESSIONS } else { sessions };
+        let average = sessions.div_ceil(shards.max(1));
         let share = average.saturating_add(4 * average.isqrt()).max(LEAST_SHARE);
-        let bytes = least(filter_bytes, SESSION_FILTER_BYTES);
+        let bytes = if filter_bytes == 0 { USUAL_SESSION_FILTER_BYTES } else { filter_bytes };
         // The same fraction of the bytes as of the sessions.
-        let filter_bytes = bytes.div_ceil(sessions).saturating_mul(share.into()).min(bytes);
-        Self { sessions: share.min(u32::try_from(sessions).unwrap_or(SESSIONS)), filter_bytes }
+        let filter_bytes = bytes.div_ceil(sessions.into()).saturating_mul(share.into()).min(bytes);
+        Self { sessions: share.min(sessions).min(SHARD_SESSIONS), filter_bytes: filter_bytes.min(SHARD_FILTER_BYTES) }
+    }
+
+    /// The bytes of notes that a broker with this limit of sessions may have in each of its shards.
+    pub fn note_bytes(sessions: u32, shards: u32) -> u64 {
+        let all = BROKER_NOTE_BYTES * u64::from(sessions.div_ceil(USUAL_SESSIONS).max(1));
+        (all / u64::from(shards.max(1))).min(BROKER_NOTE_BYTES)
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::handle::{Home, Keep, Leave, SessionGrant};
 use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence, SessionId, WorkerId};
-use crate::limits::{SESSION_FILTER_BYTES, SESSIONS};
+use crate::limits::{SHARD_FILTER_BYTES, SHARD_SESSIONS};
 
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 const HOME: Home = Home { incarnation: A, worker: WorkerId(3) };
@@ -147,15 +147,23 @@ fn without_bounds_everything_is_granted() {
 
 #[test]
 fn a_share_is_never_less_than_chance_needs() {
-    assert_eq!(ShardLimits::share(0, 0, 1), ShardLimits { sessions: SESSIONS, filter_bytes: SESSION_FILTER_BYTES });
+    assert_eq!(ShardLimits::share(0, 0, 1), ShardLimits { sessions: 1_000_000, filter_bytes: 1 << 30 });
     assert_eq!(
         ShardLimits::share(u32::MAX, u64::MAX, 1),
-        ShardLimits { sessions: SESSIONS, filter_bytes: SESSION_FILTER_BYTES }
+        ShardLimits { sessions: SHARD_SESSIONS, filter_bytes: SHARD_FILTER_BYTES }
     );
     assert_eq!(ShardLimits::share(100_000, 0, 16).sessions, 6250 + 4 * 79);
     assert_eq!(ShardLimits::share(10, 100, 16), ShardLimits { sessions: 8, filter_bytes: 80 });
     assert_eq!(ShardLimits::share(1, 100, 16), ShardLimits { sessions: 1, filter_bytes: 100 });
     assert_eq!(ShardLimits::share(1, 1, 0), ShardLimits { sessions: 1, filter_bytes: 1 });
+}
+
+#[test]
+fn a_broker_may_have_a_hundred_million_sessions() {
+    let share = ShardLimits::share(100_000_000, 8 << 30, 16);
+    assert!(share.sessions > 100_000_000 / 16 && share.filter_bytes > (8 << 30) / 16, "{share:?}");
+    let note_mib = [0, 1_000_000, 10_000_000, u32::MAX].map(|sessions| ShardLimits::note_bytes(sessions, 16) >> 20);
+    assert_eq!(note_mib, [64, 64, 640, 1024]);
 }
 
 #[test]

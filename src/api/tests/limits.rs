@@ -32,8 +32,8 @@ const LIMITS: [(&str, bool, u64); 27] = [
     ("retained_bytes", true, 256 << 20),
     ("publishes_per_s", true, U32),
     ("max_qos", true, 2),
-    ("sessions", true, 1_000_000),
-    ("session_filter_bytes", true, 1 << 30),
+    ("sessions", true, U32),
+    ("session_filter_bytes", true, I64),
     ("queue_age_s", true, U32),
     ("queued_messages", true, I64),
     ("queued_bytes", true, I64),
@@ -75,6 +75,24 @@ async fn a_stored_limit_above_its_maximum_shows_what_is_in_force_and_hinders_no_
     let store = CommandBody::UpdateBroker { id, patch: BrokerPatch { limits, ..<_>::default() } };
     world.metadata.propose(store).await.unwrap().1.into_result().unwrap();
     let broker = world.set_limits([("retain".to_owned(), "off".to_owned())]).await.unwrap();
-    assert_eq!((&*broker.limits["retained_messages"], &*broker.limits["sessions"]), ("200000", "1000000"));
+    assert_eq!((&*broker.limits["retained_messages"], &*broker.limits["sessions"]), ("200000", "4294967295"));
     assert_eq!(world.set_limits(broker.limits.clone()).await.unwrap().limits, broker.limits);
+}
+
+#[tokio::test]
+async fn only_the_operator_allows_a_large_fleet() {
+    let world = World::at_latest_level().await;
+    let tenant = World::token_of(&world.metadata, Scope::Account(AccountId(1))).await;
+    for (key, usual) in [("sessions", 1_000_000), ("session_filter_bytes", 1 << 30)] {
+        for (value, refusal) in [(usual, None), (usual + 1, Some(Code::PermissionDenied))] {
+            let (namespace, broker, limits) =
+                ("demo".into(), "hello".into(), [(key.into(), format!("{value}"))].into());
+            let update = admin::UpdateBrokerRequest { namespace, broker, limits, ..<_>::default() };
+            assert_eq!(
+                world.brokers().update(ask_as(&tenant, update)).await.err().map(|it| it.code()),
+                refusal,
+                "{key}"
+            );
+        }
+    }
 }

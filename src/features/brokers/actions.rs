@@ -36,7 +36,7 @@ pub async fn create(call: Call, r: admin::CreateBrokerRequest) -> ApiResult<admi
     let caller = call.change(Access::USER, "create broker", &r.request_id, about).await?;
     auth.check(&caller.state)?;
     hook.check(&caller.state)?;
-    limits::check_packet_bytes(&caller, &limits)?;
+    limits::check_large(&caller, &limits)?;
     let mut settings = BrokerSettings {
         description: r.description,
         expiration: expiration.and_then(seconds),
@@ -88,7 +88,7 @@ pub async fn update(call: Call, r: admin::UpdateBrokerRequest) -> ApiResult<admi
     let caller = call.change(Access::USER, "update broker", &r.request_id, about).await?;
     auth.check(&caller.state)?;
     hook.check(&caller.state)?;
-    limits::check_packet_bytes(&caller, &limits)?;
+    limits::check_large(&caller, &limits)?;
     let on_publish = r.on_publish_url.map(|url| checked_url(&caller, &url)).transpose()?;
     let (description, expiration) = (r.description, expiration.map(seconds));
     let mut patch = BrokerPatch { description, expiration, on_publish, preset, ..<_>::default() };

@@ -12,10 +12,11 @@ use rookery_cluster::consensus::ProposeError;
 use rookery_cluster::handle::Subscription;
 use rookery_cluster::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
 use rookery_cluster::level::Level;
-use rookery_cluster::limits::{BROKER_NOTE_BYTES, PUBLISH_TIMEOUT};
+use rookery_cluster::limits::PUBLISH_TIMEOUT;
 use rookery_cluster::quota::{Limits, Quota};
 use rookery_cluster::sessions::{
-    Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, Subscribing,
+    Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, ShardLimits,
+    Subscribing,
 };
 use tokio::time::{sleep, timeout};
 
@@ -59,7 +60,8 @@ impl Hubs {
     pub(super) async fn propose(&self, shard: GroupId, broker: BrokerId, action: NoteAction) -> Option<Outcome> {
         // A late copy of a change could undo one that was made after its repetition.
         let is_repeatable = !matches!(action, NoteAction::Change(..));
-        let room = BROKER_NOTE_BYTES / u64::from(self.state().shards_of_broker(broker).max(1));
+        let sessions = self.state().broker(broker).map_or(0, |it| it.settings.limits.sessions);
+        let room = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
         let (command, mut failures) = (Command::Note(Box::new(NoteCommand { broker, room, action })).encode(), 0);
         let turns = self.proposals.0.lock().entry(shard).or_insert_with(|| Quota::new(PROPOSALS)).clone();
         let holder = self.state().holder(broker);

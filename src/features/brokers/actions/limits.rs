@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::RangeInclusive;
 
-use rookery_cluster::limits::{MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, SESSION_FILTER_BYTES, SESSIONS};
+use rookery_cluster::limits::{
+    MAX_PACKET_BYTES, RETAINED_BYTES, RETAINED_MESSAGES, USUAL_SESSION_FILTER_BYTES, USUAL_SESSIONS,
+};
 use rookery_cluster::metadata::Scope;
 use rookery_cluster::metadata::{BrokerLimits, LimitEntry, MAX_CLIENT_ID_BYTES, MIN_PACKET_BYTES, Preset};
 
@@ -50,9 +52,7 @@ fn range(key: &str) -> RangeInclusive<u64> {
         "queue_bytes" => 1..=i64::MAX as u64,
         "retained_messages" => 0..=RETAINED_MESSAGES as u64,
         "retained_bytes" => 0..=RETAINED_BYTES as u64,
-        "sessions" => 0..=SESSIONS.into(),
-        "session_filter_bytes" => 0..=SESSION_FILTER_BYTES,
-        "queued_messages" | "queued_bytes" => 0..=i64::MAX as u64,
+        "session_filter_bytes" | "queued_messages" | "queued_bytes" => 0..=i64::MAX as u64,
         "max_qos" => 0..=2,
         _ => 0..=u32::MAX.into(),
     }
@@ -99,15 +99,25 @@ pub fn texts(limits: &BrokerLimits) -> BTreeMap<&'static str, String> {
     limits.entries().into_iter().map(|limit| (limit.key, text(limit))).collect()
 }
 
-/// Only the operator allows large packets, because each delays the messages of other tenants between two nodes.
-pub fn check_packet_bytes(caller: &Caller, limits: &Limits) -> ApiResult<()> {
-    if !limits.iter().any(|(key, value)| BrokerLimits::allows_large_packets(key, *value)) {
-        return Ok(());
+/// Only the operator sets limits at which a broker burdens other tenants. Each large packet delays their messages between
+/// two nodes, and sessions take the memory of the nodes.
+pub fn check_large(caller: &Caller, limits: &Limits) -> ApiResult<()> {
+    for (key, value) in limits {
+        let allows_large_packets = BrokerLimits::allows_large_packets(key, *value);
+        let what = match key.as_str() {
+            "sessions" if *value > USUAL_SESSIONS.into() => "sessions above 1,000,000",
+            "session_filter_bytes" if *value > USUAL_SESSION_FILTER_BYTES => "session_filter_bytes above 1 GiB",
+            _ if allows_large_packets => "packet_bytes above 1 MiB",
+            _ => continue,
+        };
+        if caller.own_scope != Scope::All || caller.grant.namespace.is_some() {
+            return Err(ApiError::forbidden(format!("{what} needs an API token that covers the whole cluster")));
+        }
+        if allows_large_packets {
+            check_upgraded(&caller.state, what)?;
+        }
     }
-    if caller.own_scope != Scope::All || caller.grant.namespace.is_some() {
-        return Err(ApiError::forbidden("packet_bytes above 1 MiB needs an API token that covers the whole cluster"));
-    }
-    check_upgraded(&caller.state, "packet_bytes above 1 MiB")
+    Ok(())
 }
 
 #[cfg(test)]
