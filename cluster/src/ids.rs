@@ -23,15 +23,17 @@ macro_rules! hex_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+        // Aligned to 16 bytes, it would pad the keys of every session and filter.
+        #[repr(C, packed(8))]
         pub struct $name(pub u128);
         impl fmt::Display for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{:032x}", self.0)
+                write!(f, "{:032x}", { self.0 })
             }
         }
         impl fmt::Debug for $name {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "{}({:032x})", stringify!($name), self.0)
+                write!(f, "{}({:032x})", stringify!($name), { self.0 })
             }
         }
         impl FromStr for $name {

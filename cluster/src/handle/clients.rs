@@ -346,7 +346,7 @@ mod tests {
             let expected: Vec<_> = index
                 .iter()
                 .filter(|(broker, client)| {
-                    (brokers.is_empty() || brokers.contains(&broker.0)) && client.starts_with(prefix)
+                    (brokers.is_empty() || brokers.contains(&{ broker.0 })) && client.starts_with(prefix)
                 })
                 .cloned()
                 .collect();

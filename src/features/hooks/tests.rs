@@ -278,7 +278,7 @@ async fn hooks_that_hang_leave_the_requests_of_other_namespaces_alone() {
     let hanging: Vec<BrokerId> =
         (0..REQUESTS.account / MOST_REQUESTS as u64).map(|n| BrokerId(10 + u128::from(n))).collect();
     for broker in &hanging {
-        world.create_broker(*broker, &format!("b{}", broker.0));
+        world.create_broker(*broker, &format!("b{}", { broker.0 }));
         world.set_hook(*broker, Some("never"));
         for client in 0..MOST_REQUESTS {
             let full = (0..BATCH_MESSAGES).map(|_| message(*broker, &format!("c{client}"), 0));
