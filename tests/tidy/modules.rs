@@ -180,7 +180,7 @@ pub const MODULES: &[Module] = &[
     driver("cluster/src/metadata/handle", &["tokio"], &[CLOCK, CONSENSUS, IDS, LIMITS, METADATA, RNG]),
     pure(
         SESSIONS,
-        &["imbl", "postcard"],
+        &["allocation_counter", "imbl", "postcard"],
         &[CLOCK, CONSENSUS, HANDLE, IDS, LEVEL, LIMITS, QUEUES, RETAINED, SMALL_MAP, TOPICS],
     ),
     pure("cluster/src/interest", &["imbl"], &[CLOCK, HANDLE, IDS, LIMITS, TOPICS]),

@@ -328,7 +328,7 @@ impl ShardState {
         self.add_queue(&key, id);
         let session =
             Session { id, subscriptions: Default::default(), home: None, kept_for: None, ends: None, owner: None };
-        self.sessions.insert(key.clone(), session);
+        self.sessions.insert(key.clone(), Box::new(session));
         self.recount(key.broker, |tally| tally.sessions += 1);
         self.keep(&key, Some(Keep { expiry: Some(expiry), home: Some(home) }));
     }

@@ -2,6 +2,7 @@
 //!
 //! Below level 11, their queues and in-flight messages are at the session's home: the worker that served it last.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,9 @@ use crate::small_map::SmallMap;
 /// Most bytes of filters that come with the answer to a claim. The answers to hundreds of claims share one message.
 const RESUMED_WITH_CLAIM_BYTES: u64 = 8 << 10;
 
+/// The sessions of a shard. They are boxed, because up to half of the places in a B-tree are empty.
+pub(super) type Sessions = BTreeMap<ClaimKey, Box<Session>>;
+
 /// A client's session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Session {
@@ -31,8 +35,8 @@ pub(super) struct Session {
     /// Filters as the client sent them, with their options. The client's worker enforces the broker's limit on their
     /// number.
     pub(super) subscriptions: SmallMap<Arc<str>, u64>,
-    /// The worker that has its queue, as of its last release.
-    pub(super) home: Option<Home>,
+    /// The worker that has its queue, as of its last release. Boxed, because a session with a queue in the shard has none.
+    pub(super) home: Option<Box<Home>>,
     /// Session expiry since it last lost its connection, seconds. `None`: it always had one.
     pub(super) kept_for: Option<u32>,
     /// Shard time at which it expires. `None` while it is served, or if it never expires.
@@ -43,6 +47,10 @@ pub(super) struct Session {
 }
 
 impl Session {
+    pub(super) fn home(&self) -> Option<Home> {
+        self.home.as_deref().copied()
+    }
+
     /// Bytes of its filters, as they count against the broker's limit.
     pub(super) fn filter_bytes(&self) -> u64 {
         self.subscriptions.keys().map(|filter| filter_bytes(filter)).sum()
@@ -105,13 +113,13 @@ impl ShardState {
             };
             self.names.insert(session.id);
             self.add_queue(key, session.id);
-            self.sessions.insert(key.clone(), session);
+            self.sessions.insert(key.clone(), Box::new(session));
             self.recount(key.broker, |tally| tally.sessions += 1);
         }
         // If an earlier session's will still waits for its delay, that session is over, and the will is due.
         self.fire_due(key);
         let grant = self.sessions.get(key).map(|session| {
-            let home = session.home.filter(|home| !self.has_ended(home.incarnation));
+            let home = session.home().filter(|home| !self.has_ended(home.incarnation));
             SessionGrant { id: session.id, present: session.id != SessionId(epoch.0), home }
         });
         if let Some(grant) = grant {
@@ -139,7 +147,7 @@ impl ShardState {
     pub(super) fn granted_session(&self, key: &ClaimKey, by: Claimant) -> Option<SessionGrant> {
         let (id, present) = self.attached.get(&by)?.session?;
         let session = self.sessions.get(key).filter(|session| session.id == id)?;
-        let home = session.home.filter(|home| !self.has_ended(home.incarnation));
+        let home = session.home().filter(|home| !self.has_ended(home.incarnation));
         Some(SessionGrant { id, present, home })
     }
 
@@ -174,7 +182,7 @@ impl ShardState {
 
     /// What a claimant leaves when its node's incarnation ends: the same as a lost connection.
     fn lost(&self, key: &ClaimKey, incarnation: Incarnation, expiry: u32) -> Leave {
-        let mut home = self.sessions.get(key).and_then(|session| session.home);
+        let mut home = self.sessions.get(key).and_then(|session| session.home());
         if (Level::SESSION_HANDOVER..Level::QUEUES_IN_USE).contains(&self.level) {
             // A home that is alive may still have the queue, because it has not handed it over. Otherwise the ended
             // incarnation had it, and may have left it on its disk.
@@ -189,7 +197,7 @@ impl ShardState {
         let (Some(keep), Some(session)) = (keep, self.sessions.get_mut(key)) else { return false };
         let Some(expiry) = keep.expiry.or(session.kept_for) else { return false };
         // A release that names no home leaves the session where it was.
-        session.home = keep.home.or(session.home);
+        session.home = keep.home.or(session.home()).map(Box::new);
         session.kept_for = Some(expiry);
         let ends = (expiry != u32::MAX).then(|| self.time.saturating_add(u64::from(expiry) * 1000));
         // A served session has no expiry, but a snapshot may say otherwise. A second entry in `ending` would never be
@@ -223,7 +231,7 @@ impl ShardState {
             self.note_subscription((key.broker, session.id), filter, (Some(*options), None));
         }
         self.forget_if_no_queues(key.broker);
-        if let Some(home) = session.home {
+        if let Some(home) = session.home() {
             out.push(Effect::Discard { key: key.clone(), session: session.id, home });
         }
         // A will that waits for its delay is due when the session ends (MQTT-3.1.2-8).

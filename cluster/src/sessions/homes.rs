@@ -24,11 +24,11 @@ impl ShardState {
         };
         // Only the node's incarnation is compared, not the worker: the node may have other workers now.
         let incarnation = |home: Option<Home>| home.map(|home| home.incarnation);
-        let may_move = incarnation(session.home) == incarnation(from) || session.home == Some(to);
+        let may_move = incarnation(session.home()) == incarnation(from) || session.home() == Some(to);
         if !may_move || self.expired.get(&to.incarnation.node).is_some_and(|last| to.incarnation.number <= *last) {
-            return Outcome::Kept { home: session.home };
+            return Outcome::Kept { home: session.home() };
         }
-        session.home = Some(to);
+        session.home = Some(Box::new(to));
         self.note_home(key);
         Outcome::Moved { epoch: self.next_epoch() }
     }
@@ -52,10 +52,10 @@ impl ShardState {
             Some(session)
                 if !self.has_queues()
                     && !self.is_served(key)
-                    && !session.home.is_some_and(incarnations)
+                    && !session.home().is_some_and(incarnations)
                     && !ends_with_its_state(session.subscriptions.iter().map(|(_, options)| *options)) =>
             {
-                self.homeless.insert(key.clone(), (session.id, session.home));
+                self.homeless.insert(key.clone(), (session.id, session.home()));
             }
             _ => _ = self.homeless.remove(key),
         }
@@ -63,9 +63,12 @@ impl ShardState {
 
     /// Updates which sessions are homeless after incarnations have ended.
     pub(super) fn note_all_homes(&mut self) {
+        if self.has_queues() {
+            return;
+        }
         let lost = |home: Home| self.has_ended(home.incarnation);
         let lost: Vec<ClaimKey> =
-            self.sessions.iter().filter(|(_, it)| it.home.is_none_or(lost)).map(|(key, _)| key.clone()).collect();
+            self.sessions.iter().filter(|(_, it)| it.home().is_none_or(lost)).map(|(key, _)| key.clone()).collect();
         lost.iter().for_each(|key| self.note_home(key));
     }
 }

@@ -134,7 +134,7 @@ impl ShardState {
     fn import_part(&mut self, home: Incarnation, part: ImportPart, queued: &mut Queued) {
         let ImportPart { key, session: id, head, first, messages, is_last } = part;
         let Some(session) = self.sessions.get_mut(&key) else { return };
-        if session.id != id || session.home.is_none_or(|it| it.incarnation != home) {
+        if session.id != id || session.home().is_none_or(|it| it.incarnation != home) {
             return;
         }
         let queue = QueueId::from(id);

@@ -139,8 +139,13 @@ impl ShardState {
         self.notes.leftovers()
     }
 
-    /// The number of sessions with a note and without a connection.
+    /// The number of sessions with a note and without a connection. It looks only at the connected ones.
     pub fn noted_away(&self) -> usize {
-        self.notes.all().values().filter(|note| note.stage == Stage::Open && self.holder(&note.key).is_none()).count()
+        let open = self.notes.all().len() - self.notes.leftovers().values().map(BTreeSet::len).sum::<usize>();
+        if open == 0 {
+            return 0;
+        }
+        let served = self.attached.values().filter_map(|it| self.notes.get(NoteId::Session(it.session?.0)));
+        open.saturating_sub(served.filter(|note| note.stage == Stage::Open).count())
     }
 }

@@ -40,7 +40,8 @@ pub struct QueueSpan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Queues {
     /// Those of all sessions and shared subscriptions. Change them with [`Queues::change`].
-    pub(super) by_id: BTreeMap<QueueId, Queue>,
+    /// They are boxed, because rising IDs leave half of the places in a B-tree empty.
+    pub(super) by_id: BTreeMap<QueueId, Box<Queue>>,
     /// The shared subscriptions that have a queue, by their whole filters.
     pub(super) shared: BTreeMap<ClaimKey, SharedQueue>,
     /// Those among them that are partitions of named queues.
@@ -79,7 +80,7 @@ impl Queues {
     }
 
     pub(super) fn add(&mut self, id: QueueId, owner: &ClaimKey) {
-        self.by_id.entry(id).or_insert_with(|| Queue::new(owner.clone()));
+        self.by_id.entry(id).or_insert_with(|| Box::new(Queue::new(owner.clone())));
     }
 
     /// Changes a queue, and what is derived from it. `None` if there is no such queue.
@@ -117,7 +118,7 @@ impl Queues {
 impl ShardState {
     /// The queue of a session or of a shared subscription.
     pub fn queue(&self, id: impl Into<QueueId>) -> Option<&Queue> {
-        self.queues.by_id.get(&id.into())
+        self.queues.by_id.get(&id.into()).map(Box::as_ref)
     }
 
     /// What the queues of each broker hold.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::command::{decode, encode};
-use super::durable::{Attached, Session};
+use super::durable::{Attached, Sessions};
 use super::events::Events;
 use super::owners::Owners;
 use super::queues::Queues;
@@ -51,7 +51,7 @@ struct Stored<'a> {
     sweep: Option<Sweep>,
     streams: BTreeMap<Incarnation, Sequence>,
     attached: Cow<'a, BTreeMap<Claimant, Attached>>,
-    sessions: Cow<'a, BTreeMap<ClaimKey, Session>>,
+    sessions: Cow<'a, Sessions>,
     due_wills: Cow<'a, BTreeMap<ClaimKey, DueWill>>,
     firing: BTreeMap<(ClaimKey, Epoch), Bytes>,
     will_times: BTreeMap<(ClaimKey, Epoch), u64>,
@@ -179,8 +179,7 @@ impl ShardState {
         state.firing = stored.firing.into_iter().collect();
         state.will_times = stored.will_times.into_iter().collect();
         state.due = state.due_wills.iter().map(|(key, will)| (will.at, key.clone())).collect();
-        let ends = |(key, session): (&ClaimKey, &Session)| Some((session.ends?, key.clone()));
-        state.ending = state.sessions.iter().filter_map(ends).collect();
+        state.ending = state.sessions.iter().filter_map(|(key, it)| Some((it.ends?, key.clone()))).collect();
         // Drops timers that belong to no session or will: changing them would leave the entry that counts behind.
         let waits = |((at, timer), _): &((u64, Timer), u64)| match timer {
             Timer::Session(key) => state.sessions.get(key).is_some_and(|session| session.ends == Some(*at)),

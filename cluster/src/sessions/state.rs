@@ -6,7 +6,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::durable::{Attached, Session};
+use super::durable::{Attached, Sessions};
 use super::events::{Events, Unpublished};
 use super::filters::{FilterCounts, QueuedFilters};
 use super::homes::Homeless;
@@ -43,7 +43,7 @@ pub struct ShardState {
     /// The wills and sessions of claimants that have one.
     pub(super) attached: BTreeMap<Claimant, Attached>,
     /// Every session that outlives its connections, served or not.
-    pub(super) sessions: BTreeMap<ClaimKey, Session>,
+    pub(super) sessions: Sessions,
     /// What features have stored with sessions and connections.
     pub(super) notes: Notes,
     /// Their queues.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ClaimKey;
-use super::durable::Session;
+use super::durable::Sessions;
 use super::queued::{Delivery, NO_LOCAL};
 use super::queues::Queues;
 use super::shared::inner_filter;
@@ -50,7 +50,7 @@ impl Eq for Subscribers {}
 
 impl Subscribers {
     /// The index of a broker. The first call makes it.
-    pub(super) fn of(&mut self, broker: BrokerId, sessions: &BTreeMap<ClaimKey, Session>, queues: &Queues) -> &Filters {
+    pub(super) fn of(&mut self, broker: BrokerId, sessions: &Sessions, queues: &Queues) -> &Filters {
         self.by_broker.entry(broker).or_insert_with(|| {
             let mut filters = Filters(Index::new(self.seed));
             let from = sessions.range(ClaimKey { broker, client: "".into() }..);

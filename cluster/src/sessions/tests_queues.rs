@@ -1,5 +1,6 @@
 //! Queues of sessions.
 
+mod costs;
 mod endings;
 mod filters;
 mod notes;

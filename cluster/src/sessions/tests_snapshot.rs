@@ -100,7 +100,7 @@ fn a_queue_of_ends_without_sessions_comes_to_its_end() {
         ends: Some(40),
         owner: None,
     };
-    let mut state = ShardState { sessions: [(key(), session)].into(), ..ShardState::default() };
+    let mut state = ShardState { sessions: [(key(), Box::new(session))].into(), ..ShardState::default() };
     state.ending = [(5, key()), (40, key())].into();
     state.due = [(5, key())].into();
     for millis in [0, 30] {

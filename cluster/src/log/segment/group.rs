@@ -26,6 +26,13 @@ impl Location {
     }
 }
 
+/// About the memory of a cached entry besides its bytes. That is more than an entry with one claim has.
+const CACHED_OVERHEAD: usize = 128;
+
+fn cached_bytes(entry: &Bytes) -> usize {
+    entry.len() + CACHED_OVERHEAD
+}
+
 /// All segments by number.
 pub(super) type Segments = BTreeMap<u64, Segment>;
 
@@ -62,7 +69,7 @@ impl Group {
         // The caller has checked that the entry may follow.
         let _ = self.bounds.apply(record);
         self.recent.push_back((item, bytes.clone()));
-        self.recent_bytes += bytes.len();
+        self.recent_bytes += cached_bytes(bytes);
     }
 
     /// Sets the location of an entry, unless another entry has replaced the one of `item` since.
@@ -80,7 +87,7 @@ impl Group {
     pub(super) fn forget(&mut self, most: usize) {
         while self.recent_bytes > most && self.bounds.end - (self.recent.len() as u64) < self.located_end() {
             let Some((_, bytes)) = self.recent.pop_front() else { return };
-            self.recent_bytes -= bytes.len();
+            self.recent_bytes -= cached_bytes(&bytes);
         }
     }
 
@@ -91,7 +98,7 @@ impl Group {
         let _ = self.bounds.apply(&Record::Truncate(end));
         let gone = if self.bounds.is_pristine() { before } else { before - self.bounds.end };
         for _ in 0..gone.min(self.recent.len() as u64) {
-            self.recent_bytes -= self.recent.pop_back().map_or(0, |(_, bytes)| bytes.len());
+            self.recent_bytes -= self.recent.pop_back().map_or(0, |(_, bytes)| cached_bytes(&bytes));
         }
         let kept = self.bounds.end - self.bounds.first;
         while self.locations.len() as u64 > kept {
@@ -108,7 +115,7 @@ impl Group {
             self.locations.pop_front().into_iter().for_each(|location| shrink(segments, location));
         }
         while self.recent.len() as u64 > self.bounds.end - self.bounds.first {
-            self.recent_bytes -= self.recent.pop_front().map_or(0, |(_, bytes)| bytes.len());
+            self.recent_bytes -= self.recent.pop_front().map_or(0, |(_, bytes)| cached_bytes(&bytes));
         }
     }
 

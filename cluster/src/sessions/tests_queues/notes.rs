@@ -34,6 +34,8 @@ impl Shard {
     fn act(&mut self, action: NoteAction) -> Outcome {
         let outcome = self.apply(&Command::Note(NoteCommand { broker: BROKER, room: ROOM, action }.into()).encode());
         assert_eq!(ShardState::restore(&self.state().snapshot()).unwrap().notes, self.state().notes);
+        let is_away = |note: &&Note| note.stage == Stage::Open && self.state().holder(&note.key).is_none();
+        assert_eq!(self.state().noted_away(), self.state().notes.all().values().filter(is_away).count());
         outcome
     }
 
