@@ -1,12 +1,13 @@
 //! Connects a worker to the node's store of retained messages.
 //!
-//! Two operations are atomic (see [`Store::take`], [`Store::page`]). One writes to the store and posts the same
-//! publishes to the other workers. The other reads a page and posts it to this worker. So the mailbox has a page after
-//! all publishes that are in the page, and before all newer ones. This worker's own publishes do not go through the
-//! mailbox: when the page is handled, it is compared with the store again.
+//! Writing to the store and posting the same publishes to the other workers is one atomic operation ([`Store::take`]).
+//! So the mailbox has a page after all publishes that are in the page. Newer publishes may overtake a page that is read
+//! from disk, and this worker's own ones do not go through the mailbox. So when the page is handled, it is compared with
+//! the store again.
 
 use std::fmt;
 use std::sync::Arc;
+use std::task::Poll;
 
 use rookery_cluster::clock::UnixMillis;
 use rookery_cluster::handle::{Holder, Replicas};
@@ -57,8 +58,8 @@ impl Retaining for Keeper {
         Ok((self.store.next_time(), self.store.cluster_time()))
     }
 
-    fn record(&self, broker: BrokerId, topic: &str) -> Option<Record> {
-        self.store.record(broker, topic)
+    fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>> {
+        self.store.poll_record(broker, topic)
     }
 }
 
@@ -96,7 +97,7 @@ impl Shared {
         let (through, waits) = (batch.seq, self.storing.get());
         // Batches are accepted in order. A batch with only QoS 0 need not be on disk, but has to wait for earlier
         // batches.
-        if !durable && waits == 0 {
+        if !durable && waits == 0 && !store.is_backlogged() {
             store.take(&writes, Source::Published, None, post);
             return self.mailbox().post(Mail::Stored { batches: 0, through });
         }
@@ -123,7 +124,9 @@ impl Shared {
         let mailbox = self.mailbox();
         let Some(store) = self.config.services.store() else { return };
         let wanted = Arc::clone(&filter);
-        store.page(broker, &wanted, after, most, |page| mailbox.post(Mail::Retained { conn, broker, filter, page }));
+        store.page(broker, &wanted, after, most, move |page| {
+            mailbox.post(Mail::Retained { conn, broker, filter, page })
+        });
     }
 
     pub(super) fn on_retained(&self, conn: ConnKey, broker: BrokerId, filter: &str, mut page: Page) {

@@ -235,12 +235,24 @@ pub const MESSAGE_UPKEEP_BYTES_PER_SECOND: u64 = 128 << 20;
 
 /// Most retained messages of one broker, even if the broker's own limit is higher. Further messages are refused (0x97).
 /// A node keeps up to as many tombstones besides.
-pub const RETAINED_MESSAGES: usize = 200_000;
+pub const RETAINED_MESSAGES: usize = 10_000_000;
 /// Most bytes of one broker's retained messages and their topics, even if the broker's own limit is higher. Further
 /// messages are refused (0x97).
-pub const RETAINED_BYTES: usize = 256 << 20;
-/// Bytes of all brokers' retained messages, unless `limits.retained_mib` says otherwise: every node keeps them in memory.
+pub const RETAINED_BYTES: usize = 16 << 30;
+/// Memory for the index of all brokers' retained messages, unless `limits.retained_mib` says otherwise, bytes.
 pub const RETAINED_NODE_BYTES: usize = 2 << 30;
+/// The current records may take at most this many times as much on disk.
+pub const RETAINED_DISK_PER_MEMORY: usize = 16;
+/// They may take one in this many bytes of the disk, or as much as their memory. Their files grow to three times that.
+pub const RETAINED_DISK_PART: u64 = 8;
+/// Memory for copies of retained messages that are on disk, bytes.
+pub const RETAINED_CACHE_BYTES: usize = 32 << 20;
+/// When records of more bytes wait for the disk, those of QoS 0 and copies from peers are accepted only once on disk.
+pub const RETAINED_BACKLOG_BYTES: usize = 32 << 20;
+/// Most pages that wait to be read from disk. Workers ask again for further ones at their next tick.
+pub const RETAINED_READS: usize = 16_384;
+/// How long subscribers wait for a peer's copy of a message that is damaged on disk.
+pub const RETAINED_REPAIR_WAIT: Duration = Duration::from_secs(60);
 /// A peer of version 0.0.1 refuses a retained message whose time is ahead of its wall clock, and its stream waits
 /// until that time. While such a peer is live, a node whose hybrid time is ahead by more than this accepts no retained
 /// publish.
@@ -259,4 +271,7 @@ pub const RETAINED_CHUNK_BYTES: usize = 1 << 20;
 
 const _: () = assert!(RETAINED_CHUNK_BYTES + 2 * MAX_PACKET_BYTES < MAX_GRPC_MESSAGE_BYTES);
 const _: () = assert!(2 * (ms(PUBLISH_TIMEOUT) + ms(LEASE) + 2 * ms(LEASE_DRIFT_MARGIN)) < ms(TOMBSTONE_LEAST));
-const _: () = assert!(RETAINED_BYTES < RETAINED_NODE_BYTES);
+const _: () = assert!(RETAINED_BYTES < RETAINED_DISK_PER_MEMORY * RETAINED_NODE_BYTES);
+// A worker that repeats a message gets it through the cache.
+const _: () = assert!(2 * MAX_PACKET_BYTES <= RETAINED_CACHE_BYTES);
+const _: () = assert!(ms(RETAINED_COMPARE_EVERY) < ms(RETAINED_REPAIR_WAIT));

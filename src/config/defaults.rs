@@ -280,7 +280,8 @@ pub const FIELDS: &[Field] = &[
         key: "limits.retained_mib",
         kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
         default: "2048",
-        doc: "Memory for the retained messages of all brokers. A namespace that is alone may use half of it. Above \
+        doc: "Memory for the index of the retained messages of all brokers. The messages may take up to 16 times as \
+              much on disk. A namespace that is alone may use half of each. Above \
               its share, this node refuses its new retained messages. Every node keeps what any node has accepted, so \
               give all nodes the same value. In a cgroup with a memory limit, the default is at most a quarter of it.",
     },

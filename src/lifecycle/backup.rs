@@ -8,6 +8,7 @@ use bytes::Bytes;
 use rookery_broker::core::CopyCursor;
 use rookery_broker::{Mail, Mailbox};
 use rookery_cluster::backup::{Item, PART_BYTES, Retained};
+use rookery_cluster::blocking::blocking_io;
 use rookery_cluster::consensus::SharedConsensus;
 use rookery_cluster::control::{Handover, SessionCopies};
 use rookery_cluster::feeds::{Feeds, MessagesCursor};
@@ -113,7 +114,7 @@ impl Backups {
                 return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
             }
             Stage::Retained(broker, after) => {
-                let (items, next) = retained(&self.retained, broker, after);
+                let (items, next) = read_retained(&self.retained, broker, after).await?;
                 let next = next.map(|(broker, after)| Stage::Retained(broker, after));
                 (
                     items.into_iter().map(Item::Retained).collect(),
@@ -268,12 +269,12 @@ pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: E
 
 /// Retained messages of `broker` after the topic `after`, or of the next broker that has any. Also returns where the
 /// next ones begin, if there are more.
-pub fn retained(store: &Store, broker: BrokerId, after: Option<String>) -> RetainedPart {
+pub(super) fn retained(store: &Store, broker: BrokerId, after: Option<String>) -> std::io::Result<RetainedPart> {
     let Some(found) = store.brokers().into_iter().filter(|id| *id >= broker).min() else {
-        return (Vec::new(), None);
+        return Ok((Vec::new(), None));
     };
     let after = after.filter(|_| found == broker);
-    let (records, last) = store.records(found, ALL, after.as_deref(), PAGE);
+    let (records, last) = store.records(found, ALL, after.as_deref(), PAGE)?;
     let items = records.into_iter().filter_map(|(topic, record)| {
         let (topic, time, node) = (topic.into(), record.stamp.time.0, record.stamp.node);
         let message = record.message?;
@@ -283,7 +284,21 @@ pub fn retained(store: &Store, broker: BrokerId, after: Option<String>) -> Retai
         Some(topic) => Some((found, Some(topic))),
         None => found.0.checked_add(1).map(|next| (BrokerId(next), None)),
     };
-    (items.collect(), next)
+    Ok((items.collect(), next))
+}
+
+/// As [`retained`], on a node that runs.
+///
+/// # Errors
+/// The disk fails, or the part may lack a damaged message that another node has.
+pub async fn read_retained(store: &Store, broker: BrokerId, after: Option<String>) -> Result<RetainedPart, String> {
+    let reader = store.clone();
+    let part = blocking_io(move || retained(&reader, broker, after)).await;
+    if store.awaits_repair() {
+        return Err("this node is repairing damaged retained messages: try again in a minute, or through another node"
+            .to_owned());
+    }
+    part.map_err(|error| format!("this node cannot read its retained messages ({error}): try another node"))
 }
 
 /// Copies of the sessions that this node's workers keep: the first ones, or those from the position that the last

@@ -231,7 +231,7 @@ impl Old<'_> {
         for store in of_home.transpose().map_err(io::Error::other)?.iter().chain([&self.stores.retained]) {
             let mut next = Some((BrokerId(0), None));
             while let Some((broker, after)) = next {
-                let (messages, after) = retained(store, broker, after);
+                let (messages, after) = retained(store, broker, after)?;
                 messages.into_iter().try_for_each(|message| writer.put(&Item::Retained(message).encode()))?;
                 next = after;
             }

@@ -32,7 +32,7 @@ use rookery_cluster::saved::{SavedBy, Saving};
 use rookery_cluster::sessions::{BackupEntry, Command};
 use rookery_raft::Groups;
 
-use super::backup::{retained, sealed_for};
+use super::backup::{read_retained, sealed_for};
 use super::bootstrap::Founded;
 use super::founding::Founding;
 use super::{NodeError, bootstrap, recover};
@@ -217,14 +217,14 @@ fn fill(
                 waiting.put(&item.encode()).map_err(unwritten)?;
             }
             Item::Session(_) => waiting.put(&item.encode()).map_err(unwritten)?,
-            Item::Retained(message) => messages.take(message),
+            Item::Retained(message) => messages.take(message).map_err(NodeError::Files)?,
             Item::Queue(session) => queues.take(session),
             Item::Authority { .. } => {}
         }
     }
     let mut waiting = waiting.finish().map_err(unwritten)?;
     waiting.flush().and_then(|()| waiting.get_ref().sync_all()).map_err(|error| unwritten(error.into()))?;
-    queues.saving.finish().and_then(|_| messages.finish()).map_err(NodeError::Files)
+    queues.saving.finish().and_then(|_| messages.flush()).map_err(NodeError::Files)
 }
 
 /// Saves queued messages of sessions.
@@ -254,27 +254,23 @@ struct Messages<'a> {
     bytes: usize,
 }
 
+fn write_of(Retained { broker, topic, time, node, expires, message }: Retained) -> Write {
+    Write { broker, topic, record: Record { stamp: Stamp { time: Time(time), node }, expires, message: Some(message) } }
+}
+
 impl Messages<'_> {
-    fn take(&mut self, message: Retained) {
-        let Retained { broker, topic, time, node, expires, message } = message;
-        self.bytes += topic.len() + message.len();
-        let record = Record { stamp: Stamp { time: Time(time), node }, expires, message: Some(message) };
-        self.writes.push(Write { broker, topic, record });
-        if self.bytes >= PART_BYTES {
-            self.hand_over();
-        }
+    fn take(&mut self, message: Retained) -> io::Result<()> {
+        self.bytes += message.topic.len() + message.message.len();
+        self.writes.push(write_of(message));
+        if self.bytes >= PART_BYTES { self.flush() } else { Ok(()) }
     }
 
-    fn hand_over(&mut self) {
-        self.store.take(&std::mem::take(&mut self.writes), Source::Copied, None, || {});
-        self.bytes = 0;
-    }
-
-    /// Waits until all are on disk.
-    fn finish(mut self) -> io::Result<()> {
-        self.hand_over();
+    /// Waits until all are on disk, so that a large backup does not pile up in memory.
+    fn flush(&mut self) -> io::Result<()> {
         let (done, durable) = mpsc::sync_channel(1);
-        self.store.take(&[], Source::Copied, Some(Box::new(move || _ = done.send(()))), || {});
+        self.store.take(&std::mem::take(&mut self.writes), Source::Copied, None, || {});
+        self.store.when_written(move || _ = done.send(()));
+        self.bytes = 0;
         loop {
             match durable.recv_timeout(LOOK_EVERY) {
                 Ok(()) => return Ok(()),
@@ -349,19 +345,20 @@ async fn finish_metadata(
 
 /// Copies the retained messages of `brokers` to the store of their home. Returns whether they are on its disk.
 pub async fn copy_retained(from: &Store, to: &Store, brokers: Vec<BrokerId>) -> bool {
-    let mut messages = Messages { store: to, writes: Vec::new(), bytes: 0 };
     for broker in brokers {
         let mut next = Some((broker, None));
         while let Some((_, after)) = next.filter(|(of, _)| *of == broker) {
-            let (found, rest) = retained(from, broker, after);
-            found.into_iter().filter(|it| it.broker == broker).for_each(|it| messages.take(it));
+            let Ok((found, rest)) = read_retained(from, broker, after).await else { return false };
+            to.copy(&Vec::from_iter(found.into_iter().filter(|it| it.broker == broker).map(write_of)));
+            let (done, durable) = tokio::sync::oneshot::channel();
+            to.when_written(move || _ = done.send(()));
+            if durable.await.is_err() {
+                return false;
+            }
             next = rest;
-            tokio::task::yield_now().await;
         }
     }
-    let (done, durable) = tokio::sync::oneshot::channel();
-    to.take(&messages.writes, Source::Copied, Some(Box::new(move || _ = done.send(()))), || {});
-    durable.await.is_ok()
+    true
 }
 
 async fn restore_metadata(metadata: &Metadata, request: RequestId, entries: Vec<Entry>) -> Result<(), NodeError> {

@@ -297,6 +297,9 @@ fn retained(store: &Store, page: &mut Page) {
         ("disk_errors", stats.disk_errors),
         ("expired", stats.expired),
         ("buried", stats.forgotten),
+        ("pages_read", stats.pages_read),
+        ("reads_delayed", stats.reads_delayed),
+        ("damaged", stats.damaged),
         ("refused_clock_ahead", 0),
     ];
     page.counters(

@@ -198,7 +198,7 @@ pub const MODULES: &[Module] = &[
     driver(LOG, &["crc32c", "parking_lot", "sled"], &[DISK, IDS, LIMITS, MUTANTS, PANICS, RNG]),
     driver(
         "cluster/src/retained/store",
-        &["crc32c", "parking_lot"],
+        &["crc32c", "parking_lot", "postcard"],
         &[MUTANTS, CLOCK, DISK, IDS, LIMITS, LOG, QUOTA, RETAINED, RNG],
     ),
     pure("cluster/src/queues/keys", &[], &[IDS]),

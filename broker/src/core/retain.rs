@@ -15,6 +15,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::BytesMut;
 use rookery_cluster::clock::{Moment, UnixMillis};
@@ -42,8 +43,8 @@ pub trait Retaining: fmt::Debug {
     /// # Errors
     /// Why the message is not stored.
     fn admit(&self, broker: BrokerId, topic: &str, bytes: Option<usize>) -> Result<(Time, UnixMillis), Unkept>;
-    /// The topic's record in the store: a message or a tombstone.
-    fn record(&self, broker: BrokerId, topic: &str) -> Option<Record>;
+    /// The topic's record in the store: a message or a tombstone. Pending while it is fetched from disk.
+    fn record(&self, broker: BrokerId, topic: &str) -> Poll<Option<Record>>;
 }
 
 /// What a worker knows about its node's store.
@@ -59,6 +60,8 @@ pub(super) struct Retention {
     unconfirmed: Option<Unconfirmed>,
     /// Connections that may be able to take more retained messages.
     readers: BTreeSet<ConnKey>,
+    /// Connections whose next page could not be read. They try again at the next tick.
+    delayed: BTreeSet<ConnKey>,
 }
 
 #[cfg(test)]

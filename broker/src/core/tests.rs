@@ -29,6 +29,7 @@ mod feeds;
 mod hook;
 mod ingest;
 mod memory;
+mod pages;
 mod qos2;
 mod refusals;
 mod retained;

@@ -46,6 +46,7 @@ impl Core {
         self.release_overdue_claims(now);
         self.confirm_kept(now, out);
         self.retain_again(now);
+        self.retry_reads();
         self.tenants.repay();
         self.clients.resume_paced(now);
         if !self.feeds.unknown_shards().is_empty() && self.feeds.has_waited_too_long(now) {

@@ -13,7 +13,7 @@ impl Shared {
             ClientsAsked::Describe(client) => self.core.borrow().describe_client(client),
             ClientsAsked::Trace(wanted) => self.core.borrow_mut().trace(self.now(), wanted),
             ClientsAsked::Receivers { broker, topic } => self.core.borrow_mut().receivers(*broker, topic),
-            ClientsAsked::Traffic(asked) => ClientsFound { traffic: self.traffic(asked), ..ClientsFound::default() },
+            ClientsAsked::Traffic(asked) => return self.traffic(asked, answer),
             // The node answers these itself.
             ClientsAsked::Partitions(_) | ClientsAsked::Pushes(_) | ClientsAsked::Links(_) | ClientsAsked::Hub(_) => {
                 ClientsFound::default()
@@ -27,20 +27,24 @@ impl Shared {
         answer(found);
     }
 
-    fn traffic(&self, asked: &TrafficAsked) -> SeenTraffic {
-        let (mut core, mut seen) = (self.core.borrow_mut(), SeenTraffic::default());
+    fn traffic(&self, asked: &TrafficAsked, answer: ClientsAnswer) {
+        let answer = |traffic| answer(ClientsFound { traffic, ..ClientsFound::default() });
+        let mut seen = SeenTraffic::default();
         match asked {
-            TrafficAsked::Counters(brokers) => seen.counters = core.counters(brokers.as_deref()),
-            TrafficAsked::Sample(wanted) => seen.sample = core.sample(self.now(), wanted),
+            TrafficAsked::Counters(brokers) => seen.counters = self.core.borrow_mut().counters(brokers.as_deref()),
+            TrafficAsked::Sample(wanted) => seen.sample = self.core.borrow_mut().sample(self.now(), wanted),
             TrafficAsked::Retained(wanted) => {
-                let mut page = None;
-                if let Some((store, most)) = self.config.services.store().zip(core.listed_page_bounds(wanted.most)) {
-                    store.page(wanted.broker, &wanted.filter, wanted.after.clone(), most, |it| page = Some(it));
+                let most = self.core.borrow().listed_page_bounds(wanted.most);
+                if let Some((store, most)) = self.config.services.store().zip(most) {
+                    return store.page(wanted.broker, &wanted.filter, wanted.after.clone(), most, |page| {
+                        // Without a page, the caller asks another node.
+                        let retained = (!page.delayed).then(|| (Core::listed_retained(&page), page.next));
+                        answer(SeenTraffic { retained, ..SeenTraffic::default() });
+                    });
                 }
-                seen.retained = page.map(|page| (Core::listed_retained(&page), page.next));
             }
         }
-        seen
+        answer(seen);
     }
 
     /// Ends a session that is in its shard, and has no connection.

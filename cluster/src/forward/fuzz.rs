@@ -172,8 +172,9 @@ pub fn copied(
     store: &Store,
     digests: &[proto::RetainedDigestsReply],
     records: &[proto::RetainedRecordsReply],
+    ranges: &[proto::RetainedRangesReply],
 ) -> usize {
-    let (mut digests, mut records) = (digests.iter(), records.iter());
+    let (mut digests, mut records, mut ranges) = (digests.iter(), records.iter(), ranges.iter());
     let (mut comparison, mut ask) = Comparison::begin();
     let mut taken = 0;
     loop {
@@ -183,7 +184,13 @@ pub fn copied(
                 store.meet(&retained::peer_time(reply));
                 let theirs: Option<Vec<_>> = reply.brokers.iter().map(retained::digests_of).collect();
                 let Some(theirs) = theirs else { return taken };
+                comparison.use_ranges(reply.ranges);
                 comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
+            }
+            Ask::Ranges(broker, _) => {
+                let next = ranges.next().and_then(|it| retained::on_ranges(store, &mut comparison, broker, it.clone()));
+                let Some(next) = next else { return taken };
+                next
             }
             Ask::Records { broker, .. } => {
                 let Some(reply) = records.next() else { return taken };

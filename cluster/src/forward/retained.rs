@@ -13,25 +13,25 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rookery_proto::forward as proto;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, oneshot};
 use tonic::{Request, Status};
 
 use super::driver::{ANSWER_TIMEOUT, Inner};
 use super::wire;
-use crate::blocking::run_blocking;
+use crate::blocking::{blocking_io, run_blocking};
 use crate::clock::{Moment, UnixMillis};
 use crate::handle::{ClusterEvent, ForwardedBatch, Replicas, Run};
 use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 use crate::limits;
 use crate::net::Purpose;
 use crate::retained::store::{Durable, Meeting, PeerTime, Store, Write};
-use crate::retained::{Ask, BUCKETS, Comparison, Copied, Digests, Next, Pages, Replication, Source, Time};
+use crate::retained::{Ask, BUCKETS, Comparison, Copied, Digests, Next, Pages, Part, Range, Replication, Source, Time};
 
 /// Brokers in one answer with digests. Each takes half a KiB.
 const BROKERS_AT_ONCE: usize = 256;
 /// Time limit for an answer with records: 1 MiB over a distant link that loses packets.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(60);
-/// Limits of one answer with records. Each topic that is checked costs a hash.
+/// Limits of one answer with records. A step is a topic that is checked, or a part of a range.
 const ANSWER: Pages = Pages { messages: 4096, bytes: limits::RETAINED_CHUNK_BYTES, steps: 16_384 };
 
 /// This node's store and the state of its replication.
@@ -116,7 +116,7 @@ impl Retained {
         let durable = batch.runs.iter().flat_map(|run| &run.retained).any(|retained| retained.durable);
         let done = Arc::clone(batch);
         let done = move || done.receipt.done();
-        if durable {
+        if durable || self.store.is_backlogged() {
             let tell: Durable = Box::new(done);
             self.store.take(&writes, Source::Published, Some(tell), post);
         } else {
@@ -233,7 +233,16 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                 }
                 let theirs: Option<Vec<_>> = reply.brokers.iter().map(digests_of).collect();
                 let theirs = theirs.ok_or_else(|| Status::invalid_argument("the digests are malformed"))?;
+                comparison.use_ranges(reply.ranges);
                 comparison.on_digests(&theirs, reply.more, reply.sound, |broker| store.digests_of(broker))
+            }
+            Ask::Ranges(broker, ranges) => {
+                let ranges = ranges.into_iter().map(|(Range { from, to }, sum)| proto::RetainedRange { from, to, sum });
+                let name = Some(wire::broker_name(broker));
+                let request = proto::RetainedRangesRequest { hello, broker: name, ranges: ranges.collect() };
+                let reply = within(RECORDS_TIMEOUT, client.retained_ranges(request)).await?;
+                let next = run_blocking(|| on_ranges(store, &mut comparison, broker, reply));
+                next.ok_or_else(|| Status::invalid_argument("the ranges are malformed"))?
             }
             Ask::Records { broker, buckets, after } => {
                 let after = after.unwrap_or_default();
@@ -244,11 +253,28 @@ async fn copy(inner: &Inner, retained: &Retained, peer: Incarnation) -> Result<C
                 comparison.on_records(store.copy(&writes), Some(reply.next).filter(|next| !next.is_empty()))
             }
         };
+        if store.is_backlogged() {
+            let (done, written) = oneshot::channel();
+            store.when_written(move || _ = done.send(()));
+            written.await.map_err(|_| Status::unavailable("the store is closed"))?;
+        }
         match next {
             Next::Ask(next) => ask = next,
             Next::Done(copied) => return Ok(copied),
         }
     }
+}
+
+pub(super) fn on_ranges(
+    store: &Store,
+    comparison: &mut Comparison,
+    broker: BrokerId,
+    reply: proto::RetainedRangesReply,
+) -> Option<Next> {
+    let writes = Vec::from_iter(reply.records.into_iter().map(|it| wire::parse_record(broker, it)));
+    let part = |proto::RetainedPart { from, sum }| Part { from, sum };
+    let answers = Vec::from_iter(reply.answers.into_iter().map(|it| it.parts.into_iter().map(part).collect()));
+    comparison.on_ranges(store.copy(&writes), reply.sound, &answers, |range| store.sum(broker, range))
 }
 
 async fn within<T>(
@@ -308,21 +334,45 @@ pub(super) fn digests(
         behind: !store.complete(),
         now: store.cluster_time().0,
         complete_at: store.complete_at().unwrap_or_default().0,
+        ranges: true,
     })
 }
 
 /// Answers a peer's request for records.
-pub(super) fn records(
+pub(super) async fn records(
     inner: &Inner,
-    request: &Request<proto::RetainedRecordsRequest>,
+    request: Request<proto::RetainedRecordsRequest>,
 ) -> Result<proto::RetainedRecordsReply, Status> {
-    let asked = request.get_ref();
-    let store = admitted(inner, request, asked.hello.as_ref())?;
-    let broker = asked.broker.as_ref().ok_or_else(|| Status::invalid_argument("the broker is missing"))?;
-    let after = Some(asked.after.as_str()).filter(|after| !after.is_empty());
-    let (found, next) = store.records(wire::parse_broker(broker), asked.buckets, after, ANSWER);
+    let store = admitted(inner, &request, request.get_ref().hello.as_ref())?;
+    let proto::RetainedRecordsRequest { broker, buckets, after, .. } = request.into_inner();
+    let (broker, after, reader) = (named(broker)?, Some(after).filter(|after| !after.is_empty()), store.clone());
+    let (found, next) = blocking_io(move || reader.records(broker, buckets, after.as_deref(), ANSWER)).await?;
+    // This reply cannot say that the store is no longer sound.
+    if store.awaits_repair() {
+        return Err(Status::unavailable("damaged messages are being repaired"));
+    }
     let records = found.into_iter().map(|(topic, record)| wire::record(topic, record)).collect();
     Ok(proto::RetainedRecordsReply { records, next: next.unwrap_or_default() })
+}
+
+/// Answers a peer's request for ranges.
+pub(super) async fn ranges(
+    inner: &Inner,
+    request: Request<proto::RetainedRangesRequest>,
+) -> Result<proto::RetainedRangesReply, Status> {
+    let store = admitted(inner, &request, request.get_ref().hello.as_ref())?;
+    let proto::RetainedRangesRequest { broker, ranges, .. } = request.into_inner();
+    let (broker, reader) = (named(broker)?, store.clone());
+    let ranges = Vec::from_iter(ranges.into_iter().map(|it| (Range { from: it.from, to: it.to }, it.sum)));
+    let (found, answers) = blocking_io(move || reader.answer(broker, &ranges, ANSWER)).await?;
+    let part = |Part { from, sum }| proto::RetainedPart { from, sum };
+    let answers = answers.into_iter().map(|it| proto::RetainedParts { parts: it.into_iter().map(part).collect() });
+    let records = found.into_iter().map(|(topic, record)| wire::record(topic, record)).collect();
+    Ok(proto::RetainedRangesReply { answers: answers.collect(), records, sound: store.sound() })
+}
+
+fn named(broker: Option<proto::BrokerName>) -> Result<BrokerId, Status> {
+    broker.as_ref().map(wire::parse_broker).ok_or_else(|| Status::invalid_argument("the broker is missing"))
 }
 
 fn admitted<'a, T>(inner: &'a Inner, request: &Request<T>, hello: Option<&proto::Hello>) -> Result<&'a Store, Status> {

@@ -7,7 +7,7 @@ use futures_util::Stream;
 use rookery_proto::forward::forward_server::{Forward, ForwardServer};
 use rookery_proto::forward::{
     Bundle, DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
-    RetainedRecordsReply, RetainedRecordsRequest,
+    RetainedRangesReply, RetainedRangesRequest, RetainedRecordsReply, RetainedRecordsRequest,
 };
 use tonic::service::RoutesBuilder;
 use tonic::{Request, Response, Status, Streaming};
@@ -81,6 +81,13 @@ impl Forward for ForwardService {
         &self,
         request: Request<RetainedRecordsRequest>,
     ) -> Result<Response<RetainedRecordsReply>, Status> {
-        retained::records(&*self.inner()?, &request).map(Response::new)
+        retained::records(&*self.inner()?, request).await.map(Response::new)
+    }
+
+    async fn retained_ranges(
+        &self,
+        request: Request<RetainedRangesRequest>,
+    ) -> Result<Response<RetainedRangesReply>, Status> {
+        retained::ranges(&*self.inner()?, request).await.map(Response::new)
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use super::ranges::Search;
 use super::scan::key;
-use super::{Digests, Time, differing};
+use super::{Digests, Part, Range, Time, differing};
 use crate::ids::BrokerId;
 
 /// A request to the peer.
@@ -11,7 +12,9 @@ use crate::ids::BrokerId;
 pub enum Ask {
     /// The digests of the brokers after this one.
     Digests(Option<BrokerId>),
-    /// Records of one broker.
+    /// What differs in these ranges of a broker. Each comes with this node's sum.
+    Ranges(BrokerId, Vec<(Range, u64)>),
+    /// Records of one broker, from a peer that knows no ranges.
     Records {
         /// The broker.
         broker: BrokerId,
@@ -40,6 +43,17 @@ pub struct CopyEffect {
     pub gained: Option<Time>,
 }
 
+impl CopyEffect {
+    /// The effect of no records.
+    pub const NONE: Self = Self { agrees: true, gained: None };
+
+    /// The effect of both.
+    #[must_use]
+    pub fn and(self, other: Self) -> Self {
+        Self { agrees: self.agrees && other.agrees, gained: self.gained.into_iter().chain(other.gained).min() }
+    }
+}
+
 /// What to do after an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Next {
@@ -53,22 +67,39 @@ pub enum Next {
 #[derive(Debug)]
 pub struct Comparison {
     copied: Copied,
-    /// Brokers of the last answer that differ, with their buckets. The records of the first one are requested.
-    differ: VecDeque<(BrokerId, u64)>,
+    /// Brokers of the last answer that differ, with their buckets and this node's sum. The first one is being copied.
+    differ: VecDeque<(BrokerId, u64, u64)>,
     /// The broker after which the next digests begin, if there are more.
     more: Option<BrokerId>,
     /// The broker after which the last digests began.
     digests_after: Option<BrokerId>,
     /// The topic after which the last records began, as a sort key.
     records_after: Option<String>,
+    /// Whether the peer compares ranges. Releases up to 0.1.0 only send whole buckets.
+    by_ranges: bool,
+    /// The search in the first broker that differs.
+    search: Search,
 }
 
 impl Comparison {
     /// A new comparison, and its first request.
     pub fn begin() -> (Self, Ask) {
-        let copied = Copied { sound: true, effect: CopyEffect { agrees: true, gained: None } };
-        let it = Self { copied, differ: VecDeque::new(), more: None, digests_after: None, records_after: None };
+        let copied = Copied { sound: true, effect: CopyEffect::NONE };
+        let it = Self {
+            copied,
+            differ: VecDeque::new(),
+            more: None,
+            digests_after: None,
+            records_after: None,
+            by_ranges: false,
+            search: Search::default(),
+        };
         (it, Ask::Digests(None))
+    }
+
+    /// Sets whether the peer answers [`Ask::Ranges`].
+    pub fn use_ranges(&mut self, known: bool) {
+        self.by_ranges = known;
     }
 
     /// Handles digests. `more` says that further brokers follow, and `sound` that the peer has everything it ever
@@ -84,15 +115,36 @@ impl Comparison {
         // If an answer makes no progress, it is the last one, whatever the peer says. Otherwise the requests would
         // never end.
         self.more = theirs.last().map(|(last, _)| *last).filter(|last| more && Some(*last) > self.digests_after);
-        let masks = theirs.iter().map(|(broker, digests)| (*broker, differing(&ours(*broker), digests)));
-        self.differ.extend(masks.filter(|(_, mask)| *mask != 0));
+        for (broker, theirs) in theirs {
+            let ours = ours(*broker);
+            if ours != *theirs {
+                self.differ.push_back((*broker, differing(&ours, theirs), ours.into_iter().fold(0, u64::wrapping_add)));
+            }
+        }
         self.next(None)
+    }
+
+    /// Handles the answers for the first ranges of a request, whose records had `effect`. `ours` gives this node's sum
+    /// of a range. `None` if the answers do not fit the request.
+    pub fn on_ranges(
+        &mut self,
+        effect: CopyEffect,
+        sound: bool,
+        answers: &[Vec<Part>],
+        ours: impl Fn(&Range) -> u64,
+    ) -> Option<Next> {
+        self.copied = Copied { sound: self.copied.sound && sound, effect: self.copied.effect.and(effect) };
+        let ranges = self.search.next(answers, ours)?;
+        if ranges.is_empty() {
+            self.differ.pop_front();
+            return Some(self.next(None));
+        }
+        Some(Next::Ask(Ask::Ranges(self.differ.front()?.0, ranges)))
     }
 
     /// Handles records, whose effect was `effect`. The next ones begin after the topic `after`, if there are more.
     pub fn on_records(&mut self, effect: CopyEffect, after: Option<String>) -> Next {
-        self.copied.effect.agrees &= effect.agrees;
-        self.copied.effect.gained = self.copied.effect.gained.into_iter().chain(effect.gained).min();
+        self.copied.effect = self.copied.effect.and(effect);
         let sorted = after.as_deref().map(key);
         let after = after.filter(|_| sorted > self.records_after);
         self.records_after = sorted.filter(|_| after.is_some());
@@ -103,7 +155,10 @@ impl Comparison {
     }
 
     fn next(&mut self, after: Option<String>) -> Next {
-        if let Some((broker, buckets)) = self.differ.front().copied() {
+        if let Some((broker, buckets, sum)) = self.differ.front().copied() {
+            if self.by_ranges {
+                return Next::Ask(Ask::Ranges(broker, vec![(self.search.begin(), sum)]));
+            }
             return Next::Ask(Ask::Records { broker, buckets, after });
         }
         match self.more.take() {

@@ -1,6 +1,6 @@
 //! Digests, with which two nodes find out where their tables differ.
 
-use super::Record;
+use super::Stamp;
 
 /// Number of parts into which a broker's topics are divided. Each has a bit in a mask.
 pub const BUCKETS: usize = 64;
@@ -19,10 +19,10 @@ pub(super) fn bucket(topic: &str) -> usize {
 }
 
 /// The contribution of a message to its bucket's sum. The order of arrival does not matter.
-pub(super) fn weight(topic: &str, record: &Record) -> u64 {
-    let seed = hash(record.stamp.time.0, &record.stamp.node.0.to_le_bytes());
+pub(super) fn weight(topic: &str, stamp: Stamp, message: &[u8]) -> u64 {
+    let seed = hash(stamp.time.0, &stamp.node.0.to_le_bytes());
     let seed = hash(seed, topic.as_bytes());
-    hash(seed, record.message.as_deref().unwrap_or_default())
+    hash(seed, message)
 }
 
 /// FNV-1a with the output function of splitmix64, so that the sums of similar topics do not cancel out.

@@ -6,28 +6,32 @@
 //! same writes are equal.
 //!
 //! Records arrive in two ways. The publisher's node sends each one to all live nodes on its forwarding streams. And
-//! each node compares its table with every live peer, at its start and regularly. It asks for digests of the
-//! [`BUCKETS`] of each broker, and then for the records of the buckets that differ ([`Comparison`], [`Table::digests`],
-//! [`Table::records`]).
+//! each node compares its table with every live peer, at its start and regularly. It asks for the digests of
+//! each broker. Where they differ, it narrows the difference down by the sums of ever smaller [`Range`]s of topics
+//! ([`Comparison`]).
 //!
 //! Digests cover messages and no tombstones, so that removing a tombstone changes no digest. A tombstone may be removed
 //! once no other member has a message that it deletes. Equal digests prove that, and so do the records where digests
-//! differ ([`Table::removes`], [`CatchUp::confirmed`], [`Table::forget_tombstones`]).
+//! differ ([`Table::effect_of`], [`CatchUp::confirmed`], [`Table::forget_tombstones`]).
 
 mod catch_up;
 mod comparison;
 mod digest;
+mod ranges;
 mod record;
 mod replication;
 mod scan;
+mod slot;
 pub mod store;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tree;
 
 pub use catch_up::CatchUp;
 pub use comparison::{Ask, Comparison, Copied, CopyEffect, Next};
 pub use digest::{BUCKETS, Digests, differing};
+pub use ranges::{Part, Range};
 pub use record::{Record, Stamp, Time};
 pub use replication::Replication;
 pub use table::{Bounds, Cursor, Found, Page, Pages, RetainedFull, Source, Table, Totals};

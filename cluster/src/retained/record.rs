@@ -1,6 +1,4 @@
-//! The record of a topic, and which of two records wins.
-
-use std::cmp::Ordering;
+//! The record of a topic.
 
 use bytes::Bytes;
 
@@ -58,12 +56,5 @@ impl Record {
     /// Whether it is deleted or has expired.
     pub fn gone(&self, now: UnixMillis) -> bool {
         self.message.is_none() || self.expires.is_some_and(|at| at <= now)
-    }
-
-    /// Whether it replaces `other`. The later stamp wins. Two records with the same stamp are the same write, of which
-    /// one may have expired already. The remaining order only matters for a node that has lost its last stamps.
-    pub fn beats(&self, other: &Record) -> bool {
-        let last = || (self.message.is_none(), &self.message).cmp(&(other.message.is_none(), &other.message));
-        self.stamp.cmp(&other.stamp).then_with(last) == Ordering::Greater
     }
 }

@@ -1,71 +1,71 @@
-//! All retained records of a node, in memory.
+//! The index of all retained records of a node, and the messages that are in memory.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod bodies;
+mod cache;
+mod read;
+mod shares;
+mod snapshot;
+mod upkeep;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::digest::{BUCKETS, Digests, bucket, weight};
-use super::scan::{key, topic};
-use super::{Record, Stamp, Time};
-use crate::clock::{Moment, UnixMillis};
+use self::bodies::Unwritten;
+pub(super) use self::bodies::{Offsets, Stored};
+use self::cache::Cache;
+pub use self::read::{Cursor, Found, Page, Pages};
+use self::shares::Shares;
+pub(super) use self::snapshot::Piece;
+use self::upkeep::Arrivals;
+use super::digest::{BUCKETS, Digests, bucket};
+use super::scan::key;
+use super::slot::{Content, Slot};
+use super::tree::Tree;
+use super::{CopyEffect, Record, Time};
+use crate::clock::Moment;
 use crate::ids::BrokerId;
 use crate::limits;
 use crate::quota::Holder;
 
-/// Messages that expire while the table is locked at one time.
-pub(super) const EXPIRE_AT_ONCE: usize = 5000;
-/// What a record takes besides its topic and its message, bytes.
-const RECORD_BYTES: usize = 200;
-
-mod read;
-mod shares;
-
-pub use read::{Cursor, Found, Page, Pages};
-use shares::Shares;
-
-/// The sort key of a topic.
-type Key = Arc<str>;
+/// Most records that a long job changes while the table is locked at one time.
+pub(super) const CHANGES_AT_ONCE: usize = 256;
+/// What a record takes besides its topic and its message, in the index and on disk, bytes.
+const RECORD_BYTES: usize = 64;
 
 /// The records of all brokers, by topic.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Table {
-    brokers: BTreeMap<BrokerId, Topics>,
-    /// Messages that expire, in the order of their expiry.
-    expiring: BTreeSet<(UnixMillis, BrokerId, Key)>,
-    /// Tombstones, numbered in the order of their arrival, from 1 on.
-    tombstones: BTreeMap<u64, Tombstone>,
+    brokers: BTreeMap<BrokerId, Arc<Topics>>,
+    unwritten: Unwritten,
+    cache: Cache,
     /// The latest hybrid time of all records.
     latest: Time,
+    /// Rises with each incarnation of the node. Records that were published in an earlier one count as copied.
+    epoch: u64,
+    /// Rises when a new file replaces the old one.
+    generation: u64,
+    arrivals: Arrivals,
     totals: Totals,
-    shares: Shares,
+    memory: Shares,
+    disk: Shares,
 }
 
-#[derive(Debug)]
-struct Topics {
-    slots: BTreeMap<Key, Slot>,
-    digests: Box<Digests>,
-    messages: usize,
-    bytes: usize,
-    /// Bytes that all records take, tombstones included.
-    memory: usize,
+/// The records of one broker. Freeing millions of them takes long, so do that without a lock.
+#[derive(Clone, Debug)]
+pub(super) struct Topics {
+    tree: Tree,
+    digests: Digests,
+    totals: Totals,
 }
 
-#[derive(Debug)]
-struct Slot {
-    record: Record,
-    source: Source,
-    /// Whether the topic is queued to be written.
-    queued: bool,
-    /// The number of its tombstone; 0 for a message.
-    tombstone: u64,
-}
-
-#[derive(Debug)]
-struct Tombstone {
-    broker: BrokerId,
-    key: Key,
-    stamp: Stamp,
-    arrived: Moment,
+/// The bytes that the tenants of a table share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Space {
+    /// For the index.
+    pub memory: usize,
+    /// For the current records.
+    pub disk: usize,
+    pub cache: usize,
 }
 
 /// How a record reached this node.
@@ -86,6 +86,30 @@ pub struct Totals {
     pub records: usize,
     /// Bytes of messages and topics.
     pub bytes: usize,
+    /// Bytes that the records count for in the index.
+    pub memory: usize,
+    /// Bytes that the records count for on disk.
+    pub disk: usize,
+}
+
+impl Totals {
+    /// Of one record. `message` is the size of its message, if it has one.
+    fn of(topic: &str, message: Option<usize>) -> Self {
+        let (memory, bytes) = (RECORD_BYTES + topic.len(), message.map_or(0, |len| topic.len() + len));
+        Self { messages: message.is_some().into(), records: 1, bytes, memory, disk: memory + message.unwrap_or(0) }
+    }
+
+    fn of_slot(topic: &str, slot: Option<Slot>) -> Self {
+        slot.map(|slot| Self::of(topic, slot.body().map(|body| body.len))).unwrap_or_default()
+    }
+
+    fn replace(&mut self, old: Self, new: Self) {
+        self.messages = self.messages + new.messages - old.messages;
+        self.records = self.records + new.records - old.records;
+        self.bytes = self.bytes + new.bytes - old.bytes;
+        self.memory = self.memory + new.memory - old.memory;
+        self.disk = self.disk + new.disk - old.disk;
+    }
 }
 
 /// Limits of a broker.
@@ -125,73 +149,71 @@ pub struct RetainedFull;
 
 impl Default for Topics {
     fn default() -> Self {
-        Self { slots: BTreeMap::new(), digests: Box::new([0; BUCKETS]), messages: 0, bytes: 0, memory: 0 }
+        Self { tree: Tree::default(), digests: [0; BUCKETS], totals: Totals::default() }
     }
 }
 
-impl Topics {
-    /// Adds a record to the totals and digests, or removes it.
-    fn count(&mut self, totals: &mut Totals, name: &str, record: &Record, adds: bool) {
-        let bytes = name.len() + record.bytes();
-        self.memory = if adds { self.memory + RECORD_BYTES + bytes } else { self.memory - RECORD_BYTES - bytes };
-        if record.message.is_none() {
-            return;
-        }
-        let sum = &mut self.digests[bucket(name)];
-        if adds {
-            *sum = sum.wrapping_add(weight(name, record));
-            (self.messages, self.bytes) = (self.messages + 1, self.bytes + bytes);
-            (totals.messages, totals.bytes) = (totals.messages + 1, totals.bytes + bytes);
-        } else {
-            *sum = sum.wrapping_sub(weight(name, record));
-            (self.messages, self.bytes) = (self.messages - 1, self.bytes - bytes);
-            (totals.messages, totals.bytes) = (totals.messages - 1, totals.bytes - bytes);
-        }
+impl Default for Table {
+    fn default() -> Self {
+        let memory = limits::RETAINED_NODE_BYTES;
+        Self::within(Space { memory, disk: memory, cache: limits::RETAINED_CACHE_BYTES })
     }
-}
-
-/// Adds a tombstone, and returns its number.
-fn append(tombstones: &mut BTreeMap<u64, Tombstone>, tombstone: Tombstone) -> u64 {
-    let number = tombstones.last_key_value().map_or(1, |(last, _)| last + 1);
-    tombstones.insert(number, tombstone);
-    number
 }
 
 impl Table {
-    /// An empty table. Its namespaces share `bytes` of memory.
-    pub fn within(bytes: usize) -> Self {
-        Self { shares: Shares::new(bytes as u64), ..Self::default() }
+    pub(super) fn within(space: Space) -> Self {
+        Self {
+            brokers: BTreeMap::new(),
+            unwritten: Unwritten::default(),
+            cache: Cache::new(space.cache),
+            latest: Time::default(),
+            epoch: 1,
+            generation: 0,
+            arrivals: Arrivals::default(),
+            totals: Totals::default(),
+            memory: Shares::new(space.memory as u64),
+            disk: Shares::new(space.disk as u64),
+        }
     }
 
-    /// Stores a record if it wins over the topic's current one. True if it did.
+    /// Stores a record if it wins over the topic's current one, and queues it for the disk. True if it did.
     pub fn merge(&mut self, now: Moment, broker: BrokerId, name: &str, record: Record, source: Source) -> bool {
         self.latest = self.latest.max(record.stamp.time);
-        let topics = self.brokers.entry(broker).or_default();
-        let key = key(name);
-        let (key, queued) = match topics.slots.get_key_value(key.as_str()) {
-            Some((_, old)) if !record.beats(&old.record) => return false,
-            Some((known, old)) => (known.clone(), old.queued),
-            None => (Key::from(key), false),
-        };
-        let (stamp, expires, gone) = (record.stamp, record.expires, record.message.is_none());
-        topics.count(&mut self.totals, name, &record, true);
-        let tombstone = || Tombstone { broker, key: key.clone(), stamp, arrived: now };
-        let tombstone = if gone { append(&mut self.tombstones, tombstone()) } else { 0 };
-        let old = topics.slots.insert(key.clone(), Slot { record, source, queued, tombstone });
-        if let Some(old) = old {
-            self.tombstones.remove(&old.tombstone);
-            topics.count(&mut self.totals, name, &old.record, false);
-            if let Some(at) = old.record.expires {
-                self.expiring.remove(&(at, broker, key.clone()));
-            }
-        } else {
-            self.totals.records += 1;
+        let epoch = if source == Source::Published { self.epoch } else { 0 };
+        let slot = Slot::of(name, &record, epoch, self.arrivals.stamp(now));
+        let wins = self.update(broker, name, |old| old.filter(|old| old.rank() >= slot.rank()).or(Some(slot)));
+        if wins {
+            self.unwritten.add(broker, name, slot, record.message);
         }
-        self.shares.set(broker, topics.memory);
-        if let Some(at) = expires.filter(|_| !gone) {
-            self.expiring.insert((at, broker, key));
+        wins
+    }
+
+    /// Replaces a topic's slot by the result of `change`, and keeps all that depends on it in step. True if it differs.
+    fn update(&mut self, broker: BrokerId, name: &str, change: impl FnOnce(Option<Slot>) -> Option<Slot>) -> bool {
+        let topics = Arc::make_mut(self.brokers.entry(broker).or_default());
+        let [old, new] = topics.tree.update(&key(name), change);
+        let weight = |slot: Option<Slot>| slot.and_then(|slot| Some(slot.body()?.weight)).unwrap_or(0);
+        let sum = &mut topics.digests[bucket(name)];
+        *sum = sum.wrapping_sub(weight(old)).wrapping_add(weight(new));
+        let before = topics.totals;
+        topics.totals.replace(Totals::of_slot(name, old), Totals::of_slot(name, new));
+        let after = topics.totals;
+        self.resize(broker, before, after);
+        if after.records == 0 {
+            self.brokers.remove(&broker);
         }
-        true
+        if let Some(old) = old.filter(|_| weight(old) != weight(new)) {
+            self.cache.remove(broker, &old);
+        }
+        old != new
+    }
+
+    fn resize(&mut self, broker: BrokerId, before: Totals, after: Totals) {
+        if before != after {
+            self.totals.replace(before, after);
+            self.memory.set(broker, after.memory);
+            self.disk.set(broker, after.disk);
+        }
     }
 
     /// Checks that the broker may store a message of this size on this topic.
@@ -199,121 +221,63 @@ impl Table {
     /// # Errors
     /// [`RetainedFull`].
     pub fn room(&self, broker: BrokerId, name: &str, bytes: usize, bounds: Bounds) -> Result<(), RetainedFull> {
-        let topics = self.brokers.get(&broker);
-        let old = topics.and_then(|topics| topics.slots.get(key(name).as_str()));
-        let had = old.filter(|old| old.record.message.is_some()).map(|old| name.len() + old.record.bytes());
-        let held = self.totals_of(broker);
-        let fits = held.bytes - had.unwrap_or(0) + name.len() + bytes <= bounds.bytes
-            && (had.is_some() || held.messages < bounds.messages)
-            && (old.is_some() || held.records < bounds.records);
-        let more = old.map_or(RECORD_BYTES + name.len() + bytes, |old| bytes.saturating_sub(old.record.bytes()));
-        if fits && self.shares.has_room(broker, more) { Ok(()) } else { Err(RetainedFull) }
+        let (held, new) = (self.totals_of(broker), Totals::of(name, Some(bytes)));
+        let replaces = |old: Totals| {
+            held.bytes - old.bytes + new.bytes <= bounds.bytes
+                && (old.messages > 0 || held.messages < bounds.messages)
+                && (old.records > 0 || held.records < bounds.records)
+                && self.has_share(broker, old, new)
+        };
+        // Far from the limits, the topic need not be looked up.
+        let fits = replaces(Totals::default()) || replaces(Totals::of_slot(name, self.slot(broker, name)));
+        if fits { Ok(()) } else { Err(RetainedFull) }
+    }
+
+    fn has_share(&self, broker: BrokerId, old: Totals, new: Totals) -> bool {
+        self.memory.has_room(broker, new.memory - old.memory)
+            && self.disk.has_room(broker, new.disk.saturating_sub(old.disk))
     }
 
     /// The broker's messages count for this namespace's share of the node.
     pub fn assign(&mut self, broker: BrokerId, namespace: Holder) {
-        self.shares.assign(broker, namespace);
+        self.memory.assign(broker, namespace);
+        self.disk.assign(broker, namespace);
+    }
+
+    pub(super) fn namespace(&self, broker: BrokerId) -> Holder {
+        self.memory.holder(broker)
     }
 
     /// Whether to store a tombstone for the topic. Unknown topics get none if the broker has no room for it.
     pub fn remembers(&self, broker: BrokerId, name: &str, bounds: Bounds) -> bool {
-        self.get(broker, name).is_some()
-            || self.totals_of(broker).records < bounds.records
-                && self.shares.has_room(broker, RECORD_BYTES + name.len())
+        self.totals_of(broker).records < bounds.records
+            && self.has_share(broker, Totals::default(), Totals::of(name, None))
+            || self.slot(broker, name).is_some()
     }
 
-    /// Whether `record` is a message that is later than this node's record of the topic.
-    pub fn lacks(&self, broker: BrokerId, name: &str, record: &Record) -> bool {
-        record.message.is_some() && self.get(broker, name).is_none_or(|ours| record.beats(ours))
-    }
-
-    /// Whether this node has a tombstone that deletes the message `record`.
-    pub fn removes(&self, broker: BrokerId, name: &str, record: &Record) -> bool {
-        record.message.is_some()
-            && self.get(broker, name).is_some_and(|ours| ours.message.is_none() && ours.beats(record))
-    }
-
-    /// Replaces expired messages by tombstones, at most [`EXPIRE_AT_ONCE`]. Gives their number.
-    pub fn expire(&mut self, now: Moment, cluster: UnixMillis) -> usize {
-        let mut gone = 0;
-        while gone < EXPIRE_AT_ONCE && self.expiring.first().is_some_and(|(at, ..)| *at <= cluster) {
-            let Some((_, broker, key)) = self.expiring.pop_first() else { break };
-            let Some(topics) = self.brokers.get_mut(&broker) else { continue };
-            let Some(mut slot) = topics.slots.remove(&key) else { continue };
-            topics.count(&mut self.totals, &topic(&key), &slot.record, false);
-            slot.record.message = None;
-            topics.count(&mut self.totals, &topic(&key), &slot.record, true);
-            self.shares.set(broker, topics.memory);
-            let tombstone = Tombstone { broker, key: key.clone(), stamp: slot.record.stamp, arrived: now };
-            slot.tombstone = append(&mut self.tombstones, tombstone);
-            topics.slots.insert(key, slot);
-            gone += 1;
+    /// The effect that a peer's record would have.
+    pub fn effect_of(&self, broker: BrokerId, name: &str, record: &Record) -> CopyEffect {
+        if record.message.is_none() {
+            return CopyEffect::NONE;
         }
-        gone
-    }
-
-    /// Removes tombstones that all other members have, and returns how many. A tombstone qualifies if it arrived before
-    /// `since` (see [`super::CatchUp::confirmed`]), and so long ago that no earlier message can still be on its way.
-    /// Very old tombstones are removed in any case: a member that was away for so long copies everything again.
-    /// `cluster` is the cluster's time.
-    pub fn forget_tombstones(&mut self, since: Option<Moment>, now: Moment, cluster: UnixMillis) -> usize {
-        let mut gone = 0;
-        let written =
-            |tombstone: &Tombstone| Duration::from_millis(cluster.0.saturating_sub(tombstone.stamp.time.wall().0));
-        while let Some((_, tombstone)) = self.tombstones.first_key_value() {
-            let here = now.since(tombstone.arrived);
-            let known = here >= limits::TOMBSTONE_LEAST && since.is_some_and(|since| tombstone.arrived < since);
-            if !known && here.max(written(tombstone)) < limits::TOMBSTONE_MOST {
-                break;
-            }
-            let Some((_, tombstone)) = self.tombstones.pop_first() else { break };
-            let Some(topics) = self.brokers.get_mut(&tombstone.broker) else { continue };
-            if let Some(slot) = topics.slots.remove(&tombstone.key) {
-                topics.count(&mut self.totals, &topic(&tombstone.key), &slot.record, false);
-                self.shares.set(tombstone.broker, topics.memory);
-                self.totals.records -= 1;
-                gone += 1;
-            }
-            if topics.slots.is_empty() {
-                self.brokers.remove(&tombstone.broker);
-            }
-        }
-        gone
-    }
-
-    /// Deletes all records that did not arrive with their publishes.
-    pub fn forget_copied(&mut self, now: Moment) {
-        let before = std::mem::take(self);
-        (self.latest, self.shares) = (before.latest, before.shares);
-        for (broker, topics) in before.brokers {
-            self.shares.set(broker, 0);
-            for (key, slot) in topics.slots.into_iter().filter(|(_, slot)| slot.source == Source::Published) {
-                self.merge(now, broker, &topic(&key), slot.record, Source::Published);
-            }
+        match self.slot(broker, name).filter(|ours| ours.rank() >= Slot::of(name, record, 0, 0).rank()) {
+            Some(ours) => CopyEffect { agrees: !matches!(ours.content, Content::Tombstone { .. }), gained: None },
+            None => CopyEffect { agrees: true, gained: Some(record.stamp.time) },
         }
     }
 
-    /// Treats all records as if they had been read from the disk.
-    pub fn mark_copied(&mut self) {
-        let slots = self.brokers.values_mut().flat_map(|topics| topics.slots.values_mut());
-        slots.for_each(|slot| slot.source = Source::Copied);
+    /// Deletes all records of a broker, and gives them.
+    pub(super) fn remove(&mut self, broker: BrokerId) -> Option<Arc<Topics>> {
+        self.totals.replace(self.totals_of(broker), Totals::default());
+        self.memory.remove(broker);
+        self.disk.remove(broker);
+        self.cache.remove_broker(broker);
+        self.brokers.remove(&broker)
     }
 
-    /// Deletes all records of a broker. False if it had none.
-    pub fn remove(&mut self, broker: BrokerId) -> bool {
-        self.shares.remove(broker);
-        let Some(topics) = self.brokers.remove(&broker) else { return false };
-        self.totals.messages -= topics.messages;
-        self.totals.records -= topics.slots.len();
-        self.totals.bytes -= topics.bytes;
-        self.expiring.retain(|(_, of, _)| *of != broker);
-        self.tombstones.retain(|_, tombstone| tombstone.broker != broker);
-        true
-    }
-
-    /// The brokers that have records.
-    pub fn brokers(&self) -> impl Iterator<Item = BrokerId> {
-        self.brokers.keys().copied()
+    /// The brokers that have records, from `first` on.
+    pub fn brokers(&self, first: BrokerId) -> impl Iterator<Item = BrokerId> {
+        self.brokers.range(first..).map(|(broker, _)| *broker)
     }
 
     /// Size of the table.
@@ -323,11 +287,7 @@ impl Table {
 
     /// Size of a broker's part.
     pub fn totals_of(&self, broker: BrokerId) -> Totals {
-        self.brokers.get(&broker).map_or(Totals::default(), |topics| Totals {
-            messages: topics.messages,
-            records: topics.slots.len(),
-            bytes: topics.bytes,
-        })
+        self.brokers.get(&broker).map(|topics| topics.totals).unwrap_or_default()
     }
 
     /// The latest hybrid time of all records that ever arrived.
@@ -335,21 +295,11 @@ impl Table {
         self.latest
     }
 
-    /// The record of a topic.
-    pub fn get(&self, broker: BrokerId, name: &str) -> Option<&Record> {
-        Some(&self.brokers.get(&broker)?.slots.get(key(name).as_str())?.record)
+    fn tree(&self, broker: BrokerId) -> Option<&Tree> {
+        self.brokers.get(&broker).map(|topics| &topics.tree)
     }
 
-    /// Marks the topic as queued to be written. False if it was queued already, or has no record.
-    pub fn queue(&mut self, broker: BrokerId, name: &str) -> bool {
-        let slot = self.brokers.get_mut(&broker).and_then(|topics| topics.slots.get_mut(key(name).as_str()));
-        slot.is_some_and(|slot| !std::mem::replace(&mut slot.queued, true))
-    }
-
-    /// Removes the mark, and gives the record to write.
-    pub fn unqueue(&mut self, broker: BrokerId, name: &str) -> Option<Record> {
-        let slot = self.brokers.get_mut(&broker)?.slots.get_mut(key(name).as_str())?;
-        slot.queued = false;
-        Some(slot.record.clone())
+    fn slot(&self, broker: BrokerId, name: &str) -> Option<Slot> {
+        self.tree(broker)?.get(&key(name))
     }
 }

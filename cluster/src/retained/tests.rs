@@ -36,38 +36,19 @@ fn texts(table: &Table, filter: &str) -> Vec<String> {
 }
 
 fn everything(table: &Table) -> Vec<(BrokerId, String, Record)> {
-    table.all().map(|(b, t, r)| (b, t, r.clone())).collect()
+    let all = table.brokers(BrokerId(0)).flat_map(|broker| table.records(broker, u64::MAX, &Range::default(), ALL).0);
+    all.map(|it| (it.broker, it.topic.clone(), it.record().unwrap())).collect()
 }
 
 fn messages(table: &Table) -> Vec<(BrokerId, String, Record)> {
     everything(table).into_iter().filter(|(_, _, r)| r.message.is_some()).collect()
 }
 
-/// Copies the messages that `into` lacks from `from`, in small chunks.
-fn pull(into: &mut Table, from: &Table) {
-    let mut after = None;
-    loop {
-        let page = from.digests(after, 2);
-        let Some((last, _)) = page.last() else { return };
-        after = Some(*last);
-        for (broker, theirs) in page {
-            let mask = differing(&into.digests_of(broker), &theirs);
-            if mask == 0 {
-                continue;
-            }
-            let mut topic: Option<String> = None;
-            loop {
-                let most = Pages { messages: 2, bytes: 50, steps: 5 };
-                let (records, next) = from.records(broker, mask, topic.as_deref(), most);
-                for (name, record) in records {
-                    into.merge(at(0), broker, &name, record, Source::Copied);
-                }
-                topic = next;
-                if topic.is_none() {
-                    break;
-                }
-            }
-        }
+/// Gives numbers below its argument.
+pub(super) fn dice(mut seed: u64) -> impl FnMut(u64) -> u64 {
+    move |below| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (seed >> 33) % below
     }
 }
 
@@ -106,35 +87,6 @@ proptest! {
         let counted = messages(&one);
         prop_assert_eq!(one.totals().messages, counted.len());
         prop_assert_eq!(one.totals().bytes, counted.iter().map(|(_, t, r)| t.len() + r.bytes()).sum::<usize>());
-    }
-
-    #[test]
-    fn repair_converges(seen in vec(vec(write(), 0..40), 3)) {
-        let mut tables: Vec<Table> = seen
-            .into_iter()
-            .map(|writes| {
-                let mut table = Table::default();
-                for (broker, topic, record) in writes {
-                    table.merge(at(0), broker, &topic, record, Source::Published);
-                }
-                table
-            })
-            .collect();
-        for _ in 0..2 {
-            for i in 0..3 {
-                for j in (0..3).filter(|j| *j != i) {
-                    let from = std::mem::take(&mut tables[j]);
-                    pull(&mut tables[i], &from);
-                    tables[j] = from;
-                }
-            }
-        }
-        for table in &tables[1..] {
-            prop_assert_eq!(messages(table).len(), messages(&tables[0]).len());
-            for broker in (0..3).map(BrokerId) {
-                prop_assert_eq!(table.digests_of(broker), tables[0].digests_of(broker));
-            }
-        }
     }
 
     #[test]
@@ -179,7 +131,7 @@ fn the_last_writer_wins_and_a_deletion_is_a_write() {
     assert!(table.merge(at(0), B, "a", tombstone(stamp(2, 1)), Source::Published));
     assert!(!table.merge(at(0), B, "a", put(stamp(1, 3), "late"), Source::Published));
     assert_eq!(texts(&table, "#"), [""; 0]);
-    assert_eq!(table.totals(), Totals { messages: 0, records: 1, bytes: 0 });
+    assert_eq!(table.totals(), Totals { messages: 0, records: 1, bytes: 0, memory: 65, disk: 65 });
     assert_eq!(table.digests_of(B), [0; BUCKETS]);
 }
 
@@ -235,9 +187,9 @@ fn what_was_copied_is_forgotten_and_what_was_published_stays() {
     table.merge(at(0), B, "old", put(stamp(1, 1), "x"), Source::Copied);
     table.merge(at(0), B, "t/new", put(stamp(1, 1), "y"), Source::Published);
     table.merge(at(0), B, "gone", tombstone(stamp(9, 1)), Source::Published);
-    table.forget_copied(at(1));
+    table.forget_copied();
     assert_eq!(texts(&table, "#"), ["y"]);
-    assert_eq!(table.totals(), Totals { messages: 1, records: 2, bytes: 6 });
+    assert_eq!(table.totals(), Totals { messages: 1, records: 2, bytes: 6, memory: 137, disk: 138 });
     assert_eq!(table.latest(), stamp(9, 1).time);
 }
 
@@ -261,7 +213,7 @@ fn a_broker_has_so_much_room() {
     assert!(!table.remembers(B, "e", bounds));
     assert_eq!(table.room(B, "e", 0, bounds), Err(RetainedFull), "tombstones count against the limit, too");
     assert_eq!(table.room(B, "a", 0, bounds), Ok(()));
-    assert!(table.remove(B));
+    assert!(table.remove(B).is_some());
     assert_eq!(table.totals(), Totals::default());
 }
 
@@ -283,11 +235,13 @@ fn what_was_replaced_meanwhile_is_not_delivered_late() {
 #[test]
 fn a_topic_is_queued_for_the_disk_once() {
     let mut table = Table::default();
-    assert!(!table.queue(B, "a"));
     table.merge(at(0), B, "a", put(stamp(0, 1), "x"), Source::Published);
-    assert!(table.queue(B, "a"));
+    let backlog = table.backlog();
     table.merge(at(0), B, "a", put(stamp(1, 1), "y"), Source::Published);
-    assert!(!table.queue(B, "a"));
-    assert_eq!(table.unqueue(B, "a"), Some(put(stamp(1, 1), "y")));
-    assert!(table.queue(B, "a"));
+    table.begin_round();
+    table.merge(at(0), B, "a", put(stamp(2, 1), "z"), Source::Published);
+    let (batch, _) = table.batch(usize::MAX);
+    assert!(batch.iter().map(|it| it.record()).eq([Some(put(stamp(1, 1), "y"))]));
+    table.written(&batch[0], table::Offsets { current: Some(99), next: None });
+    assert_eq!((table.backlog(), texts(&table, "a")), (backlog, vec!["z".to_owned()]));
 }

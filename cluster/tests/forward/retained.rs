@@ -46,7 +46,7 @@ fn publish(node: &Node, store: &Store, topic: &str, body: Option<&str>, to: &[&N
 }
 
 fn messages(store: &Store) -> Vec<(String, Bytes)> {
-    let (records, _) = store.records(B, u64::MAX, None, ALL);
+    let (records, _) = store.records(B, u64::MAX, None, ALL).unwrap();
     records.into_iter().filter_map(|(topic, record)| Some((topic, record.message?))).collect()
 }
 

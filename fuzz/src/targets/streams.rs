@@ -8,8 +8,8 @@ use rookery_cluster::forward::fuzz;
 use rookery_cluster::retained::Source;
 use rookery_proto::forward::{
     Batch, BrokerDigests, BrokerName, Change, DataReply, DataRequest, Hello, InterestPart, InterestReply,
-    InterestRequest, Retained, RetainedDigestsReply, RetainedRecord, RetainedRecordsReply, Run, data_request,
-    interest_request,
+    InterestRequest, Retained, RetainedDigestsReply, RetainedPart, RetainedParts, RetainedRangesReply, RetainedRecord,
+    RetainedRecordsReply, Run, data_request, interest_request,
 };
 
 use super::retained::{TURNS, open};
@@ -31,10 +31,10 @@ pub fn run(input: &[u8]) -> Result<(), String> {
         2 => fuzz::interest(read(bytes)),
         3 => fuzz::interest_seen(&read::<InterestReply>(bytes)),
         _ => {
-            // The same bytes are decoded as both kinds of replies. Those that do not decode are ignored.
+            // The same bytes are decoded as all kinds of replies. Those that do not decode are ignored.
             let (digests, records) = (read::<RetainedDigestsReply>(bytes), read::<RetainedRecordsReply>(bytes));
             kept(|store| {
-                fuzz::copied(store, &digests, &records);
+                fuzz::copied(store, &digests, &records, &read(bytes));
             })
         }
     }
@@ -99,18 +99,21 @@ pub fn seeds() -> Vec<Vec<u8>> {
     ];
     let seen = [1, 2, 2, 4, 3, 99].map(|seen| InterestReply { seen }.encode_to_vec());
     let broker = Some(BrokerName { high: 0, low: 9 });
-    let digests = |more| {
+    let digests = |more, ranges| {
         let brokers = vec![BrokerDigests { broker, sums: (0..64).collect() }];
         let (latest, wall, now, complete_at) = (7 << 16, 7, 7, 6);
-        RetainedDigestsReply { brokers, more, sound: true, latest, wall, behind: true, now, complete_at }
+        RetainedDigestsReply { brokers, more, sound: true, latest, wall, behind: true, now, complete_at, ranges }
             .encode_to_vec()
     };
     let record =
         |topic: &str, message| RetainedRecord { topic: topic.into(), time: 7 << 16, node: 2, expires: 9, message };
     let records = vec![record("t/1", message), record("t/2", None)];
+    let answers = vec![RetainedParts { parts: vec![RetainedPart { from: "u".into(), sum: 1 }] }];
+    let ranges = RetainedRangesReply { answers, records: records.clone(), sound: true }.encode_to_vec();
+    let narrowed = talk(4, &[digests(false, true), ranges.clone(), ranges]);
     let records = RetainedRecordsReply { records, next: "t/2".into() }.encode_to_vec();
-    let copied = [digests(true), records.clone(), digests(false), records];
-    vec![talk(0, &batches), talk(1, &replies), talk(2, &interest), talk(3, &seen), talk(4, &copied)]
+    let copied = [digests(true, false), records.clone(), digests(false, false), records];
+    vec![talk(0, &batches), talk(1, &replies), talk(2, &interest), talk(3, &seen), talk(4, &copied), narrowed]
 }
 
 #[cfg(test)]
@@ -123,6 +126,6 @@ mod tests {
         assert_eq!(fuzz::batches(read(&seeds()[0][1..])).map(|writes| writes.len()), Ok(12));
         let answers = &seeds()[4][1..];
         let store = open(&MemDisk::new(1)).expect("a store");
-        assert!(fuzz::copied(&store, &read(answers), &read(answers)) > 2);
+        assert!(fuzz::copied(&store, &read(answers), &read(answers), &[]) > 2);
     }
 }

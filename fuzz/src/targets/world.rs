@@ -62,8 +62,8 @@ impl Retaining for Keeper {
         Err(Unkept::LimitReached)
     }
 
-    fn record(&self, _: BrokerId, _: &str) -> Option<Record> {
-        None
+    fn record(&self, _: BrokerId, _: &str) -> std::task::Poll<Option<Record>> {
+        None.into()
     }
 }
 

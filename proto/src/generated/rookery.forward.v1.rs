@@ -154,6 +154,9 @@ pub struct RetainedDigestsReply {
     /// When the callee last had every message, in cluster time; 0: never.
     #[prost(fixed64, tag = "8")]
     pub complete_at: u64,
+    /// Whether the callee answers RetainedRanges.
+    #[prost(bool, tag = "9")]
+    pub ranges: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BrokerDigests {
@@ -183,6 +186,54 @@ pub struct RetainedRecordsReply {
     /// The topic after which to continue; empty if there are no more.
     #[prost(string, tag = "2")]
     pub next: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedRangesRequest {
+    #[prost(message, optional, tag = "1")]
+    pub hello: ::core::option::Option<Hello>,
+    #[prost(message, optional, tag = "2")]
+    pub broker: ::core::option::Option<BrokerName>,
+    #[prost(message, repeated, tag = "3")]
+    pub ranges: ::prost::alloc::vec::Vec<RetainedRange>,
+}
+/// A range of topics, in which U+0000 stands for the slash.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetainedRange {
+    /// The first topic in it.
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    /// The first topic after it; absent: it has no end.
+    #[prost(string, optional, tag = "2")]
+    pub to: ::core::option::Option<::prost::alloc::string::String>,
+    /// The checksum of the caller's messages in it.
+    #[prost(fixed64, tag = "3")]
+    pub sum: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedRangesReply {
+    /// One for each of the first ranges. The caller asks again for the others.
+    #[prost(message, repeated, tag = "1")]
+    pub answers: ::prost::alloc::vec::Vec<RetainedParts>,
+    #[prost(message, repeated, tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<RetainedRecord>,
+    /// The same as in RetainedDigestsReply.
+    #[prost(bool, tag = "3")]
+    pub sound: bool,
+}
+/// The parts of a range that the caller has yet to compare.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RetainedParts {
+    #[prost(message, repeated, tag = "1")]
+    pub parts: ::prost::alloc::vec::Vec<RetainedPart>,
+}
+/// It ends where the next part begins, or with its range.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetainedPart {
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    /// The checksum of the callee's messages in it.
+    #[prost(fixed64, tag = "2")]
+    pub sum: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetainedRecord {
@@ -487,6 +538,31 @@ pub mod forward_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Narrows down where the retained messages of a broker differ, and returns those that the caller may lack.
+        pub async fn retained_ranges(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RetainedRangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetainedRangesReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/rookery.forward.v1.Forward/RetainedRanges",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("rookery.forward.v1.Forward", "RetainedRanges"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -551,6 +627,14 @@ pub mod forward_server {
             request: tonic::Request<super::RetainedRecordsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RetainedRecordsReply>,
+            tonic::Status,
+        >;
+        /// Narrows down where the retained messages of a broker differ, and returns those that the caller may lack.
+        async fn retained_ranges(
+            &self,
+            request: tonic::Request<super::RetainedRangesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RetainedRangesReply>,
             tonic::Status,
         >;
     }
@@ -841,6 +925,51 @@ pub mod forward_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RetainedRecordsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/rookery.forward.v1.Forward/RetainedRanges" => {
+                    #[allow(non_camel_case_types)]
+                    struct RetainedRangesSvc<T: Forward>(pub Arc<T>);
+                    impl<
+                        T: Forward,
+                    > tonic::server::UnaryService<super::RetainedRangesRequest>
+                    for RetainedRangesSvc<T> {
+                        type Response = super::RetainedRangesReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RetainedRangesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Forward>::retained_ranges(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RetainedRangesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

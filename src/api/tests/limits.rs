@@ -28,8 +28,8 @@ const LIMITS: [(&str, bool, u64); 27] = [
     ("subscriptions_per_client", true, U32),
     ("subscribers_per_filter", true, U32),
     ("connections_per_node", true, U32),
-    ("retained_messages", true, 200_000),
-    ("retained_bytes", true, 256 << 20),
+    ("retained_messages", true, 10_000_000),
+    ("retained_bytes", true, 16 << 30),
     ("publishes_per_s", true, U32),
     ("max_qos", true, 2),
     ("sessions", true, U32),
@@ -71,11 +71,11 @@ async fn each_limit_at_zero_at_its_maximum_and_above() {
 async fn a_stored_limit_above_its_maximum_shows_what_is_in_force_and_hinders_no_update() {
     let world = World::at_latest_level().await;
     let id = world.metadata.view().find_broker("demo", "hello").unwrap().id;
-    let limits = Some(BrokerLimits { retained_messages: 10_000_000, sessions: u32::MAX, ..<_>::default() });
+    let limits = Some(BrokerLimits { retained_messages: u32::MAX, sessions: u32::MAX, ..<_>::default() });
     let store = CommandBody::UpdateBroker { id, patch: BrokerPatch { limits, ..<_>::default() } };
     world.metadata.propose(store).await.unwrap().1.into_result().unwrap();
     let broker = world.set_limits([("retain".to_owned(), "off".to_owned())]).await.unwrap();
-    assert_eq!((&*broker.limits["retained_messages"], &*broker.limits["sessions"]), ("200000", "4294967295"));
+    assert_eq!((&*broker.limits["retained_messages"], &*broker.limits["sessions"]), ("10000000", "4294967295"));
     assert_eq!(world.set_limits(broker.limits.clone()).await.unwrap().limits, broker.limits);
 }
 

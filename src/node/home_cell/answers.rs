@@ -65,7 +65,7 @@ impl Answers for HomeAnswers {
                 Question::HookActivity(broker) => Some(encode(&self.cells.cluster().features.activity.of(broker))),
                 Question::Retained(broker, after) => {
                     let services = serving().filter(|services| services.store.complete())?;
-                    Some(encode(&backup::retained(&services.store, broker, after)))
+                    Some(encode(&backup::read_retained(&services.store, broker, after).await.ok()?))
                 }
             }
         })

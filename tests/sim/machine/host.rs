@@ -141,6 +141,8 @@ impl Host for SimulatedHost {
         let settings = StoreConfig {
             by_hand: true,
             compact_least: segment_bytes,
+            // Only a few messages fit, so most pages come from the disk.
+            cache: 1024,
             ..StoreConfig::new(self.clock(), Arc::new(SystemRng))
         };
         let retained = Store::open(&data.join("retained"), disk.clone(), settings.clone())?;

@@ -48,7 +48,8 @@ impl Scene {
     /// What a node's store has on a topic.
     fn retained_at(&self, node: Node, topic: &str) -> Option<Message> {
         let store = self.store(node)?;
-        let record = store.record(self.broker(node), topic).filter(|record| !record.gone(store.cluster_time()))?;
+        let record =
+            store.record(self.broker(node), topic).ok()?.filter(|record| !record.gone(store.cluster_time()))?;
         record.message?.last_chunk().copied().map(Message::from_be_bytes)
     }
 
@@ -297,7 +298,7 @@ fn r15_a_node_away_for_long_copies_afresh() {
         // The clock of the node that is away knows nothing of the week.
         s.set_clocks([8 * 24 * HOUR, 0, 8 * 24 * HOUR]);
         [A, C].into_iter().for_each(|node| s.start(node));
-        let has_forgotten = |node| s.store(node).is_some_and(|store| store.record(broker, "t").is_none());
+        let has_forgotten = |node| s.store(node).is_some_and(|store| store.record(broker, "t").unwrap().is_none());
         s.must("nobody remembers", 90_000, || has_forgotten(A) && has_forgotten(C));
         s.comes_back(B);
         assert_eq!((s.read("bob", B, "t"), s.read("cid", B, "u")), (vec![], vec![other]));
@@ -322,7 +323,7 @@ fn r15_what_waits_for_the_store_is_not_missed_by_who_copies() {
         s.must("all answered", 6000, || s.accepted(&messages) && s.got(subscriber) == messages);
         s.must("it has everything", 3000, || s.has_all(B));
         let (store, broker) = (s.store(B).expect("it runs"), s.broker(B));
-        assert!(topics.iter().all(|topic| store.record(broker, topic).is_some()));
+        assert!(topics.iter().all(|topic| store.record(broker, topic).unwrap().is_some()));
         s.end();
     });
 }

@@ -23,6 +23,8 @@ struct Read {
     after: Option<Cursor>,
     /// Whether a page was requested.
     asked: bool,
+    /// Whether the client has subscribed again since. The page on its way is of no use then.
+    restarted: bool,
     /// How many entries [`Reads::seen`] had when the client subscribed. The client gets these messages again.
     seen_before: usize,
 }
@@ -45,12 +47,22 @@ impl Reads {
             self.begin(filter, 0);
         }
         self.seen = Rare::default();
-        self.next.existing().into_iter().flatten().for_each(|read| (read.asked, read.seen_before) = (false, 0));
+        self.next
+            .existing()
+            .into_iter()
+            .flatten()
+            .for_each(|read| (read.asked, read.restarted, read.seen_before) = (false, false, 0));
     }
 
     fn begin(&mut self, filter: &Arc<str>, seen_before: usize) {
-        self.next.made().retain(|read| read.filter != *filter);
-        self.next.made().push_back(Read { filter: filter.clone(), after: None, asked: false, seen_before });
+        let next = self.next.made();
+        let read = Read { filter: filter.clone(), after: None, asked: false, restarted: false, seen_before };
+        if let Some(first) = next.front_mut().filter(|first| first.asked && first.filter == *filter) {
+            *first = Read { asked: true, restarted: true, ..read };
+        } else {
+            next.retain(|read| read.filter != *filter);
+            next.push_back(read);
+        }
     }
 }
 
@@ -100,9 +112,12 @@ impl Client {
         Some((read.filter.clone(), read.after.clone()))
     }
 
-    /// Whether a page for `filter` was requested and has not arrived.
-    pub fn awaits_page(&self, filter: &str) -> bool {
-        self.reads.next.front().is_some_and(|read| read.asked && *read.filter == *filter)
+    /// A page for `filter` has arrived. Returns whether it is the one that the client needs.
+    pub fn takes_page(&mut self, filter: &str) -> bool {
+        let first = self.reads.next.existing().and_then(|next| next.front_mut());
+        let Some(read) = first.filter(|read| read.asked && *read.filter == *filter) else { return false };
+        read.asked = !std::mem::take(&mut read.restarted);
+        read.asked
     }
 
     /// Whether the client already got this message of the current page, as a new publish.

@@ -4,6 +4,7 @@
 //! - A retained publish is acknowledged once enough nodes have the message (P9).
 
 use std::sync::Arc;
+use std::task::Poll;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{Holder, InterestChange, Retained};
@@ -70,7 +71,9 @@ impl Core {
             let Some(client) = self.clients.publisher(key) else { continue };
             let (tenant, due) = (client.tenant(), client.unconfirmed());
             for (ack, retained) in due {
-                let (waiting, needed) = match self.current_record(tenant, retained) {
+                // The next tick asks again.
+                let Poll::Ready(current) = self.current_record(tenant, &retained.topic) else { continue };
+                let (waiting, needed) = match current {
                     Some(retained) => {
                         let waiter = Waiter::Publisher { conn: key, ack };
                         (
@@ -89,12 +92,12 @@ impl Core {
         }
     }
 
-    /// The current record of the topic of `retained`.
-    fn current_record(&self, tenant: TenantIndex, retained: Arc<Retained>) -> Option<Arc<Retained>> {
-        let retaining = self.retention.by.as_ref()?;
-        let Record { stamp, expires, message } = retaining.record(self.tenants[tenant].broker(), &retained.topic)?;
-        let by = (stamp.node != self.incarnation.node).then_some(stamp.node);
-        let topic = retained.topic.clone();
-        Some(Arc::new(Retained { time: stamp.time, by, topic, expires, message, durable: true }))
+    fn current_record(&self, tenant: TenantIndex, topic: &Arc<str>) -> Poll<Option<Arc<Retained>>> {
+        let Some(retaining) = &self.retention.by else { return Poll::Ready(None) };
+        retaining.record(self.tenants[tenant].broker(), topic).map(|record| {
+            let Record { stamp, expires, message } = record?;
+            let by = (stamp.node != self.incarnation.node).then_some(stamp.node);
+            Some(Arc::new(Retained { time: stamp.time, by, topic: topic.clone(), expires, message, durable: true }))
+        })
     }
 }

@@ -76,9 +76,15 @@ impl Core {
 
     /// The client may be able to take more retained messages: has the next flush request a page, if one is missing.
     pub(in crate::core) fn continue_reads(&mut self, key: ConnKey) {
-        if self.clients.served(key).is_some_and(|client| client.lacks_page()) {
+        if self.clients.served(key).is_some_and(|client| client.lacks_page()) && !self.retention.delayed.contains(&key)
+        {
             self.retention.readers.insert(key);
         }
+    }
+
+    /// Has the next flush request the pages that the store could not read.
+    pub(in crate::core) fn retry_reads(&mut self) {
+        std::mem::take(&mut self.retention.delayed).into_iter().for_each(|key| self.continue_reads(key));
     }
 
     /// Whether the client gets retained messages for a requested subscription.
@@ -90,8 +96,11 @@ impl Core {
     /// Delivers a page of retained messages for a subscription.
     pub(in crate::core) fn on_retained(&mut self, now: Moment, key: ConnKey, filter: &str, page: Page) {
         // The client may be gone, or may have subscribed again.
-        if !self.clients.served(key).is_some_and(|client| client.awaits_page(filter)) {
-            return;
+        if !self.clients.active(key).is_some_and(|client| client.takes_page(filter)) {
+            return self.continue_reads(key);
+        }
+        if page.delayed {
+            self.retention.delayed.insert(key);
         }
         for found in &page.found {
             self.deliver_retained(now, page.read_at, key, filter, found);

@@ -29,6 +29,10 @@ fn peers_start_again(record: Option<Record>) -> (World, ConnKey, [Vec<Sent>; 2])
     w.accept(Holder::Store);
     *kept.lock().unwrap() =
         record.or_else(|| first[0].1.records(w.core.incarnation.node).next().map(|(_, record)| record));
+    let on_disk = kept.lock().unwrap();
+    w.step(Input::Tick);
+    assert_eq!((sends(&w.flush()), w.sent(p, Version::V5)), (vec![], vec![]), "the record is being read");
+    drop(on_disk);
     w.step(Input::Tick);
     let again = sends(&w.flush()).into_iter().map(one).collect();
     (w, p, [first, again])

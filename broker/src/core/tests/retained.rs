@@ -19,7 +19,7 @@ pub(super) struct Keeper {
     /// Why messages are not stored.
     unkept: Option<Unkept>,
     time: AtomicU64,
-    /// The store's record of every topic, if it has one.
+    /// The store's record of every topic, if it has one. While a test holds the lock, it is only on disk.
     pub(super) record: Arc<Mutex<Option<Record>>>,
 }
 
@@ -46,8 +46,8 @@ impl Retaining for Keeper {
         Ok((Time(self.time.fetch_add(1, Ordering::AcqRel)), UnixMillis(1_000_000)))
     }
 
-    fn record(&self, _: BrokerId, _: &str) -> Option<Record> {
-        self.record.lock().unwrap().clone()
+    fn record(&self, _: BrokerId, _: &str) -> std::task::Poll<Option<Record>> {
+        self.record.try_lock().map_or(std::task::Poll::Pending, |record| record.clone().into())
     }
 }
 
@@ -210,7 +210,7 @@ fn a_broker_without_retained_messages_refuses_them() {
 }
 
 /// The contents of the store after these publishes.
-fn table(topics: &[(&str, Option<u64>)]) -> Table {
+pub(super) fn table(topics: &[(&str, Option<u64>)]) -> Table {
     let mut table = Table::default();
     for (n, (topic, expires)) in topics.iter().enumerate() {
         let publish = Publish {
@@ -232,7 +232,7 @@ fn table(topics: &[(&str, Option<u64>)]) -> Table {
 
 impl World {
     /// Answers requests for pages from `table` until there are no more. Returns how many there were.
-    fn serve_reads(&mut self, table: &Table) -> usize {
+    pub(super) fn serve_reads(&mut self, table: &Table) -> usize {
         let mut reads = 0;
         loop {
             let effects = self.flush();

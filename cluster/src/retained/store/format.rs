@@ -17,8 +17,6 @@ pub(super) const FILE_HEADER: usize = 24;
 const BATCH_MAGIC: [u8; 4] = *b"RKR\xb7";
 /// Size of a batch's header, bytes.
 pub(super) const BATCH_HEADER: usize = 24;
-/// Most bytes that an entry needs besides its topic and message.
-pub(super) const ENTRY_OVERHEAD: usize = 50;
 
 /// One entry of the file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,8 +64,8 @@ pub(super) fn put_batch(out: &mut Vec<u8>, salt: u64, number: u64, body: &[u8]) 
     out.extend_from_slice(body);
 }
 
-/// The undamaged batch at the beginning of `bytes`: its number and its entries.
-pub(super) fn batch(bytes: &[u8], salt: u64) -> Option<(u64, &[u8])> {
+/// The number, the length of the body, and its checksum, if `bytes` begin with the undamaged header of a batch.
+fn batch_header(bytes: &[u8], salt: u64) -> Option<(u64, usize, u32)> {
     let head = bytes.get(..BATCH_HEADER)?;
     let (mut rest, mut sum) = head.split_at(BATCH_HEADER - 4);
     if rest[..4] != BATCH_MAGIC {
@@ -76,24 +74,19 @@ pub(super) fn batch(bytes: &[u8], salt: u64) -> Option<(u64, &[u8])> {
     let whole = rest;
     rest.advance(4);
     let (number, len, body_sum) = (rest.get_u64_le(), rest.get_u32_le() as usize, rest.get_u32_le());
-    let seed = salted(salt, number);
-    if sum.get_u32_le() != crc32c::crc32c_append(seed, whole) {
-        return None;
-    }
-    let body = bytes.get(BATCH_HEADER..BATCH_HEADER + len)?;
-    (body_sum == crc32c::crc32c_append(seed, body)).then_some((number, body))
+    (sum.get_u32_le() == crc32c::crc32c_append(salted(salt, number), whole)).then_some((number, len, body_sum))
 }
 
-/// The position, from `from` on, of the next undamaged batch with a number above `after`.
-pub(super) fn next_batch(bytes: &[u8], salt: u64, from: usize, after: Option<u64>) -> Option<usize> {
-    let mut at = from;
-    loop {
-        at += bytes.get(at..)?.iter().position(|byte| *byte == BATCH_MAGIC[0])?;
-        match batch(&bytes[at..], salt) {
-            Some((number, _)) if after.is_none_or(|after| number > after) => return Some(at),
-            _ => at += 1,
-        }
-    }
+/// The length of the batch whose undamaged header is at the beginning of `bytes`.
+pub(super) fn batch_len(bytes: &[u8], salt: u64) -> Option<usize> {
+    batch_header(bytes, salt).map(|(_, len, _)| BATCH_HEADER + len)
+}
+
+/// The undamaged batch at the beginning of `bytes`: its number and its entries.
+pub(super) fn batch(bytes: &[u8], salt: u64) -> Option<(u64, &[u8])> {
+    let (number, len, sum) = batch_header(bytes, salt)?;
+    let body = bytes.get(BATCH_HEADER..BATCH_HEADER + len)?;
+    (sum == crc32c::crc32c_append(salted(salt, number), body)).then_some((number, body))
 }
 
 impl Entry {
@@ -122,6 +115,7 @@ impl Entry {
     }
 }
 
+/// The message is the end of the entry.
 pub(super) fn put_record(out: &mut Vec<u8>, broker: BrokerId, topic: &str, record: &Record) {
     out.put_u8(1);
     out.put_u128_le(broker.0);
@@ -192,7 +186,7 @@ mod tests {
         fn any_bytes_are_read_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut rest = &bytes[..];
             while Entry::take(&mut rest).is_some() {}
-            let _ = (header(&bytes), batch(&bytes, 1), next_batch(&bytes, 1, 0, None));
+            let _ = (header(&bytes), batch(&bytes, 1));
         }
 
         #[test]

@@ -1,20 +1,24 @@
-//! A table of retained messages that is also stored on disk, in an append-only file with one writer.
+//! The retained messages of a node: an append-only file with one writer, and its index in memory.
 //! `docs/internals/retained.md` has the reasons.
 //!
 //! Rules:
-//! 1. All reads use memory. The file is read once, at the start.
-//! 2. The write queue contains topics, not records. The writer takes the topic's current record when its turn comes. So
-//!    a topic that changes all the time costs one entry for each sync, and the table's size bounds the queue.
+//! 1. Nobody holds a lock of the table or of a queue while using the disk, or while walking over all records.
+//! 2. A message stays in memory until it is on disk. After that, it is read from the cache or from the file.
 //! 3. A crash can only tear the last batch, which is then cut off. Damage before an undamaged batch is skipped, because
 //!    each record is complete in itself. But then the store is not [`Store::sound`], because acknowledged messages may
 //!    be lost.
-//! 4. After a failed write or sync, the file is not used any more. The whole table is written to a new file, and this
-//!    is repeated until it succeeds. Publishes are acknowledged only then.
-//! 5. When less than half of the file is still needed, the table is written to a new one, piece by piece.
+//! 4. After a failed sync, nothing is appended to the file any more. All records are copied to a new file, and this is
+//!    repeated until it succeeds. Publishes are acknowledged only then.
+//! 5. When less than half of the file is still needed, the records are copied to a new one, piece by piece.
+//! 6. The index file only makes a start faster. The file of records is complete without it.
 
+mod file;
 mod format;
+mod index;
 mod open;
 mod read;
+mod readers;
+mod stats;
 #[cfg(test)]
 mod tests;
 mod time;
@@ -28,16 +32,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use parking_lot::{Condvar, Mutex, RwLock};
+use parking_lot::{Condvar, Mutex, RwLock, RwLockWriteGuard};
 
+use self::readers::Readers;
+pub use self::stats::StoreStats;
 use self::time::ClusterTime;
 pub use self::time::{Meeting, PeerTime};
-use self::writer::Writer;
-use super::table::EXPIRE_AT_ONCE;
+use self::writer::{FileState, Writer};
+use super::table::{CHANGES_AT_ONCE, Topics};
 use super::{Bounds, CopyEffect, Record, RetainedFull, Source, Table, Totals};
 use crate::clock::{Moment, SharedClock, UnixMillis};
-use crate::disk::SharedDisk;
+use crate::disk::{DiskFile, SharedDisk};
 use crate::ids::BrokerId;
+use crate::limits;
 use crate::log::LogOpenError;
 use crate::quota::Holder;
 use crate::rng::SharedRng;
@@ -48,7 +55,7 @@ pub type Durable = Box<dyn FnOnce() + Send>;
 /// Deleted brokers that are remembered, because messages of them may still arrive. Fewer brokers are deleted in that
 /// time.
 const REMOVED: usize = 4096;
-/// Pause after a disk error, before the table is written to a new file.
+/// Pause after a disk error.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Settings of a store.
@@ -60,16 +67,26 @@ pub struct StoreConfig {
     pub rng: SharedRng,
     /// Starts no thread; the caller uses [`Store::turn`] instead. For tests.
     pub by_hand: bool,
-    /// A file is rewritten if it is larger than this, and has twice as many bytes as are needed.
+    /// A file is rewritten if it is larger than this, and has twice as many bytes as are needed. It also grows by at
+    /// least this much between two index files.
     pub compact_least: u64,
-    /// The memory that the namespaces share, bytes.
+    /// The memory that the namespaces share for the index, bytes. Their space on disk follows from it.
     pub memory: usize,
+    /// The size of the cache of messages, bytes.
+    pub cache: usize,
 }
 
 impl StoreConfig {
     /// The settings of a node.
     pub fn new(clock: SharedClock, rng: SharedRng) -> Self {
-        Self { clock, rng, by_hand: false, compact_least: 8 << 20, memory: crate::limits::RETAINED_NODE_BYTES }
+        Self {
+            clock,
+            rng,
+            by_hand: false,
+            compact_least: 8 << 20,
+            memory: limits::RETAINED_NODE_BYTES,
+            cache: limits::RETAINED_CACHE_BYTES,
+        }
     }
 }
 
@@ -84,23 +101,6 @@ pub struct Write {
     pub record: Record,
 }
 
-/// Counters since the store was opened.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct StoreStats {
-    /// Messages and tombstones that replaced a topic's record.
-    pub taken: u64,
-    /// Batches written, each with one sync.
-    pub batches: u64,
-    /// How often the table was written to a new file.
-    pub rewritten: u64,
-    /// Writes and syncs that failed.
-    pub disk_errors: u64,
-    /// Messages that expired.
-    pub expired: u64,
-    /// Tombstones that were removed.
-    pub forgotten: u64,
-}
-
 /// The retained messages of this node. Cheap to clone. Close it with [`Store::close`].
 #[derive(Clone)]
 pub struct Store {
@@ -112,6 +112,9 @@ pub struct Store {
 struct Shared {
     clock: SharedClock,
     table: RwLock<Table>,
+    /// The file of the table's generation. Lock the table first.
+    file: Mutex<Option<Arc<dyn DiskFile>>>,
+    readers: Readers,
     /// The limits of brokers that have their own.
     bounds: RwLock<BTreeMap<BrokerId, Bounds>>,
     removed: RwLock<Removed>,
@@ -120,8 +123,6 @@ struct Shared {
     wake: Condvar,
     sound: AtomicBool,
     complete: AtomicBool,
-    /// Whether a new file is being written, which has a part of the table already.
-    rewriting: AtomicBool,
     peers_refuse: AtomicBool,
     /// The cluster's time when the node last had all messages.
     caught_up: Mutex<Option<UnixMillis>>,
@@ -134,48 +135,52 @@ struct Removed {
     in_order: VecDeque<BrokerId>,
 }
 
+/// Work and news for the writer, besides the table's unwritten records. Whoever locks both locks the table first.
 #[derive(Default)]
 struct Queue {
-    items: Vec<Item>,
+    has_news: bool,
+    removed: Vec<BrokerId>,
+    caught_up: Option<UnixMillis>,
+    /// Records whose memory the writer is to free.
+    garbage: Vec<Arc<Topics>>,
     waiters: Vec<Durable>,
     /// While publishes wait for the disk: when the first of them began to wait, or when the last ones were answered.
     waiting_since: Option<Moment>,
-    rewrite: bool,
+    /// A reader has found damage.
+    damaged: bool,
+    /// When one last did, unless the node has compared its messages with all members since.
+    lost_at: Option<Moment>,
+    /// The table has set records aside that are in the file.
+    outdated: bool,
     closing: bool,
     stats: StoreStats,
 }
 
-/// An entry of the write queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Item {
-    Topic(BrokerId, Arc<str>),
-    Removed(BrokerId),
-    CaughtUp,
-}
-
 impl Store {
-    /// Opens the store in `dir`, and reads its file. Creates the directory if it is missing.
+    /// Opens the store in `dir`, and reads its index. Creates the directory if it is missing.
     ///
     /// # Errors
     /// `InUse`, or an error of the operating system. Damage is not an error, see [`Store::sound`].
     pub fn open(dir: &Path, disk: SharedDisk, config: StoreConfig) -> Result<Store, LogOpenError> {
-        let opened = open::open(dir, &disk, &config)?;
+        let (folder, opened) = open::open(dir, disk, &config)?;
+        let file = FileState::of(&opened);
         let shared = Arc::new(Shared {
             clock: config.clock.clone(),
             time: ClusterTime::new(config.clock.clone(), opened.caught_up, opened.table.latest()),
             table: RwLock::new(opened.table),
+            file: Mutex::new(opened.current.map(|current| current.file)),
+            readers: Readers::new(config.by_hand),
             bounds: RwLock::default(),
             removed: RwLock::default(),
             queue: Mutex::default(),
             wake: Condvar::new(),
-            sound: AtomicBool::new(opened.sound),
+            sound: AtomicBool::new(opened.caught_up.is_some() && !opened.damaged),
             complete: AtomicBool::new(false),
-            rewriting: AtomicBool::new(false),
             peers_refuse: AtomicBool::new(false),
             caught_up: Mutex::new(opened.caught_up),
         });
         let by_hand = config.by_hand;
-        let writer = Writer::new(dir, disk, config, Arc::clone(&shared), opened.file);
+        let writer = Writer::new(folder, file, config, Arc::clone(&shared));
         let store = Store { shared, writer: Arc::new(Mutex::new(Some(writer))), thread: Arc::default() };
         if !by_hand {
             store.start().map_err(|e| LogOpenError::Io { path: dir.to_path_buf(), source: e })?;
@@ -235,32 +240,48 @@ impl Store {
         let mut table = self.shared.table.write();
         post();
         let removed = self.shared.removed.read();
-        let mut items = Vec::new();
         let mut taken = 0;
         for Write { broker, topic, record } in writes.iter().filter(|write| !removed.all.contains(&write.broker)) {
             self.shared.time.hybrid.fetch_max(record.stamp.time.0, Ordering::AcqRel);
             let forgettable = record.message.is_none() && !table.remembers(*broker, topic, Bounds::default());
             if !forgettable && table.merge(now, *broker, topic, record.clone(), source) {
                 taken += 1;
-                if table.queue(*broker, topic) {
-                    items.push(Item::Topic(*broker, Arc::clone(topic)));
-                }
             }
         }
-        // The table is still locked. So whoever finds a record in the table finds its topic in the queue.
-        self.shared.push(items, durable, taken);
+        drop((removed, table));
+        self.shared.tell(|queue| {
+            queue.stats.taken += taken;
+            if let Some(durable) = durable {
+                queue.waiting_since.get_or_insert(now);
+                queue.waiters.push(durable);
+            }
+        });
+    }
+
+    /// Whether so much waits for the disk that whoever brings more must wait until it is written, even at QoS 0.
+    pub fn is_backlogged(&self) -> bool {
+        self.shared.table.read().backlog() > limits::RETAINED_BACKLOG_BYTES
+    }
+
+    /// Calls `durable` when everything that was stored so far is on disk.
+    pub fn when_written(&self, durable: impl FnOnce() + Send + 'static) {
+        self.take(&[], Source::Copied, Some(Box::new(durable)), || {});
     }
 
     /// Stores records that were copied from a peer, and gives their effect.
     pub fn copy(&self, writes: &[Write]) -> CopyEffect {
-        let effect = {
+        let mut effect = CopyEffect::NONE;
+        for some in writes.chunks(CHANGES_AT_ONCE) {
             let table = self.shared.table.read();
-            let removed = |write: &Write| table.removes(write.broker, &write.topic, &write.record);
-            let lacking = |write: &&Write| table.lacks(write.broker, &write.topic, &write.record);
-            let gained = writes.iter().filter(lacking).map(|write| write.record.stamp.time).min();
-            CopyEffect { agrees: !writes.iter().any(removed), gained }
-        };
-        self.take(writes, Source::Copied, None, || {});
+            let effects = some.iter().map(|write| table.effect_of(write.broker, &write.topic, &write.record));
+            effect = effects.fold(effect, CopyEffect::and);
+            drop(table);
+            // An old message loses its tombstone as soon as it expires, so nodes could hand it back and forth for ever.
+            let (mut some, now) = (some.to_vec(), self.shared_time());
+            let expired = some.iter_mut().filter(|write| now.is_some_and(|now| write.record.gone(now)));
+            expired.for_each(|write| write.record.message = None);
+            self.take(&some, Source::Copied, None, || {});
+        }
         effect
     }
 
@@ -269,39 +290,35 @@ impl Store {
         self.shared.bounds.write().remove(&broker);
         let mut table = self.shared.table.write();
         self.shared.removed.write().add(broker);
-        if table.remove(broker) {
-            self.shared.push(vec![Item::Removed(broker)], None, 0);
+        if let Some(records) = table.remove(broker) {
+            self.shared.tell(|queue| {
+                queue.removed.push(broker);
+                queue.garbage.push(records);
+            });
         }
     }
 
     /// The brokers that have records.
     pub fn brokers(&self) -> Vec<BrokerId> {
-        self.shared.table.read().brokers().collect()
+        self.shared.table.read().brokers(BrokerId(0)).collect()
     }
 
     /// To be called regularly. Messages expire, and tombstones that all other members have had since `since` are
     /// removed.
     pub fn tick(&self, since: Option<Moment>) {
         let (now, cluster) = (self.shared.clock.now(), self.cluster_time());
-        let mut expired = 0;
-        // Publishers wait for this lock, so it is released between the steps.
-        loop {
-            let some = self.shared.table.write().expire(now, cluster);
-            expired += some;
-            if some < EXPIRE_AT_ONCE {
-                break;
-            }
-        }
-        let forgotten = {
-            let mut table = self.shared.table.write();
-            // The file that is being written may already contain a message that was deleted later, so the tombstone is
-            // still needed.
-            let since = since.filter(|_| !self.shared.rewriting.load(Ordering::Acquire));
-            table.forget_tombstones(since, now, cluster)
-        };
+        let expired = self.shared.in_steps(|table| table.expire(now, cluster));
+        let forgotten = self.shared.in_steps(|table| table.forget_tombstones(since, now, cluster));
         let mut queue = self.shared.queue.lock();
-        queue.stats.expired += expired as u64;
-        queue.stats.forgotten += forgotten as u64;
+        queue.stats.expired += expired;
+        queue.stats.forgotten += forgotten;
+        queue.lost_at.take_if(|at| Some(*at) < since);
+    }
+
+    /// Whether a message was found damaged a short while ago, and a peer's copy may still come.
+    pub fn awaits_repair(&self) -> bool {
+        let lost_at = self.shared.queue.lock().lost_at;
+        lost_at.is_some_and(|at| self.shared.clock.now().since(at) < limits::RETAINED_REPAIR_WAIT)
     }
 
     /// Whether the file contains everything that this node ever acknowledged. False if it was damaged, and until the
@@ -312,13 +329,16 @@ impl Store {
 
     /// The node now has all retained messages. Call this again from time to time.
     pub fn caught_up(&self) {
-        if !self.shared.complete.swap(true, Ordering::AcqRel) && !self.sound() {
-            self.shared.queue.lock().rewrite = true;
-        }
-        self.shared.sound.store(true, Ordering::Release);
+        self.shared.complete.store(true, Ordering::Release);
         self.shared.time.serve();
-        *self.shared.caught_up.lock() = Some(self.cluster_time());
-        self.shared.push(vec![Item::CaughtUp], None, 0);
+        let now = Some(self.cluster_time());
+        *self.shared.caught_up.lock() = now;
+        self.shared.tell(|queue| {
+            if queue.lost_at.is_none() {
+                self.shared.sound.store(true, Ordering::Release);
+                queue.caught_up = now;
+            }
+        });
     }
 
     /// Whether the node has caught up since its start.
@@ -350,13 +370,14 @@ impl Store {
     /// Does one piece of work, if the store has no thread (`by_hand`). False if there was nothing to do, or the disk
     /// failed.
     pub fn turn(&self) -> bool {
-        self.writer.lock().as_mut().is_some_and(|writer| matches!(writer.turn(), writer::Turn::Worked))
+        let reads = std::iter::from_fn(|| self.shared.readers.pop()).map(|read| read(Some(&self.shared))).count();
+        self.writer.lock().as_mut().is_some_and(|writer| matches!(writer.turn(), writer::Turn::Worked)) || reads > 0
     }
 
     /// Writes the queue to disk if possible, ends the thread, and releases the directory.
     pub fn close(&self) {
-        self.shared.queue.lock().closing = true;
-        self.shared.wake.notify_all();
+        self.shared.readers.close();
+        self.shared.tell(|queue| queue.closing = true);
         if let Some(thread) = self.thread.lock().take() {
             // The thread only panics if a caller's callback does. There is nothing left to do here.
             let _ = thread.join();
@@ -382,21 +403,28 @@ impl Removed {
 }
 
 impl Shared {
-    fn push(&self, items: Vec<Item>, durable: Option<Durable>, taken: u64) {
+    /// Changes the queue, and wakes the writer.
+    fn tell(&self, change: impl FnOnce(&mut Queue)) {
         let mut queue = self.queue.lock();
-        queue.stats.taken += taken;
-        queue.items.extend(items);
-        if durable.is_some() {
-            queue.waiting_since.get_or_insert_with(|| self.clock.now());
-        }
-        queue.waiters.extend(durable);
+        change(&mut queue);
+        queue.has_news = true;
         drop(queue);
         self.wake.notify_one();
     }
 
+    /// Repeats `step` until it changes no record, and gives the number of changes. Publishers get the lock in between.
+    fn in_steps(&self, step: impl Fn(&mut Table) -> usize) -> u64 {
+        let (mut table, mut all) = (self.table.write(), 0);
+        while let changes @ 1.. = step(&mut table) {
+            all += changes as u64;
+            RwLockWriteGuard::bump(&mut table);
+        }
+        all
+    }
+
     fn wait(&self) {
         let mut queue = self.queue.lock();
-        while queue.items.is_empty() && queue.waiters.is_empty() && !queue.rewrite && !queue.closing {
+        while !queue.has_news && !queue.closing {
             self.wake.wait(&mut queue);
         }
     }

@@ -1,3 +1,8 @@
+mod measure;
+mod model;
+mod on_disk;
+mod watched;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
@@ -34,10 +39,13 @@ fn dir() -> PathBuf {
     PathBuf::from("/retained")
 }
 
+/// Without a cache, so that every message must be found in the file.
+fn config(clock: &Arc<Set>) -> StoreConfig {
+    StoreConfig { by_hand: true, compact_least: 2000, cache: 0, ..StoreConfig::new(clock.clone(), Arc::new(SystemRng)) }
+}
+
 fn open_at(disk: &MemDisk, clock: &Arc<Set>) -> Store {
-    let clock: SharedClock = clock.clone();
-    let config = StoreConfig { by_hand: true, compact_least: 2000, ..StoreConfig::new(clock, Arc::new(SystemRng)) };
-    Store::open(&dir(), Arc::new(disk.clone()), config).unwrap()
+    Store::open(&dir(), Arc::new(disk.clone()), config(clock)).unwrap()
 }
 
 fn open(disk: &MemDisk) -> Store {
@@ -67,7 +75,7 @@ fn messages(store: &Store) -> BTreeMap<String, String> {
     let text = |r: &Record| r.message.as_ref().map(|m| String::from_utf8(m.to_vec()).unwrap());
     let mut all = BTreeMap::new();
     for broker in store.brokers() {
-        let (records, _) = store.records(broker, u64::MAX, None, ALL);
+        let (records, _) = store.records(broker, u64::MAX, None, ALL).unwrap();
         all.extend(records.into_iter().filter_map(|(topic, r)| Some((topic, text(&r)?))));
     }
     all
@@ -188,7 +196,7 @@ fn a_worn_file_is_written_anew() {
 fn a_deletion_during_a_rewrite_outlasts_it() {
     let (disk, clock) = (MemDisk::new(1), Arc::<Set>::default());
     let store = open_at(&disk, &clock);
-    for n in 0..5000 {
+    for n in 0..500 {
         take(&store, write(&format!("t/{n:04}"), n, Some("x")));
     }
     work(&store);
@@ -196,7 +204,7 @@ fn a_deletion_during_a_rewrite_outlasts_it() {
     work(&store);
     let rewritten = store.stats().rewritten;
     for n in 6000..6100 {
-        if !store.shared.rewriting.load(Ordering::Acquire) {
+        if !crate::disk::Disk::list(&disk, &dir()).unwrap().iter().any(|name| name.ends_with(".retained.new")) {
             take(&store, write("worn", n, Some(&"x".repeat(100_000))));
             store.turn();
         }
@@ -374,13 +382,9 @@ fn nodes_that_were_off_together_keep_what_they_have() {
 fn nobody_reads_between_a_record_and_its_publish() {
     let disk = MemDisk::new(1);
     let store = open(&disk);
-    let order = Mutex::new(Vec::new());
-    store.take(&[write("a", 1, Some("one"))], Source::Published, None, || order.lock().push("posted"));
-    store.page(B, "#", None, ALL, |page| {
-        order.lock().push("read");
-        assert_eq!(page.found.len(), 1);
-    });
-    assert_eq!(*order.lock(), ["posted", "read"]);
+    let post = || assert!(store.shared.table.is_locked_exclusive());
+    store.take(&[write("a", 1, Some("one"))], Source::Published, None, post);
+    assert_eq!(watched::page(&store, "#", None, 9).found.len(), 1);
 }
 
 #[derive(Clone, Debug)]
@@ -446,7 +450,7 @@ proptest! {
                     drop(store);
                     disk.crash();
                     store = open(&disk);
-                    let (records, _) = store.records(B, u64::MAX, None, ALL);
+                    let (records, _) = store.records(B, u64::MAX, None, ALL).unwrap();
                     let there: BTreeMap<String, Record> = records.into_iter().collect();
                     for (topic, writes) in &written {
                         let least = writes.iter().filter(|(_, told)| told.load(Ordering::Acquire)).map(|(t, _)| *t).max();

@@ -161,9 +161,13 @@ impl Store {
         if self.complete() {
             return;
         }
-        let now = self.shared.clock.now();
-        self.shared.table.write().forget_copied(now);
-        self.shared.sound.store(false, Ordering::Release);
+        let mut table = self.shared.table.write();
+        let garbage = table.forget_copied();
+        self.shared.tell(|queue| {
+            self.shared.sound.store(false, Ordering::Release);
+            (queue.outdated, queue.caught_up) = (true, None);
+            queue.garbage.extend(garbage);
+        });
         *self.shared.caught_up.lock() = None;
     }
 }

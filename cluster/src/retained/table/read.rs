@@ -5,18 +5,18 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Key, Slot, Source, Table, Topics};
+use super::{Stored, Table};
 use crate::clock::UnixMillis;
 use crate::ids::BrokerId;
 use crate::retained::digest::{BUCKETS, Digests, bucket};
 use crate::retained::scan::{Filter, Verdict, key, topic};
-use crate::retained::{Record, Stamp};
+use crate::retained::slot::{Content, Slot};
+use crate::retained::{Part, Range, Stamp};
 
-/// Position of a page's end, and whether the record at this position was part of the page.
+/// The position at which a page begins.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Cursor {
     key: String,
-    seen: bool,
 }
 
 /// Limits of a page.
@@ -33,7 +33,7 @@ pub struct Pages {
 /// A message that matches a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    key: Key,
+    topic: String,
     /// When and where it was written.
     pub stamp: Stamp,
     /// When it expires.
@@ -51,113 +51,166 @@ pub struct Page {
     pub next: Option<Cursor>,
     /// The cluster's time when it was read, which decides which messages have expired.
     pub read_at: UnixMillis,
+    /// Whether the message at `next` cannot be read at the moment. Ask for it after a pause.
+    pub delayed: bool,
 }
 
-impl Topics {
-    fn from(&self, cursor: &Cursor) -> impl Iterator<Item = (&Key, &Slot)> + use<'_> {
-        let from = cursor.key.as_str();
-        let from = if cursor.seen { Bound::Excluded(from) } else { Bound::Included(from) };
-        self.slots.range::<str, _>((from, Bound::Unbounded))
+impl Page {
+    /// An empty page that asks for another try.
+    pub(in crate::retained) fn retry(filter: &str, after: Option<Cursor>) -> Self {
+        let next = after.unwrap_or_else(|| Cursor { key: Filter::new(filter).start() });
+        Self { next: Some(next), delayed: true, ..Self::default() }
+    }
+
+    /// A page that ends before the first record whose message is not in memory.
+    pub(in crate::retained) fn of(records: Vec<Stored>, next: Option<Cursor>, read_at: UnixMillis) -> Self {
+        let mut found = Vec::with_capacity(records.len());
+        for record in records {
+            match Found::of(record) {
+                Ok(message) => found.push(message),
+                Err(next) => return Self { found, next: Some(next), read_at, delayed: true },
+            }
+        }
+        Self { found, next, read_at, delayed: false }
+    }
+}
+
+impl Found {
+    /// Gives the record's position instead if its message is not in memory.
+    fn of(Stored { topic, slot, message, .. }: Stored) -> Result<Self, Cursor> {
+        let message = message.ok_or_else(|| Cursor { key: key(&topic) })?;
+        Ok(Self { topic, stamp: slot.stamp, expires: slot.body().and_then(|body| body.expires), message })
+    }
+}
+
+/// Whether subscribers get the slot's message, or wait for it.
+fn is_due(slot: &Slot, now: UnixMillis) -> bool {
+    match slot.content {
+        Content::Message(body) => body.expires.is_none_or(|at| now < at),
+        Content::Lost { until, .. } => now < until,
+        Content::Tombstone { .. } => false,
     }
 }
 
 impl Table {
-    /// A page of the messages that match `filter`, which is valid and has no `$share` prefix.
+    /// A page of the messages that match `filter`, which is valid and has no `$share` prefix. It is delayed at the first
+    /// message that is not in memory.
     pub fn page(&self, broker: BrokerId, filter: &str, after: Option<Cursor>, now: UnixMillis, most: Pages) -> Page {
-        let mut page = Page { read_at: now, ..Page::default() };
-        let Some(topics) = self.brokers.get(&broker) else { return page };
+        let (records, next) = self.matching(broker, filter, after, now, most, |record| record.message.is_none());
+        Page::of(records, next, now)
+    }
+
+    /// The records of a page, and the position of the next one. The page also ends after a record that `is_last`.
+    pub(in crate::retained) fn matching(
+        &self,
+        broker: BrokerId,
+        filter: &str,
+        after: Option<Cursor>,
+        now: UnixMillis,
+        most: Pages,
+        is_last: fn(&Stored) -> bool,
+    ) -> (Vec<Stored>, Option<Cursor>) {
+        let (mut records, mut steps, mut bytes) = (Vec::new(), 0, 0);
+        let Some(tree) = self.tree(broker) else { return (records, None) };
         let filter = Filter::new(filter);
-        let mut at = after.unwrap_or_else(|| Cursor { key: filter.start(), seen: false });
-        let (mut steps, mut bytes) = (0, 0);
-        let mut ahead = topics.from(&at);
-        loop {
-            let Some((key, slot)) = ahead.next() else { return page };
-            if steps >= most.steps || page.found.len() >= most.messages || bytes >= most.bytes {
-                page.next = Some(Cursor { key: key.to_string(), seen: false });
-                return page;
+        let mut ahead = tree.from(&after.map_or_else(|| filter.start(), |cursor| cursor.key));
+        while let Some((key, slot)) = ahead.next() {
+            let is_full = steps >= most.steps || records.len() >= most.messages || bytes >= most.bytes;
+            if is_full || records.last().is_some_and(is_last) {
+                return (records, Some(Cursor { key: key.to_owned() }));
             }
             steps += 1;
             match filter.judge(key) {
-                Verdict::End => return page,
-                Verdict::Seek(next) => {
-                    at = Cursor { key: next, seen: false };
-                    ahead = topics.from(&at);
+                Verdict::End => break,
+                Verdict::Seek(next) => ahead = tree.from(&next),
+                Verdict::Match if is_due(&slot, now) => {
+                    bytes += slot.body().map_or(0, |body| body.len);
+                    records.push(self.stored(broker, topic(key), slot));
                 }
-                Verdict::Match if slot.record.gone(now) => {}
-                Verdict::Match => {
-                    bytes += slot.record.bytes();
-                    page.found.extend(found(key, &slot.record));
-                }
+                Verdict::Match => {}
             }
         }
+        (records, None)
     }
 
     /// Updates a page that was read earlier. If a message was replaced since by one that live subscribers received with
-    /// its publish, it is removed from the page. If they did not receive the new one, it takes the old one's place.
+    /// its publish, it is removed from the page. If they did not receive the new one, it takes the old one's place, or
+    /// the next page begins with it.
     pub fn renew(&self, broker: BrokerId, page: &mut Page) {
-        let topics = self.brokers.get(&broker);
-        page.found.retain_mut(|found| {
-            let Some(slot) = topics.and_then(|topics| topics.slots.get(&found.key)) else { return false };
-            if slot.record.stamp == found.stamp {
-                return slot.record.message.is_some();
-            }
-            match (slot.source, super::read::found(&found.key, &slot.record)) {
-                (Source::Copied, Some(successor)) => {
-                    *found = successor;
-                    true
+        for found in std::mem::take(&mut page.found) {
+            let Some(slot) = self.slot(broker, &found.topic).filter(|slot| is_due(slot, page.read_at)) else {
+                continue;
+            };
+            if slot.stamp == found.stamp {
+                page.found.push(found);
+            } else if slot.epoch != self.epoch {
+                match Found::of(self.stored(broker, found.topic, slot)) {
+                    Ok(successor) => page.found.push(successor),
+                    Err(next) => return page.next = Some(next),
                 }
-                _ => false,
             }
-        });
+        }
     }
 
     /// The digests of at most `most` brokers after `after`.
     pub fn digests(&self, after: Option<BrokerId>, most: usize) -> Vec<(BrokerId, Digests)> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.brokers.range((from, Bound::Unbounded)).take(most).map(|(id, topics)| (*id, *topics.digests)).collect()
+        self.brokers.range((from, Bound::Unbounded)).take(most).map(|(id, topics)| (*id, topics.digests)).collect()
     }
 
     /// The digests of one broker.
     pub fn digests_of(&self, broker: BrokerId) -> Digests {
-        self.brokers.get(&broker).map_or([0; BUCKETS], |topics| *topics.digests)
+        self.brokers.get(&broker).map_or([0; BUCKETS], |topics| topics.digests)
     }
 
-    /// Records of a broker, including tombstones, in the buckets of `mask` and after the topic `after`. Also gives the
-    /// topic at which to continue, if there are more.
-    pub fn records(
+    /// The sum of the messages in a range.
+    pub fn sum(&self, broker: BrokerId, range: &Range) -> u64 {
+        self.tree(broker).map_or(0, |tree| range.sum(tree))
+    }
+
+    /// Answers a peer whose messages in `range` have the sum `theirs`. Gives records that it may lack, and the parts
+    /// of the range that it has yet to compare.
+    pub(in crate::retained) fn answer(
+        &self,
+        broker: BrokerId,
+        range: &Range,
+        theirs: u64,
+        most: Pages,
+    ) -> (Vec<Stored>, Vec<Part>) {
+        let Some(tree) = self.tree(broker).filter(|tree| range.sum(tree) != theirs) else { return Default::default() };
+        // A peer without messages in the range needs all of them.
+        if theirs != 0
+            && let Some(parts) = range.divide(tree)
+        {
+            return (Vec::new(), parts);
+        }
+        let (records, last) = self.records(broker, u64::MAX, range, most);
+        let rest = last.map(|last| Range { to: range.to.clone(), ..Range::after(Some(&last)) });
+        (records, Vec::from_iter(rest.map(|rest| Part { sum: rest.sum(tree), from: rest.from })))
+    }
+
+    /// Records of a broker, including tombstones, in `range` and in the buckets of `mask`. Also gives the topic after
+    /// which to continue, if there are more.
+    pub(in crate::retained) fn records(
         &self,
         broker: BrokerId,
         mask: u64,
-        after: Option<&str>,
+        range: &Range,
         most: Pages,
-    ) -> (Vec<(String, Record)>, Option<String>) {
-        let mut records = Vec::new();
-        let Some(topics) = self.brokers.get(&broker) else { return (records, None) };
-        let at = Cursor { key: after.map(key).unwrap_or_default(), seen: after.is_some() };
-        let (mut bytes, mut last) = (0, None);
-        for (steps, (key, slot)) in topics.from(&at).enumerate() {
+    ) -> (Vec<Stored>, Option<String>) {
+        let (mut records, mut bytes, mut last) = (Vec::new(), 0, None);
+        let Some(tree) = self.tree(broker) else { return (records, None) };
+        for (steps, (key, slot)) in tree.from(&range.from).take_while(|(key, _)| range.ends_after(key)).enumerate() {
             if steps >= most.steps || records.len() >= most.messages || bytes >= most.bytes {
-                return (records, last);
+                return (records, last.map(topic));
             }
             let name = topic(key);
             if mask >> bucket(&name) & 1 == 1 {
-                bytes += name.len() + slot.record.bytes();
-                records.push((name.clone(), slot.record.clone()));
+                bytes += name.len() + slot.body().map_or(0, |body| body.len);
+                records.push(self.stored(broker, name, slot));
             }
-            last = Some(name);
+            last = Some(key);
         }
         (records, None)
     }
-
-    /// All records, sorted by broker and topic.
-    pub fn all(&self) -> impl Iterator<Item = (BrokerId, String, &Record)> {
-        self.brokers
-            .iter()
-            .flat_map(|(broker, topics)| topics.slots.iter().map(|(key, slot)| (*broker, topic(key), &slot.record)))
-    }
-}
-
-fn found(key: &Key, record: &Record) -> Option<Found> {
-    let message = record.message.clone()?;
-    Some(Found { key: key.clone(), stamp: record.stamp, expires: record.expires, message })
 }

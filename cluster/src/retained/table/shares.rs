@@ -1,9 +1,8 @@
-//! Shares a node's memory for retained messages between namespaces.
+//! Shares a node's memory or disk for retained messages between namespaces.
 
 use std::collections::BTreeMap;
 
 use crate::ids::BrokerId;
-use crate::limits::RETAINED_NODE_BYTES;
 use crate::quota::{Holder, Ledger, Limits};
 
 #[derive(Debug)]
@@ -11,12 +10,6 @@ pub(super) struct Shares {
     ledger: Ledger,
     /// The namespace and the bytes of each broker. Until its namespace is known, a broker counts for the node only.
     brokers: BTreeMap<BrokerId, (Holder, u64)>,
-}
-
-impl Default for Shares {
-    fn default() -> Self {
-        Self::new(RETAINED_NODE_BYTES as u64)
-    }
 }
 
 impl Shares {
@@ -42,9 +35,12 @@ impl Shares {
         }
     }
 
+    pub fn holder(&self, broker: BrokerId) -> Holder {
+        self.brokers.get(&broker).map_or(Holder::NODE, |(holder, _)| *holder)
+    }
+
     pub fn has_room(&self, broker: BrokerId, more: usize) -> bool {
-        let holder = || self.brokers.get(&broker).map_or(&Holder::NODE, |(holder, _)| holder);
-        more == 0 || self.ledger.check(holder(), more as u64).is_ok()
+        more == 0 || self.ledger.check(&self.holder(broker), more as u64).is_ok()
     }
 }
 
@@ -54,13 +50,14 @@ mod tests {
     use crate::clock::{Moment, UnixMillis};
     use crate::ids::{AccountId, NamespaceId};
     use crate::limits::TOMBSTONE_MOST;
-    use crate::retained::table::RECORD_BYTES;
+    use crate::retained::table::{RECORD_BYTES, Space};
     use crate::retained::tests::{put, stamp};
     use crate::retained::{Bounds, Record, Source, Table};
 
     #[test]
     fn the_brokers_of_one_namespace_leave_room_for_another() {
-        let (mut table, bounds) = (Table::within(80 * (10 + RECORD_BYTES)), Bounds::of(0, 100));
+        let (mut table, bounds) =
+            (Table::within(Space { memory: 1 << 30, disk: 80 * (10 + RECORD_BYTES), cache: 0 }), Bounds::of(0, 100));
         // Each message has 10 bytes.
         let fill = |table: &mut Table, broker, namespace| {
             let (broker, record) = (BrokerId(broker), put(stamp(0, 1), "12345678"));
@@ -86,7 +83,7 @@ mod tests {
 
     #[test]
     fn tombstones_count_until_they_are_forgotten() {
-        let mut table = Table::within(20 * (1000 + RECORD_BYTES));
+        let mut table = Table::within(Space { memory: 20 * (1000 + RECORD_BYTES), disk: 1 << 30, cache: 0 });
         table.assign(BrokerId(1), Holder::namespace(AccountId(1), NamespaceId(1)));
         let fill = |table: &mut Table| (0..100).take_while(|n| delete(table, &format!("{n:1000}"), 0)).count();
         assert_eq!(fill(&mut table), 10);
@@ -99,6 +96,6 @@ mod tests {
     fn a_topic_that_is_deleted_again_and_again_has_one_tombstone() {
         let mut table = Table::default();
         assert!((0..100).all(|time| delete(&mut table, "a", time)));
-        assert_eq!(table.tombstones.len(), 1);
+        assert_eq!(table.totals().records, 1);
     }
 }

@@ -29,8 +29,8 @@ impl Retaining for Keeper {
         Ok((Time(1), UnixMillis(1)))
     }
 
-    fn record(&self, broker: BrokerId, topic: &str) -> Option<Record> {
-        self.table.get(broker, topic).cloned()
+    fn record(&self, _: BrokerId, _: &str) -> std::task::Poll<Option<Record>> {
+        None.into()
     }
 }
 
