@@ -92,13 +92,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
         if unsent.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
-    /// Sends the records of these parts, see [`Records::encrypt`]. Nothing may be unsent.
-    fn send<'a>(&mut self, cx: &mut Context<'_>, parts: impl IntoIterator<Item = Option<&'a [u8]>>) -> io::Result<()> {
+    /// Sends the records of `plain`, see [`Records::encrypt`]. Nothing may be unsent.
+    fn send(&mut self, cx: &mut Context<'_>, plain: Option<&[u8]>) -> io::Result<()> {
         BUFFER.with_borrow_mut(|buffer| {
-            let mut end = 0;
-            for part in parts {
-                end += self.records.encrypt(part, &mut buffer[end..])?;
-            }
+            let end = self.records.encrypt(plain, buffer)?;
             let written = write_some(&mut self.socket, cx, &buffer[..end])?;
             self.records.unsent = buffer[written..end].to_vec();
             Ok(())
@@ -146,25 +143,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.poll_unsent(cx))?;
+        let taken = bytes.len().min(MOST_BYTES);
+        Poll::Ready(self.send(cx, Some(&bytes[..taken])).map(|()| taken))
     }
 
-    /// Each slice gets its own records, so this is for a few large ones.
+    /// Joins the slices, so that a payload shares a record with its header. u8-mqtt stalls after a packet that comes in parts.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         all: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_unsent(cx))?;
-        let mut taken = 0;
-        let parts = all.iter().map(|slice| {
-            let part = &slice[..slice.len().min(MOST_BYTES - taken)];
-            taken += part.len();
-            part
-        });
-        self.send(cx, parts.filter(|part| !part.is_empty()).map(Some))?;
-        Poll::Ready(Ok(taken))
+        let mut joined = Vec::with_capacity(MOST_BYTES.min(all.iter().map(|slice| slice.len()).sum()));
+        for slice in all {
+            joined.extend_from_slice(&slice[..slice.len().min(MOST_BYTES - joined.len())]);
+        }
+        self.poll_write(cx, &joined)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -175,7 +171,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TlsStream<S> {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_unsent(cx))?;
         // rustls makes the closing record only once.
-        self.send(cx, [None])?;
+        self.send(cx, None)?;
         ready!(self.poll_unsent(cx))?;
         Pin::new(&mut self.socket).poll_shutdown(cx)
     }
