@@ -1,5 +1,6 @@
 // Sessions while their clients move or wait, and while their nodes stop or die.
 const assert = require("node:assert/strict");
+const { existsSync } = require("node:fs");
 const { test } = require("node:test");
 const express = require("express");
 const { Inbox, RELIABLE, dev, greeted, hub, listen, node, rookery, socket, until } = require("./support.js");
@@ -131,6 +132,7 @@ for (const [name, id, signal] of [["stopped", 3, "SIGTERM"], ["killed", 2, "SIGK
 }
 
 async function restart(id) {
-  await until(() => fetch(`http://${node(id).http}/readyz`).then(() => false, () => true));
+  // Its ports close before `rookery dev` has seen it end.
+  await until(() => !existsSync(`/proc/${node(id).pid}`));
   await rookery("dev", "start", `${id}`, "--data-dir", process.env.ROOKERY_DEV);
 }
