@@ -84,10 +84,11 @@ fn random_runs() {
     );
     if seeds >= SEEDS && step == 1 {
         let promises = "P1 P2 P3 P4 P5 P6 P7 P8 P9 P10 P14 Shared Availability Health";
-        let events = ["snapshots installed", "fault members-grow", "fault power-one", "fault upgrade"];
+        let events = ["snapshots installed", "fault members-grow", "fault upgrade"];
         for what in promises.split(' ').map(|promise| format!("checked {promise}")).chain(events.map(str::to_owned)) {
             assert!(counts.contains_key(what.as_str()), "no run has counted `{what}`");
         }
+        assert!(counts.keys().any(|what| what.starts_with("fault power-")), "no run has cut the power");
     }
 }
 

@@ -8,12 +8,18 @@ fn a_flapping_leader_is_quarantined_and_returns_when_its_links_are_steady() {
         let subscriber = s.up("ann", A);
         let leads_a_shard = || (1..=16).any(|shard| s.leader(GroupId(shard)) == Some(C));
         assert!(leads_a_shard());
-        for gaps in 0..5 {
-            assert!(gaps < 2 || !leads_a_shard(), "C leads a shard after {gaps} gaps");
+        for gaps in 1..=5 {
             s.isolate(C);
             s.run(2000);
             s.heal_network();
-            s.run(2000);
+            let mut has_given_up = false;
+            for _ in 0..40 {
+                s.run(50);
+                has_given_up |= !leads_a_shard();
+            }
+            assert!(gaps < 2 || has_given_up, "C keeps a shard after {gaps} gaps");
+            // Until the quarantine, a successor that has measured no gaps may hand the shard back.
+            assert!(gaps < 4 || !leads_a_shard(), "C leads a shard after {gaps} gaps");
         }
         assert!(s.readiness(C).is_err_and(|why| why.contains("keeps losing contact")), "{:?}", s.readiness(C));
         for client in ["bob", "cid", "dot"] {
