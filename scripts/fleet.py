@@ -43,6 +43,8 @@ class Cluster:
         for node in self.nodes:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(node["pid"], signal.SIGKILL)
+        # It would wait for the return of a node that `dev kill` has ended.
+        self.dev.terminate()
         self.dev.wait()
 
     def run(self, *command: str) -> Any:
