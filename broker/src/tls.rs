@@ -1,7 +1,7 @@
 //! The server's end of a client's TLS connection.
 //!
 //! The stream of `tokio_rustls` keeps a buffer of 4 KiB for each connection, and reads no more than that in one system call.
-//! This one uses a buffer of its thread, so an idle connection has none.
+//! Here, all connections of a thread share one buffer.
 
 mod records;
 

@@ -189,12 +189,12 @@ pub const MAX_VOTERS: usize = 7;
 pub const REQUEST_MEMORY: usize = 65_536;
 /// Credentials that one call may issue.
 pub const MAX_CREDENTIALS_PER_CALL: usize = 100;
-/// Sessions of one broker that outlive their connections, unless it has a limit of its own. Only the operator may set a
-/// higher one, because shards keep sessions in memory. Further sessions are refused (CONNACK 0x97).
+/// Most persistent sessions of a broker whose `sessions` limit is 0. Only the operator may set a
+/// higher limit, because shards keep sessions in memory. Further sessions are refused (CONNACK 0x97).
 pub const USUAL_SESSIONS: u32 = 1_000_000;
 /// The same for the bytes of their filters. Further subscriptions are refused (SUBACK 0x97).
 pub const USUAL_SESSION_FILTER_BYTES: u64 = 1 << 30;
-/// Most sessions of one broker in one shard, whatever its limit is: a replica takes in a snapshot of at most 4 GiB.
+/// Most sessions of one broker in one shard. A broker's limit cannot raise this, because snapshots must fit in 4 GiB.
 pub const SHARD_SESSIONS: u32 = 10_000_000;
 /// The same for the bytes of their filters.
 pub const SHARD_FILTER_BYTES: u64 = 1 << 30;

@@ -8,7 +8,7 @@ use crate::limits::RETAINED_CHUNK_BYTES;
 const PARTS: usize = 16;
 /// Most ranges in one request.
 const RANGES_AT_ONCE: usize = 4096;
-/// Most ranges that wait in a search. It goes deep first, so it holds one answer's parts for each level of division.
+/// Most ranges that wait in a search. The search is depth-first, so only one answer waits at each depth.
 const OPEN_RANGES: usize = 1 << 18;
 
 /// A range of sort keys. The default has all of them.

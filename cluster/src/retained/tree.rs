@@ -71,7 +71,7 @@ impl Summary {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tree {
-    /// The parent looks for keys from this one on here, and for all lower keys too if this is its first child.
+    /// The lower bound of the keys in this subtree. A first child also takes all lower keys.
     first: Box<[u8]>,
     summary: Summary,
     node: Arc<Node>,

@@ -57,7 +57,7 @@ pub struct Tenant {
     index: Index<Subscriber, Options>,
     /// The filters of other workers, nodes and shards that have fingerprints. The others are in `index`.
     elsewhere: Option<Elsewhere>,
-    /// Those in `index` by their routes, so that removing a route reads no other filters.
+    /// The filters that each route has in `index`. Removing a route then needs no scan of the index.
     texts: BTreeMap<RouteIndex, BTreeSet<Arc<str>>>,
     groups: Groups,
     /// By need and filter, with the `$share` prefix of shared ones.

@@ -186,7 +186,7 @@ impl Shared {
             queue.stats.damaged += 1;
         });
         drop(table);
-        tracing::error!("a retained message is damaged on disk; this node copies it from another node, if one has it");
+        tracing::error!("a retained message is damaged on disk; this node will ask the other nodes for a copy");
         true
     }
 

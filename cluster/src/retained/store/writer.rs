@@ -182,7 +182,7 @@ impl Writer {
         if let Some(at) = round.caught_up.filter(|_| is_last && !self.file.outdated) {
             Entry::CaughtUp(at).put(&mut batch.body);
         }
-        // A start trusts an index only if it finds the batch that follows the snapshot, so there must be one.
+        // After a snapshot, write even an empty batch. A starting node needs that batch to trust the index file.
         if !batch.body.is_empty() || round.snapshot.is_some() {
             let at = [self.append(&batch.body)?, self.append_to_next(&batch.body[..changes])];
             batch.note(&self.shared, at, Table::written);

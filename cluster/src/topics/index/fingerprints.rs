@@ -8,8 +8,8 @@ use super::chunks::{Chunks, Hash};
 use super::shapes::STEP_BYTES;
 use crate::topics::{Seeded, mix};
 
-/// Most levels of a filter with a `+` before its last level. A look-up tries every shape that fits its topic, so there
-/// must be few, whatever clients subscribe to.
+/// Most levels of a filter with a `+` before its last level. A look-up tries every shape that fits its topic. This
+/// limit keeps the number of shapes small.
 const LEVELS_WITH_INNER: u8 = 8;
 
 /// One version of a set of (filter, `K`). Versions share their memory, so all workers of a node need the set only once.

@@ -1,4 +1,4 @@
-//! Messages that are only on disk: what reading them costs, and what a bad disk does to them.
+//! Reads of messages that are not cached: their cost, and disk faults.
 
 use std::sync::mpsc::sync_channel;
 use std::task::Poll;
