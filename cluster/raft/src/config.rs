@@ -121,6 +121,7 @@ impl GroupConfig {
             // `pulse` says when to send heartbeats and when to elect. These are deadlines of calls, which openraft
             // derives from them.
             enable_tick: false,
+            enable_elect: false,
             heartbeat_interval: ms(HEARTBEAT_ANSWER),
             election_timeout_min: ms(VOTE_ANSWER),
             election_timeout_max: ms(CORE_LEASE),

@@ -175,7 +175,7 @@ impl Replica {
             replica: true,
             applied: LogIndex(metrics.last_applied.map_or(0, |id| id.index())),
             voters: members.voter_ids().map(NodeId).collect(),
-            learners: members.learner_ids().map(NodeId).collect(),
+            learners: members.non_write_voter_ids().map(NodeId).collect(),
             joint: members.get_joint_config().len() > 1,
             members_at: LogIndex(metrics.membership_config.log_id().map_or(0, |id| id.index())),
             stopped,
@@ -244,7 +244,10 @@ impl Replica {
         match self.raft.initialize(members).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Err(InitError::Already(self.group)),
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => Err(InitError::NotMember(self.group)),
+            // The only invalid list is an empty one.
+            Err(RaftError::APIError(InitializeError::NotInMembers(_) | InitializeError::InvalidMembership(_))) => {
+                Err(InitError::NotMember(self.group))
+            }
             Err(RaftError::Fatal(_)) => Err(InitError::Stopped(self.stopped())),
         }
     }

@@ -4,6 +4,8 @@
 use std::fmt;
 
 use bytes::Bytes;
+use openraft::errors::{RPCError, Unreachable};
+use openraft::raft::AppendError;
 use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 
@@ -43,11 +45,45 @@ pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
 pub(crate) type Snapshot = alias::SnapshotOf<Types, Bytes>;
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
-pub(crate) type AppendResponse = openraft::raft::AppendEntriesResponse<Types>;
+pub(crate) type AppendResult = openraft::raft::AppendResult<Types>;
 pub(crate) type VoteRequest = openraft::raft::VoteRequest<Types>;
 pub(crate) type VoteResponse = openraft::raft::VoteResponse<Types>;
 pub(crate) type TransferRequest = openraft::raft::TransferLeaderRequest<Types>;
 pub(crate) type TransferResponse = openraft::raft::TransferLeaderResponse<Types>;
+
+/// A follower's answer to an append, as it travels. The leader knows the entries from its request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AppendResponse {
+    Success,
+    /// The follower lacks the entry before those of the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl AppendResponse {
+    pub(crate) fn of(result: AppendResult) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    /// What it means for a request with the entries after `prev`, up to `last`.
+    pub(crate) fn result(self, prev: Option<LogId>, last: Option<LogId>) -> Result<AppendResult, RPCError<Types>> {
+        Ok(match (self, prev) {
+            (Self::Success, _) => Ok(last),
+            (Self::Conflict, Some(log_id)) => Err(AppendError::Conflict { log_id, hint: None }),
+            (Self::Conflict, None) => return Err(Unreachable::from_string("a conflict before the first entry").into()),
+            (Self::HigherVote(vote), _) => Err(AppendError::HigherVote(vote)),
+        })
+    }
+}
+
+/// The last entry of a request, or the one before it if it has none.
+pub(crate) fn last_entry(request: &AppendRequest) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
 
 /// Bytes of an entry's commands.
 pub(crate) fn command_bytes(entry: &Entry) -> usize {

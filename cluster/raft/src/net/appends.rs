@@ -1,20 +1,19 @@
 //! The appends of one leader to one follower. Over a distance several are in flight, up to a window of bytes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::errors::RPCError;
-use openraft::raft::StreamAppendResult;
 use rookery_cluster::clock::Moment;
 use tokio::time::timeout;
 
 use super::window::Window;
 use super::{commits, spare};
 use crate::store::Progress;
-use crate::types::{AppendRequest, AppendResponse, LogId, Types, command_bytes};
+use crate::types::{AppendRequest, AppendResponse, AppendResult, LogId, Types, command_bytes, last_entry};
 
 /// Requests that may be in flight to one follower.
 const WINDOW_REQUESTS: usize = 64;
@@ -46,21 +45,17 @@ pub(crate) fn send<'a>(
     requests: impl Stream<Item = AppendRequest> + Send + Unpin + 'static,
     log: Progress,
     linger: Duration,
-) -> BoxStream<'a, Sent<StreamAppendResult<Types>>> {
-    let empty_requests = Arc::new(AtomicU64::new(0));
-    let counter = empty_requests.clone();
-    let counted = requests.inspect(move |it| _ = counter.fetch_add(it.entries.is_empty().into(), Ordering::Relaxed));
+) -> BoxStream<'a, Sent<AppendResult>> {
     let has_paused = Arc::new(AtomicBool::new(false));
     let paused = has_paused.clone();
     let linger_now = move || if paused.swap(false, Ordering::Relaxed) { Duration::ZERO } else { linger };
     let appends = Appends {
         follower,
-        requests: commits::merged(counted, |request| request.entries.is_empty(), linger_now).fuse(),
+        requests: commits::merged(requests, |request| request.entries.is_empty(), linger_now).fuse(),
         log,
         linger,
         is_spare: false,
         has_paused,
-        empty_requests,
         window: Window::default(),
         unsent: None,
         in_flight: FuturesOrdered::new(),
@@ -79,12 +74,6 @@ struct Appends<F> {
     is_spare: bool,
     /// Whether it has waited for that reason. The news of a commit then does not wait a second time.
     has_paused: Arc<AtomicBool>,
-    /// Counts the requests without entries that openraft has made.
-    ///
-    /// openraft dates an answer by the newest request that ends at the same entry, and confirms reads with that date. A
-    /// request without entries ends at the same entry as the one before it. So once there is such a request, the answers
-    /// to earlier ones must not be passed on.
-    empty_requests: Arc<AtomicU64>,
     window: Window,
     unsent: Option<AppendRequest>,
     in_flight: FuturesOrdered<BoxFuture<'static, (Request, Sent<AppendResponse>)>>,
@@ -100,12 +89,10 @@ struct Request {
     last: Option<LogId>,
     bytes: usize,
     at: Moment,
-    /// [`Appends::empty_requests`] when it was sent.
-    empty_requests: u64,
 }
 
 impl<F: Follower> Appends<F> {
-    async fn next_answer(&mut self) -> Option<Sent<StreamAppendResult<Types>>> {
+    async fn next_answer(&mut self) -> Option<Sent<AppendResult>> {
         if std::mem::take(&mut self.is_spare) && !self.linger.is_zero() {
             let _ = timeout(self.linger, spare::until_needed(&mut self.log)).await;
             self.has_paused.store(true, Ordering::Relaxed);
@@ -132,14 +119,14 @@ impl<F: Follower> Appends<F> {
                 Some((request, answer)) = self.in_flight.next(), if !is_idle => {
                     self.window.answered(request.bytes, self.follower.now().since(request.at), self.bytes);
                     self.bytes -= request.bytes;
-                    let result = answer.map(|answer| answer.into_stream_result(request.prev, request.last));
+                    let result = answer.and_then(|answer| answer.result(request.prev, request.last));
                     self.is_spare = matches!((pace, &result), (Pace::OneAtATime(_), Ok(Ok(_))))
                         && self.in_flight.is_empty()
                         && self.unsent.is_none()
                         && spare::is_spare(&self.log, self.last_sent, request.bytes);
-                    if request.empty_requests == self.empty_requests.load(Ordering::Relaxed) || !matches!(result, Ok(Ok(_))) {
-                        return Some(result);
-                    }
+                    // openraft reads the answers of a closed stream to their end, but the rest need not be sent.
+                    self.unsent.take_if(|_| !matches!(result, Ok(Ok(_))));
+                    return Some(result);
                 }
                 Some(request) = next_request, if has_room => self.unsent = Some(request),
                 else => return None,
@@ -154,16 +141,10 @@ impl<F: Follower> Appends<F> {
 
     fn send(&mut self, request: &AppendRequest) {
         let (prev, bytes) = (request.prev_log_id, request.entries.iter().map(command_bytes).sum());
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
+        let last = last_entry(request);
         self.bytes += bytes;
         self.last_sent = last.map_or(0, |last| last.index());
-        let sent = Request {
-            prev,
-            last,
-            bytes,
-            at: self.follower.now(),
-            empty_requests: self.empty_requests.load(Ordering::Relaxed),
-        };
+        let sent = Request { prev, last, bytes, at: self.follower.now() };
         let answer = self.follower.send(request);
         self.in_flight.push_back(Box::pin(async move { (sent, answer.await) }));
     }

@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{BoxStream, Stream};
 use openraft::errors::{ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{SnapshotResponse, StreamAppendResult};
+use openraft::raft::SnapshotResponse;
 use rookery_cluster::clock::{Moment, SharedClock};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::log::GroupLog;
@@ -24,7 +24,8 @@ use crate::net::{commits, snapshot, window, wire};
 use crate::peers::Peers;
 use crate::store::Progress;
 use crate::types::{
-    AppendRequest, AppendResponse, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest, VoteResponse,
+    AppendRequest, AppendResponse, AppendResult, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest,
+    VoteResponse, last_entry,
 };
 
 /// A heartbeat, or an append of the metadata group, waits this long for the follower and its disk.
@@ -39,7 +40,7 @@ const NEAR: Duration = Duration::from_millis(2);
 /// Beyond this round trip, requests that are not pipelined are small: the heartbeats of all groups may wait behind them.
 const FAR: Duration = Duration::from_millis(20);
 
-type Answers<'s> = BoxStream<'s, Sent<StreamAppendResult<Types>>>;
+type Answers<'s> = BoxStream<'s, Sent<AppendResult>>;
 
 /// Makes the clients of one group.
 #[derive(Clone)]
@@ -140,8 +141,8 @@ impl Follower for &Client {
 impl RaftNetworkV2<Types> for Client {
     type SnapshotData = Bytes;
 
-    async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Sent<AppendResponse> {
-        (&*self).send(&rpc).await
+    async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Sent<AppendResult> {
+        (&*self).send(&rpc).await?.result(rpc.prev_log_id, last_entry(&rpc))
     }
 
     fn stream_append<'s, S>(&'s mut self, requests: S, _: RPCOption) -> BoxFuture<'s, Sent<Answers<'s>>>

@@ -38,10 +38,6 @@ pub(crate) fn append_reply_to_bytes(reply: &AppendResponse) -> Bytes {
     let mut w = Writer::new(40);
     match reply {
         AppendResponse::Success => w.u8(0),
-        AppendResponse::PartialSuccess(upto) => {
-            w.u8(1);
-            w.optional(upto.as_ref(), Writer::log_id);
-        }
         AppendResponse::Conflict => w.u8(2),
         AppendResponse::HigherVote(vote) => {
             w.u8(3);
@@ -55,7 +51,6 @@ pub(crate) fn append_reply_from_bytes(bytes: &Bytes) -> Result<AppendResponse, B
     let mut r = Reader::new(bytes)?;
     let reply = match r.u8()? {
         0 => AppendResponse::Success,
-        1 => AppendResponse::PartialSuccess(r.optional(Reader::log_id)?),
         2 => AppendResponse::Conflict,
         3 => AppendResponse::HigherVote(r.vote()?),
         other => return Err(BadBytes::Kind(other)),
@@ -68,14 +63,15 @@ pub(crate) fn vote_to_bytes(rpc: &VoteRequest) -> Bytes {
     let mut w = Writer::new(50);
     w.vote(&rpc.vote);
     w.optional(rpc.last_log_id.as_ref(), Writer::log_id);
-    w.u8(u8::from(rpc.leadership_transfer));
+    w.u8(u8::from(rpc.leadership_transfer_from.is_some()));
     w.done()
 }
 
 pub(crate) fn vote_from_bytes(bytes: &Bytes) -> Result<VoteRequest, BadBytes> {
     let mut r = Reader::new(bytes)?;
     let mut rpc = VoteRequest::new(r.vote()?, r.optional(Reader::log_id)?);
-    rpc.leadership_transfer = r.u8()? != 0;
+    // The format only says whether a leader has handed over. `Replica::vote` does not ask which one.
+    rpc.leadership_transfer_from = (r.u8()? != 0).then_some(rpc.vote);
     r.end()?;
     Ok(rpc)
 }
@@ -281,13 +277,7 @@ mod tests {
         let rpc = AppendRequest { vote: vote(), prev_log_id: Some(log_id(2)), entries, leader_commit: None };
         let back = append_from_bytes(&append_to_bytes(&rpc)).unwrap();
         assert_eq!(format!("{back:?}"), format!("{rpc:?}"));
-        for reply in [
-            AppendResponse::Success,
-            AppendResponse::PartialSuccess(None),
-            AppendResponse::PartialSuccess(Some(log_id(3))),
-            AppendResponse::Conflict,
-            AppendResponse::HigherVote(vote()),
-        ] {
+        for reply in [AppendResponse::Success, AppendResponse::Conflict, AppendResponse::HigherVote(vote())] {
             assert_eq!(append_reply_from_bytes(&append_reply_to_bytes(&reply)).unwrap(), reply);
         }
     }
@@ -295,7 +285,7 @@ mod tests {
     #[test]
     fn votes_and_transfers_come_back() {
         let mut rpc = VoteRequest::new(vote(), Some(log_id(9)));
-        rpc.leadership_transfer = true;
+        rpc.leadership_transfer_from = Some(rpc.vote);
         assert_eq!(vote_from_bytes(&vote_to_bytes(&rpc)).unwrap(), rpc);
         let reply = VoteResponse::new(vote(), None, true);
         assert_eq!(vote_reply_from_bytes(&vote_reply_to_bytes(&reply)).unwrap(), reply);

@@ -34,6 +34,7 @@ impl Replica {
         self.raft
             .append_entries(AppendRequest { vote, prev_log_id: Some(last), entries, leader_commit: Some(last) })
             .await
+            .ok()?
             .ok()?;
         self.stand().await;
         Some(())

@@ -65,7 +65,7 @@ impl Replica {
     pub(crate) async fn append(&self, rpc: AppendRequest) -> Answer<AppendResponse> {
         let leader = leader_of(&rpc.vote);
         self.node_heartbeats.heard(self.group, leader);
-        let reply = self.raft.append_entries(rpc).await?;
+        let reply = AppendResponse::of(self.raft.append_entries(rpc).await?);
         if !matches!(reply, AppendResponse::HigherVote(_)) {
             self.node_heartbeats.follow(self.group, leader);
         }
@@ -87,19 +87,22 @@ impl Replica {
         Ok(reply)
     }
 
-    pub(crate) async fn vote(&self, mut rpc: VoteRequest) -> Answer<VoteResponse> {
-        if !rpc.leadership_transfer {
-            if !self.node_heartbeats.admits(self.group, self.standing_of()) {
-                return self.judge(rpc, false).await;
-            }
-            // openraft's own lease, which this passes by, is as long as the calls to a distant peer may take.
-            rpc.leadership_transfer = true;
+    pub(crate) async fn vote(&self, rpc: VoteRequest) -> Answer<VoteResponse> {
+        if rpc.leadership_transfer_from.is_none() && !self.node_heartbeats.admits(self.group, self.standing_of()) {
+            return self.judge(rpc, false).await;
         }
-        let reply = self.raft.vote(rpc).await?;
+        let reply = self.vote_despite_lease(rpc).await?;
         if reply.vote_granted {
             self.node_heartbeats.voted(self.group);
         }
         Ok(reply)
+    }
+
+    /// openraft's own lease is as long as the calls to a distant peer may take. It does not apply to a candidate to which
+    /// the voter's leader has handed over.
+    async fn vote_despite_lease(&self, rpc: VoteRequest) -> Answer<VoteResponse> {
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await?;
+        self.raft.vote(VoteRequest { leadership_transfer_from: Some(own), ..rpc }).await
     }
 
     /// Answers a request for a vote and changes nothing.
@@ -118,7 +121,7 @@ impl Replica {
         // Both calls fail only if the replica has stopped.
         let Ok(last_log_id) = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await else { return };
         let vote = Vote::from_leader_id(LeaderId::new(term, NOBODY), false);
-        let _ = self.raft.vote(VoteRequest { vote, last_log_id, leadership_transfer: true }).await;
+        let _ = self.vote_despite_lease(VoteRequest::new(vote, last_log_id)).await;
     }
 
     /// Asks the others whether they would vote for this replica, and if a majority would, for their votes.

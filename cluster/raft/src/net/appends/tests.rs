@@ -43,7 +43,7 @@ struct Leader {
     appended: watch::Sender<u64>,
     committed: watch::Sender<u64>,
     unanswered: Unanswered,
-    answers: BoxStream<'static, Sent<StreamAppendResult<Types>>>,
+    answers: BoxStream<'static, Sent<AppendResult>>,
 }
 
 impl Leader {
@@ -145,20 +145,6 @@ async fn the_news_of_a_commit_waits_for_the_answers() {
     assert_eq!(leader.in_flight(), [(1, 0)]);
 }
 
-/// See [`Appends::empty_requests`].
-#[tokio::test]
-async fn an_answer_never_stands_for_a_later_request_without_entries() {
-    let mut leader = Leader::new(Pace::Pipelined);
-    leader.request(1..=1, 10);
-    leader.commit();
-    leader.request(2..=2, 10);
-    assert_eq!(leader.in_flight(), [(0, 1), (1, 0), (1, 1)]);
-    leader.answer(0, AppendResponse::Success);
-    assert_eq!(leader.confirmed(), None);
-    leader.answer(0, AppendResponse::Success);
-    assert_eq!(leader.confirmed(), Some(1));
-}
-
 #[tokio::test]
 async fn a_conflict_names_the_entry_before_its_request() {
     let mut leader = Leader::new(Pace::Pipelined);
@@ -166,7 +152,10 @@ async fn a_conflict_names_the_entry_before_its_request() {
     assert_eq!(leader.in_flight(), [(7, 2)]);
     leader.answer(0, AppendResponse::Conflict);
     let refused = leader.answers.next().await.unwrap().unwrap();
-    assert!(matches!(refused, Err(openraft::raft::StreamAppendError::Conflict(at)) if at == id(7)), "{refused:?}");
+    assert!(
+        matches!(refused, Err(openraft::raft::AppendError::Conflict { log_id, .. }) if log_id == id(7)),
+        "{refused:?}"
+    );
 }
 
 const NEAR: Pace = Pace::OneAtATime(usize::MAX);
