@@ -1,5 +1,5 @@
-//! PURE. A sorted map for the many places where there is mostly one entry: the subscribers of a filter, or the filters
-//! of a client. A B-tree would take the memory of eleven entries for it.
+//! PURE. A sorted map for the many places where there are mostly one or two entries: the subscribers of a filter, or the
+//! filters of a client. A B-tree would take the memory of eleven entries for them.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -8,7 +8,10 @@ use std::ops::Bound;
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// A sorted map that allocates nothing for a single entry. It is serialized like a `BTreeMap`.
+/// Most entries that are kept in a list, which is copied at each change.
+const FEW: usize = 8;
+
+/// A sorted map that allocates nothing for a single entry, and no spare room for a few. It is serialized like a `BTreeMap`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SmallMap<K, V>(Entries<K, V>);
 
@@ -16,9 +19,21 @@ pub struct SmallMap<K, V>(Entries<K, V>);
 enum Entries<K, V> {
     None,
     One(K, V),
-    /// Two or more.
+    /// From two to [`FEW`], sorted.
+    Few(Box<[(K, V)]>),
     #[expect(clippy::box_collection, reason = "the usual map has one entry, and would be larger without the box")]
     Many(Box<BTreeMap<K, V>>),
+}
+
+impl<K: Ord, V> Entries<K, V> {
+    /// `sorted` has no key twice.
+    fn of(mut sorted: Vec<(K, V)>) -> Self {
+        match sorted.len() {
+            0 | 1 => sorted.pop().map_or(Self::None, |(key, value)| Self::One(key, value)),
+            2..=FEW => Self::Few(sorted.into()),
+            _ => Self::Many(Box::new(sorted.into_iter().collect())),
+        }
+    }
 }
 
 impl<K, V> Default for SmallMap<K, V> {
@@ -33,6 +48,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         match &self.0 {
             Entries::None => 0,
             Entries::One(..) => 1,
+            Entries::Few(all) => all.len(),
             Entries::Many(all) => all.len(),
         }
     }
@@ -50,6 +66,7 @@ impl<K: Ord, V> SmallMap<K, V> {
         match &self.0 {
             Entries::None => None,
             Entries::One(only, value) => (only.borrow() == key).then_some(value),
+            Entries::Few(all) => all.iter().find(|(its, _)| its.borrow() == key).map(|(_, value)| value),
             Entries::Many(all) => all.get(key),
         }
     }
@@ -67,7 +84,20 @@ impl<K: Ord, V> SmallMap<K, V> {
         let (entries, replaced) = match std::mem::take(self).0 {
             Entries::None => (Entries::One(key, value), None),
             Entries::One(only, old) if only == key => (Entries::One(only, value), Some(old)),
-            Entries::One(other, its) => (Entries::Many(Box::new(BTreeMap::from([(other, its), (key, value)]))), None),
+            Entries::One(other, its) if other < key => (Entries::Few(Box::new([(other, its), (key, value)])), None),
+            Entries::One(other, its) => (Entries::Few(Box::new([(key, value), (other, its)])), None),
+            Entries::Few(mut all) => match all.binary_search_by(|(its, _)| its.cmp(&key)) {
+                Ok(at) => {
+                    let replaced = std::mem::replace(&mut all[at].1, value);
+                    (Entries::Few(all), Some(replaced))
+                }
+                Err(at) => {
+                    let mut all = all.into_vec();
+                    all.reserve_exact(1);
+                    all.insert(at, (key, value));
+                    (Entries::of(all), None)
+                }
+            },
             Entries::Many(mut all) => {
                 let replaced = all.insert(key, value);
                 (Entries::Many(all), replaced)
@@ -86,8 +116,12 @@ impl<K: Ord, V> SmallMap<K, V> {
             Entries::One(only, value) if only.borrow() == key => (Entries::None, Some((only, value))),
             Entries::Many(mut all) => {
                 let removed = all.remove_entry(key);
-                let last = if all.len() == 1 { all.pop_first() } else { None };
-                (last.map_or(Entries::Many(all), |(key, value)| Entries::One(key, value)), removed)
+                (if all.len() > FEW { Entries::Many(all) } else { Entries::of(Vec::from_iter(*all)) }, removed)
+            }
+            Entries::Few(all) => {
+                let mut all = all.into_vec();
+                let removed = all.iter().position(|(its, _)| its.borrow() == key).map(|at| all.remove(at));
+                (Entries::of(all), removed)
             }
             other => (other, None),
         };
@@ -99,12 +133,14 @@ impl<K: Ord, V> SmallMap<K, V> {
     #[inline]
     pub fn after(&self, after: Option<&K>) -> impl Iterator<Item = (&K, &V)> + use<'_, K, V> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let (one, many) = match &self.0 {
-            Entries::None => (None, None),
-            Entries::One(key, value) => (after.is_none_or(|after| key > after).then_some((key, value)), None),
-            Entries::Many(all) => (None, Some(all.range((from, Bound::Unbounded)))),
-        };
-        one.into_iter().chain(many.into_iter().flatten())
+        let (mut one, mut few, mut many) = (None, &[][..], None);
+        match &self.0 {
+            Entries::None => {}
+            Entries::One(key, value) => one = after.is_none_or(|after| key > after).then_some((key, value)),
+            Entries::Few(all) => few = &all[after.map_or(0, |after| all.partition_point(|(key, _)| key <= after))..],
+            Entries::Many(all) => many = Some(all.range((from, Bound::Unbounded))),
+        }
+        one.into_iter().chain(few.iter().map(|(key, value)| (key, value))).chain(many.into_iter().flatten())
     }
 
     /// All entries, in the order of their keys.
@@ -137,7 +173,7 @@ impl<K: Ord + Serialize, V: Serialize> Serialize for SmallMap<K, V> {
 
 impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(BTreeMap::deserialize(from)?.into_iter().collect())
+        Ok(Self(Entries::of(BTreeMap::deserialize(from)?.into_iter().collect())))
     }
 }
 
@@ -150,7 +186,7 @@ mod tests {
     proptest! {
         #[test]
         fn behaves_like_a_map_and_keeps_a_single_entry_inline(
-            steps in proptest::collection::vec((0u8..4, any::<Option<u8>>()), 0..40),
+            steps in proptest::collection::vec((0u8..16, any::<Option<u8>>()), 0..120),
         ) {
             let (mut small, mut map) = (SmallMap::default(), BTreeMap::new());
             for (key, value) in steps {
@@ -160,8 +196,9 @@ mod tests {
                 }
                 prop_assert!(small.iter().eq(&map));
                 prop_assert!(small.after(Some(&key)).eq(map.range(key + 1..)));
-                prop_assert!((0..4).all(|key| small.get(&key) == map.get(&key)));
+                prop_assert!((0..16).all(|key| small.get(&key) == map.get(&key)));
                 prop_assert_eq!((small.len(), matches!(small.0, Entries::One(..))), (map.len(), map.len() == 1));
+                prop_assert_eq!(matches!(small.0, Entries::Many(..)), map.len() > FEW);
                 let bytes = postcard::to_allocvec(&map).unwrap();
                 prop_assert_eq!(&postcard::to_allocvec(&small).unwrap(), &bytes);
                 prop_assert_eq!(&postcard::from_bytes::<SmallMap<u8, u8>>(&bytes).unwrap(), &small);

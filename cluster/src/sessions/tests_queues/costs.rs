@@ -6,12 +6,12 @@ use super::*;
 
 const DEVICES: u64 = 2000;
 
-/// Absent devices, each with a filter and ten messages. The messages themselves are the store's, and are left out.
+/// Absent devices, each with a filter of its own, a common one and ten messages. The messages themselves are the store's, and are left out.
 fn fleet(devices: u64) -> ShardState {
     let mut shard = Shard::new();
     let topic = |device| format!("cmd/device-{device:09}");
     for device in 0..devices {
-        let client = shard.subscriber(&format!("device-{device:09}"), &[(&topic(device), 1)]);
+        let client = shard.subscriber(&format!("device-{device:09}"), &[(&topic(device), 1), ("all", 1)]);
         shard.report(&client, Positions::default(), 0, Some(0));
         shard.release(&client, KEEP);
     }
