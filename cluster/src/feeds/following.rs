@@ -43,8 +43,9 @@ struct Borrowing {
 #[derive(Debug, Default)]
 struct Linked {
     requests: VecDeque<Request>,
-    /// The parts of a version that is not complete yet.
-    changes: Vec<FilterChange>,
+    /// The parts of a version that is not complete yet, and their holders.
+    changes: VecDeque<InterestChange>,
+    holders: BTreeSet<Holder>,
 }
 
 /// The leader has sent other messages than those that were next.
@@ -166,31 +167,33 @@ impl Following {
         Ok(())
     }
 
-    /// Takes a part of a version's changes. After the last one, returns what the workers must apply.
+    /// Takes a part of a version's changes, in a time that follows the size of that part. After the last one, returns what the
+    /// workers must apply.
     pub(super) fn on_filters(
         &mut self,
         shard: GroupId,
         changes: Vec<FilterChange>,
         version: Option<u64>,
         is_whole: bool,
-    ) -> Option<Vec<InterestChange>> {
+    ) -> Option<VecDeque<InterestChange>> {
         let link = self.link.as_mut()?;
-        link.changes.extend(changes);
-        self.received = Some(version?);
-        let replaced = if is_whole { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
-        let changes = std::mem::take(&mut link.changes).into_iter().map(|((broker, filter, demand), has)| {
+        link.changes.extend(changes.into_iter().map(|((broker, filter, demand), has)| {
             let holder = match demand {
                 Demand::Queue => Holder::Shard(shard),
                 Demand::Refuse => Holder::FullQueues(shard),
                 Demand::Fanout(queues) => Holder::Fanout(shard, queues),
             };
-            self.holders.insert(holder);
+            link.holders.insert(holder);
             match has {
                 true => InterestChange::Add { holder, broker, filter, need: Need::Acceptance },
                 false => InterestChange::Remove { holder, broker, filter },
             }
-        });
-        Some(replaced.into_iter().map(|holder| InterestChange::Replace { holder }).chain(changes).collect())
+        }));
+        self.received = Some(version?);
+        let replaced = if is_whole { std::mem::take(&mut self.holders) } else { BTreeSet::new() };
+        replaced.into_iter().rev().for_each(|holder| link.changes.push_front(InterestChange::Replace { holder }));
+        self.holders.append(&mut link.holders);
+        Some(std::mem::take(&mut link.changes))
     }
 
     /// All workers have applied this version.
