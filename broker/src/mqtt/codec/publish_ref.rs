@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::frame::check_first_byte;
 use super::property::{NOT_ALLOWED, Property, check_subscription_id, each_property};
-use super::topic::check_name;
+use super::topic::{EMPTY_NAME, NOT_A_NAME};
 use super::wire::{Reader, field_len, packet_len, put_varint, varint_len};
 use super::{DecodeError, EncodeError, PacketId, PacketType, PayloadFormat, QoS, ReasonCode, Sender, Version};
 
@@ -164,7 +164,7 @@ impl<'a> Forwardable<'a> {
 
     /// Appends all parts to `out`.
     pub fn copy_to(&self, out: &mut impl BufMut) {
-        self.parts.iter().for_each(|part| out.put_slice(part));
+        self.parts.iter().filter(|part| !part.is_empty()).for_each(|part| out.put_slice(part));
     }
 }
 
@@ -200,6 +200,7 @@ impl<'a> Cuts<'a> {
 /// topic nor alias.
 /// 0x90: wildcards in the topic name.
 /// 0x94: topic alias 0.
+#[inline]
 pub fn decode_publish(
     version: Version,
     sender: Sender,
@@ -211,7 +212,7 @@ pub fn decode_publish(
     }
     let qos = QoS::from_u8((first_byte >> 1) & 0b11).ok_or(DecodeError::malformed("qos 3"))?;
     let mut r = Reader::new(body);
-    let topic = r.text()?;
+    let (topic, has_wildcard) = r.topic()?;
     let packet_id = if qos == QoS::AtMostOnce { None } else { Some(r.packet_id()?) };
     let properties = match version {
         Version::V311 => PublishProperties::default(),
@@ -220,11 +221,11 @@ pub fn decode_publish(
             PublishProperties::read(r.take(len)?, sender)?
         }
     };
-    match check_name(topic) {
-        Ok(()) => {}
-        Err(_) if topic.is_empty() && properties.topic_alias.is_some() => {}
-        Err(what) if topic.is_empty() => return Err(DecodeError::protocol(what)),
-        Err(what) => return Err(DecodeError::with(ReasonCode::TOPIC_NAME_INVALID, what)),
+    if has_wildcard {
+        return Err(DecodeError::with(ReasonCode::TOPIC_NAME_INVALID, NOT_A_NAME));
+    }
+    if topic.is_empty() && properties.topic_alias.is_none() {
+        return Err(DecodeError::protocol(EMPTY_NAME));
     }
     let (dup, retain) = (first_byte & 0b1000 != 0, first_byte & 1 != 0);
     Ok(PublishRef { dup, qos, retain, topic, packet_id, properties, payload: r.rest() })
@@ -313,7 +314,7 @@ pub fn encode_publish(
     payload: &[u8],
 ) -> Result<usize, EncodeError> {
     let size = put_header(out, version, head, forwardable, payload.len(), payload.len())?;
-    out.put_slice(payload);
+    out.extend_from_slice(payload);
     Ok(size)
 }
 
@@ -344,12 +345,13 @@ fn put_header(
     let size = packet_len(remaining)?;
     out.reserve(size - payload_len + room_after);
     let flags = u8::from(head.dup) << 3 | (head.qos as u8) << 1 | u8::from(head.retain);
-    out.put_u8((PacketType::Publish as u8) << 4 | flags);
+    // Unlike the methods of `BufMut`, this one is inlined.
+    out.extend_from_slice(&[(PacketType::Publish as u8) << 4 | flags]);
     put_varint(out, remaining);
-    out.put_u16(field_len(head.topic.as_bytes())?);
-    out.put_slice(head.topic.as_bytes());
+    out.extend_from_slice(&field_len(head.topic.as_bytes())?.to_be_bytes());
+    out.extend_from_slice(head.topic.as_bytes());
     if let Some(id) = head.packet_id {
-        out.put_u16(id.get());
+        out.extend_from_slice(&id.get().to_be_bytes());
     }
     if version == Version::V5 {
         put_varint(out, properties);

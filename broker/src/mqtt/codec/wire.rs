@@ -71,6 +71,21 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map_err(|_| DecodeError::malformed("a string is not utf-8"))
     }
 
+    /// As [`Reader::text`], and whether it has `+` or `#`.
+    #[inline]
+    pub fn topic(&mut self) -> Read<(&'a str, bool)> {
+        let mut after = *self;
+        let bytes = after.binary()?;
+        // Both wildcards and U+0000 come before the comma, and few topics have any character that does.
+        if bytes.iter().fold(u8::MAX, |least, byte| least.min(*byte)) >= b','
+            && let Ok(topic) = std::str::from_utf8(bytes)
+        {
+            *self = after;
+            return Ok((topic, false));
+        }
+        self.text().map(|topic| (topic, topic.contains(['+', '#'])))
+    }
+
     pub fn packet_id(&mut self) -> Read<PacketId> {
         PacketId::new(self.u16()?).ok_or(DecodeError::protocol("packet identifier 0"))
     }
@@ -112,10 +127,10 @@ pub(super) const fn varint_len(value: usize) -> usize {
 /// Writes `value`, at most `MAX_REMAINING`, in its shortest form.
 pub(super) fn put_varint(out: &mut BytesMut, mut value: usize) {
     while value >= 0x80 {
-        out.put_u8((value & 0x7f) as u8 | 0x80);
+        out.extend_from_slice(&[(value & 0x7f) as u8 | 0x80]);
         value >>= 7;
     }
-    out.put_u8(value as u8);
+    out.extend_from_slice(&[value as u8]);
 }
 
 /// The length prefix of a string or binary field.

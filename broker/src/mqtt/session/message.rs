@@ -179,7 +179,7 @@ impl<'a> Message<'a> {
         Self { properties, ..Self::new(topic, &publish) }
     }
 
-    /// A stored message, to be sent to the same client.
+    /// A stored message, to be written to the same client.
     pub(super) fn of_kept(kept: &'a Kept, expiry: Option<u32>) -> Self {
         let stored = &*kept.message;
         Self {
@@ -195,7 +195,7 @@ impl<'a> Message<'a> {
             dedup_key: DedupKey::default(),
             encoded: Default::default(),
             shared: (stored.payload.len() >= SHARE_FROM).then(|| stored.payload.clone()),
-            stored: Some(kept.message.clone()),
+            stored: None,
         }
     }
 
