@@ -1,10 +1,15 @@
 //! A worker's mailbox: messages from other threads.
 
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use rookery_cluster::handle::{
     ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked,
@@ -13,12 +18,13 @@ use rookery_cluster::handle::{
 use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
 use tokio::io::DuplexStream;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use super::core::{
     Admitted, ConnKey, CopyCursor, Entrusted, Fetched, Logged, Passed, ProgramPublish, Settings, Transport, Verdict,
 };
 use super::transport::Incoming;
+use super::worker::Turns;
 use crate::core::Addressees;
 use crate::mqtt::codec::ReasonCode;
 
@@ -158,8 +164,24 @@ pub enum Mail {
 /// answers belong to connections that asked, and the listeners limit new connections.
 #[derive(Default)]
 pub struct Mailbox {
-    queue: Mutex<Vec<Mail>>,
-    arrived: Notify,
+    queue: Mutex<Queue>,
+    reader: AtomicWaker,
+    /// The worker's state, while the worker sleeps.
+    pub(crate) sleeper: Mutex<Option<Box<Turns>>>,
+}
+
+/// Whoever adds to an empty queue must see to it that it is read.
+#[derive(Default)]
+struct Queue {
+    mail: Vec<Mail>,
+    /// The slots of connections whose sockets or timers are ready.
+    woken: Vec<u32>,
+}
+
+impl Queue {
+    fn is_empty(&self) -> bool {
+        self.mail.is_empty() && self.woken.is_empty()
+    }
 }
 
 impl Mailbox {
@@ -173,27 +195,41 @@ impl Mailbox {
 
     /// Posts `mail`.
     pub fn post(&self, mail: Mail) {
-        let was_empty = {
-            let mut queue = self.queue.lock();
-            queue.push(mail);
-            queue.len() == 1
-        };
-        if was_empty {
-            self.arrived.notify_one();
+        if self.post_quietly(mail) {
+            self.ring();
         }
     }
 
     /// Posts several messages, and wakes the worker only once.
     pub fn post_all(&self, mail: impl IntoIterator<Item = Mail>) {
-        let was_empty = {
-            let mut queue = self.queue.lock();
-            let was_empty = queue.is_empty();
-            queue.extend(mail);
-            was_empty && !queue.is_empty()
-        };
-        if was_empty {
-            self.arrived.notify_one();
+        if self.add(|queue| queue.mail.extend(mail)) {
+            self.ring();
         }
+    }
+
+    /// Posts `mail` without waking the worker. Returns `true` if the caller must wake it, or take its turn.
+    #[must_use]
+    pub(crate) fn post_quietly(&self, mail: Mail) -> bool {
+        self.add(|queue| queue.mail.push(mail))
+    }
+
+    pub(crate) fn post_woken(&self, slot: u32) {
+        if self.add(|queue| queue.woken.push(slot)) {
+            self.ring();
+        }
+    }
+
+    /// Returns whether the queue was empty, and is not any more.
+    fn add(&self, add: impl FnOnce(&mut Queue)) -> bool {
+        let mut queue = self.queue.lock();
+        let was_empty = queue.is_empty();
+        add(&mut queue);
+        was_empty && !queue.is_empty()
+    }
+
+    /// Wakes the worker, if it sleeps.
+    pub(crate) fn ring(&self) {
+        self.reader.wake();
     }
 
     /// Whether the mailbox is empty.
@@ -201,15 +237,35 @@ impl Mailbox {
         self.queue.lock().is_empty()
     }
 
-    /// Waits until there is a message, then moves all messages to `into`, which must be empty.
-    pub async fn collect(&self, into: &mut Vec<Mail>) {
-        loop {
-            std::mem::swap(&mut *self.queue.lock(), into);
-            if !into.is_empty() {
-                return;
-            }
-            self.arrived.notified().await;
+    /// Ready if the mailbox is not empty. Wakes only the task that polled last.
+    pub(crate) fn poll(&self, cx: &Context<'_>) -> Poll<()> {
+        self.reader.register(cx.waker());
+        if self.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    /// Moves everything to these lists. `mail` must be empty.
+    pub(crate) fn take(&self, mail: &mut Vec<Mail>, woken: &mut VecDeque<u32>) {
+        let mut queue = self.queue.lock();
+        mem::swap(&mut queue.mail, mail);
+        woken.extend(queue.woken.drain(..));
+    }
+
+    /// Moves all messages to `into`, which must be empty, if there is nothing but batches of other workers and their answers.
+    /// Returns whether it did.
+    pub(crate) fn take_batches(&self, into: &mut Vec<Mail>) -> bool {
+        let mut queue = self.queue.lock();
+        let is_batch = |mail: &Mail| matches!(mail, Mail::Local(_) | Mail::LocalAccepted { .. });
+        let takes = queue.woken.is_empty() && queue.mail.iter().all(is_batch);
+        if takes {
+            mem::swap(&mut queue.mail, into);
         }
+        takes
+    }
+
+    /// Waits until there is a message, then moves all messages to `into`, which must be empty. For one reader at a time.
+    pub async fn collect(&self, into: &mut Vec<Mail>) {
+        poll_fn(|cx| self.poll(cx)).await;
+        self.take(into, &mut VecDeque::new());
     }
 }
 

@@ -1,12 +1,15 @@
-//! One connection's task: passes bytes from the socket to the core, and the core's output to the socket.
+//! One connection: passes bytes from the socket to the core, and the core's output to the socket.
 
 use std::future::poll_fn;
 use std::io;
-use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::mem;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use rookery_cluster::limits::RELEASE_FLUSH;
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::budgets::{FREE_BYTES, Hold, Payer};
 use super::core::{ConnKey, Holding, Input, Watch};
@@ -22,8 +25,10 @@ const MESSAGES_PER_READ: usize = 32;
 const SMALL_MESSAGE_BYTES: usize = 4 << 10;
 /// Time limit for the transport's closing handshake, and for the client to close its socket afterwards.
 const GOODBYE: Duration = Duration::from_millis(500);
+/// Most bytes in one read from a client that is being closed.
+const DISCARDED_BYTES: usize = 4 << 10;
 
-/// Why a connection's task ends.
+/// Why a connection ends.
 enum End {
     /// The core closes the connection. Its output is flushed first.
     Closing,
@@ -48,7 +53,7 @@ impl Memory {
             let stays = |hold: &mut Hold| hold.resize(bytes).is_ok() && hold.charge().poll_evicted(cx).is_pending();
             return self.hold.as_mut().is_none_or(stays);
         };
-        if !std::mem::replace(&mut self.is_authenticated, true)
+        if !mem::replace(&mut self.is_authenticated, true)
             && let Some(hold) = &self.hold
         {
             hold.charge().authenticate(payer);
@@ -61,54 +66,96 @@ impl Memory {
     }
 }
 
-/// Serves one connection until it ends.
-pub(super) async fn serve(shared: Rc<Shared>, key: ConnKey, mut incoming: Box<Incoming>) {
-    // This future is a whole task, so its waker stays the same.
-    shared.register(key, poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
-    let mut watched = false;
-    let mut memory = Memory { hold: incoming.charge().map(|charge| charge.hold()), is_authenticated: false };
-    let end = poll_fn(|cx| {
-        let turn = turn(&shared, key, &mut incoming, &mut memory, cx);
-        watched = watched || watch(&shared, key, &mut incoming);
-        incoming.poll_pings(cx);
-        turn
-    })
-    .await;
+/// A client's connection at its worker.
+pub(super) struct Connection {
+    key: ConnKey,
+    stage: Stage,
+    memory: Memory,
+    is_watched: bool,
+    /// Whether the next read waits for a wake-up: the last one found nothing, or was the last of its turn.
+    awaits_input: bool,
+}
+
+enum Stage {
+    Open(Box<Incoming>),
+    /// The last output is being written, until the timer ends.
+    Flushing(Box<Incoming>, Pin<Box<Sleep>>),
+    Goodbye(BoxFuture<'static, ()>),
+    Ended,
+}
+
+impl Connection {
+    pub(super) fn new(key: ConnKey, mut incoming: Box<Incoming>) -> Self {
+        let memory = Memory { hold: incoming.charge().map(|charge| charge.hold()), is_authenticated: false };
+        Self { key, stage: Stage::Open(incoming), memory, is_watched: false, awaits_input: false }
+    }
+
+    /// Does what can be done now. Ready once the core has forgotten the connection. `is_woken`: whether the waker of `cx` was
+    /// used since the last call.
+    pub(super) fn poll(&mut self, shared: &Shared, is_woken: bool, cx: &mut Context<'_>) -> Poll<()> {
+        let key = self.key;
+        self.awaits_input &= !is_woken;
+        loop {
+            match &mut self.stage {
+                Stage::Open(incoming) => {
+                    let turn = turn(shared, key, incoming, (&mut self.memory, &mut self.awaits_input), cx);
+                    self.is_watched = self.is_watched || watch(shared, key, incoming);
+                    incoming.poll_pings(cx);
+                    let end = ready!(turn);
+                    self.go_on(|incoming| close(shared, key, incoming, end));
+                }
+                Stage::Flushing(incoming, timer) => {
+                    // The claim is released even if the flush failed: the next connection has waited long enough.
+                    if write(shared, key, incoming, cx).is_pending() {
+                        ready!(timer.as_mut().poll(cx));
+                    }
+                    self.go_on(|incoming| after_flush(shared, key, incoming));
+                }
+                Stage::Goodbye(goodbye) => {
+                    ready!(goodbye.as_mut().poll(cx));
+                    shared.forget(key);
+                    self.stage = Stage::Ended;
+                }
+                Stage::Ended => return Poll::Ready(()),
+            }
+        }
+    }
+
+    /// Gives the stream to the next stage.
+    fn go_on(&mut self, next: impl FnOnce(Box<Incoming>) -> Stage) {
+        if let Stage::Open(incoming) | Stage::Flushing(incoming, _) = mem::replace(&mut self.stage, Stage::Ended) {
+            self.stage = next(incoming);
+        }
+    }
+}
+
+fn close(shared: &Shared, key: ConnKey, mut incoming: Box<Incoming>, end: End) -> Stage {
     let passed = shared.core.borrow_mut().take_passed(key);
+    if passed.is_none() && matches!(end, End::Closing) {
+        return Stage::Flushing(incoming, Box::pin(sleep(RELEASE_FLUSH)));
+    }
+    // This releases the claim: nobody has to wait until an offender has read the reason.
+    shared.forget(key);
     if let Some(passed) = passed {
-        shared.forget(key);
         incoming.charge().into_iter().for_each(|charge| charge.authenticate(Payer::Broker(passed.admitted.broker)));
         if incoming.park().is_ok() {
             shared.config.services.pass(incoming, passed);
         }
-        return;
+    } else if matches!(end, End::Offended) {
+        #[expect(clippy::disallowed_methods, reason = "it ends with its timeout, or with the worker's runtime")]
+        tokio::spawn(timeout(GOODBYE, dismiss(incoming)));
     }
-    // The timers in `close` are large. The box keeps them out of the task until the connection closes.
-    Box::pin(close(&shared, key, &mut incoming, end)).await;
+    Stage::Ended
 }
 
-async fn close(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, end: End) {
-    match end {
-        End::Closing => {
-            let flush = poll_fn(|cx| write(shared, key, incoming, cx));
-            // The claim is released even if the flush failed: the next connection has waited long enough.
-            let _ = tokio::time::timeout(RELEASE_FLUSH, flush).await;
-            shared.flushed(key);
-            // After the client's DISCONNECT no output is on its way that closing the socket could cut off.
-            let enough = shared.core.borrow().has_left(key) && !incoming.has_goodbye();
-            if !enough {
-                let _ = tokio::time::timeout(GOODBYE, goodbye(shared, incoming)).await;
-            }
-        }
-        End::Offended => {
-            // Releases the claim first: nobody has to wait until the client has read the reason.
-            shared.forget(key);
-            let _ = tokio::time::timeout(GOODBYE, dismiss(shared, incoming)).await;
-            return;
-        }
-        End::Gone => {}
+fn after_flush(shared: &Shared, key: ConnKey, incoming: Box<Incoming>) -> Stage {
+    shared.flushed(key);
+    // After the client's DISCONNECT no output is on its way that closing the socket could cut off.
+    if shared.core.borrow().has_left(key) && !incoming.has_goodbye() {
+        shared.forget(key);
+        return Stage::Ended;
     }
-    shared.forget(key);
+    Stage::Goodbye(Box::pin(async { _ = timeout(GOODBYE, goodbye(incoming)).await }))
 }
 
 /// Turns on TCP keepalive and WebSocket pings where the MQTT keep-alive is not enough. Returns `false` until the client
@@ -127,28 +174,28 @@ fn watch(shared: &Shared, key: ConnKey, incoming: &mut Incoming) -> bool {
 
 /// Shuts down, then reads until the client closes as well. Closing a socket with unread bytes resets the connection,
 /// and the client may lose the DISCONNECT or CONNACK with the reason.
-async fn goodbye(shared: &Shared, incoming: &mut Incoming) -> io::Result<()> {
+async fn goodbye(mut incoming: Box<Incoming>) -> io::Result<()> {
     poll_fn(|cx| incoming.poll_shutdown(cx)).await?;
     while !matches!(
-        poll_fn(|cx| incoming.poll_read(cx, &mut shared.buffer.borrow_mut())).await?,
+        poll_fn(|cx| incoming.poll_read(cx, &mut [0; DISCARDED_BYTES])).await?,
         Read::End | Read::Offence(_)
     ) {}
     Ok(())
 }
 
 /// As [`goodbye`], for a client whose frames cannot be parsed any more.
-async fn dismiss(shared: &Shared, incoming: &mut Incoming) -> io::Result<()> {
+async fn dismiss(mut incoming: Box<Incoming>) -> io::Result<()> {
     poll_fn(|cx| incoming.poll_shutdown(cx)).await?;
     poll_fn(|cx| incoming.poll_end(cx)).await?;
-    while !matches!(poll_fn(|cx| incoming.poll_discard(cx, &mut shared.buffer.borrow_mut())).await?, Read::End) {}
+    while !matches!(poll_fn(|cx| incoming.poll_discard(cx, &mut [0; DISCARDED_BYTES])).await?, Read::End) {}
     Ok(())
 }
 
 fn turn(
-    shared: &Rc<Shared>,
+    shared: &Shared,
     key: ConnKey,
     incoming: &mut Incoming,
-    memory: &mut Memory,
+    (memory, awaits_input): (&mut Memory, &mut bool),
     cx: &mut Context<'_>,
 ) -> Poll<End> {
     let mut messages = 0;
@@ -160,17 +207,18 @@ fn turn(
         // written, but what has arrived still counts.
         let is_broken = matches!(write(shared, key, incoming, cx), Poll::Ready(Err(_)));
         let idle = || if is_broken { Poll::Ready(End::Gone) } else { Poll::Pending };
-        // The write may have made space for more retained messages, which a flush requests.
-        shared.schedule_flush();
         if shared.core.borrow().closing(key) {
             return Poll::Ready(End::Closing);
         }
-        if !shared.core.borrow().wants_read(key) {
+        if *awaits_input && !is_broken || !shared.core.borrow().wants_read(key) {
             return idle();
         }
         let mut buffer = shared.buffer.borrow_mut();
         match incoming.poll_read(cx, &mut buffer) {
-            Poll::Pending => return idle(),
+            Poll::Pending => {
+                *awaits_input = true;
+                return idle();
+            }
             Poll::Ready(Ok(Read::Filled(n))) => {
                 messages += MESSAGES_PER_READ;
                 shared.step(Input::Read { conn: key, bytes: &buffer[..n] });
@@ -186,11 +234,12 @@ fn turn(
             Poll::Ready(Ok(Read::End) | Err(_)) => return Poll::Ready(End::Gone),
         }
     }
+    *awaits_input = true;
     cx.waker().wake_by_ref();
     Poll::Pending
 }
 
-fn write(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+fn write(shared: &Shared, key: ConnKey, incoming: &mut Incoming, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
     let mut core = shared.core.borrow_mut();
     loop {
         let Some(out) = core.outbound(key) else { return Poll::Ready(Ok(())) };
@@ -200,7 +249,7 @@ fn write(shared: &Rc<Shared>, key: ConnKey, incoming: &mut Incoming, cx: &mut Co
             return result;
         }
         core.drained(shared.now(), key);
-        // `drained` may have added output without waking this task, so the loop sends it, too. The runtime's budget for
+        // `drained` may have added output without making the connection due, so the loop sends it, too. The runtime's budget for
         // one task bounds the loop.
         if !matches!(result, Poll::Ready(Ok(()))) {
             return result;

@@ -2,20 +2,18 @@
 //! core's effects.
 
 mod clients;
+mod due;
 mod feeds;
 mod handover;
-mod loops;
 mod mail;
 mod programs;
-mod wakers;
+mod turns;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
-use std::rc::Rc;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
-use std::task::Waker;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -26,11 +24,10 @@ use rookery_cluster::handle::{Holder, SendError};
 use rookery_cluster::ids::{Incarnation, NodeId, WorkerId};
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
-use tokio::task::LocalSet;
 
-use self::loops::{flusher, ticker, wind_down};
-use self::mail::sweep;
-use self::wakers::Wakers;
+use self::due::{Due, READ_AHEAD_BYTES};
+use self::turns::Ticker;
+pub(crate) use self::turns::Turns;
 use super::Accountant;
 use super::Services;
 use super::budgets::WorkerBudget;
@@ -102,7 +99,10 @@ impl Worker {
             match tokio::runtime::Builder::new_current_thread().enable_all().build_local(LocalOptions::default()) {
                 Ok(runtime) => {
                     drop(tell);
-                    runtime.block_on(run(config, published, made));
+                    // The runtime wakes a task without a system call, but not the future that it blocks on.
+                    if let Err(error) = runtime.block_on(runtime.spawn_local(run(config, published, made))) {
+                        std::panic::resume_unwind(error.into_panic());
+                    }
                 }
                 // The caller waits for it.
                 Err(error) => drop(tell.send(error)),
@@ -121,7 +121,7 @@ impl Worker {
         let (published, (running, ended)) = (stats.clone(), oneshot::channel());
         let work = async move {
             let made = config.clock.now();
-            LocalSet::new().run_until(run(config, published, made)).await;
+            run(config, published, made).await;
             drop(running);
         };
         (Self { mailbox, stats, runs: Runs::Future(ended) }, work)
@@ -155,18 +155,20 @@ impl Worker {
     }
 }
 
-/// The state that the tasks of one worker share. They run on one thread. Borrows are short, and never held across an
-/// await.
+/// The state that the connections of one worker share. Borrows are short, and never held across an await.
 pub(super) struct Shared {
     pub core: RefCell<Core>,
     pub buffer: RefCell<Vec<u8>>,
     effects: RefCell<Vec<Effect>>,
     dirty: RefCell<Vec<ConnKey>>,
     usage: RefCell<Vec<Usage>>,
-    wakers: RefCell<Wakers>,
+    due: RefCell<Due>,
+    /// Counts the bytes from clients, workers and nodes. It wraps.
+    input_bytes: Cell<usize>,
     releases: RefCell<BTreeMap<ConnKey, Vec<Effect>>>,
-    flusher: RefCell<Option<Waker>>,
-    flush_due: Cell<bool>,
+    /// Whether this flush may leave another worker asleep, and which one it has left.
+    may_stand_in: Cell<bool>,
+    unwoken: Cell<Option<WorkerId>>,
     /// Callbacks of [`Mail::Asked`], until the core has answered.
     tickets: RefCell<BTreeMap<u64, Answer>>,
     /// Callbacks of [`Mail::Drain`], [`Mail::Entrust`] and [`Mail::Offered`]. Further drains are refused once there are
@@ -185,21 +187,29 @@ pub(super) struct Shared {
 impl Shared {
     /// Runs one step of the core, and performs its effects.
     pub fn step(&self, input: Input<'_>) {
+        let bytes = match &input {
+            Input::Read { bytes, .. } => bytes.len(),
+            Input::Forwarded { runs, .. } => runs.iter().map(|run| run.body.len()).sum(),
+            // Their sizes are not at hand.
+            Input::Publish { .. }
+            | Input::Address { .. }
+            | Input::Will { .. }
+            | Input::Events(_)
+            | Input::Hooked(_) => READ_AHEAD_BYTES,
+            _ => 0,
+        };
+        self.input_bytes.set(self.input_bytes.get().wrapping_add(bytes));
         let now = self.config.clock.now();
         {
             let mut effects = self.effects.borrow_mut();
             self.core.borrow_mut().step(now, input, self.config.services.view(), &mut effects);
         }
         self.perform();
-        self.schedule_flush();
     }
 
     fn perform(&self) {
-        loop {
-            let effects = std::mem::take(&mut *self.effects.borrow_mut());
-            if effects.is_empty() {
-                break;
-            }
+        while !self.effects.borrow().is_empty() {
+            let effects = self.effects.take();
             for effect in self.keep_retained(effects) {
                 self.perform_one(effect);
             }
@@ -245,10 +255,7 @@ impl Shared {
                 services.clone().count_subscribers(self.mailbox(), conn, broker, filters);
             }
             Effect::InterestSeen { token } => services.interest_seen(worker, token),
-            Effect::Send { to: Holder::Worker(to), batch } => {
-                let mail = Mail::Local(LocalBatch { from: worker, seq: batch.seq, runs: batch.runs });
-                self.config.mailboxes[usize::from(to.0)].post(mail);
-            }
+            Effect::Send { to: Holder::Worker(to), batch } => self.post(to, batch),
             Effect::Send { to: Holder::Peer(peer), batch } => self.send(peer, batch),
             Effect::Send { to: Holder::Shard(_) | Holder::FullQueues(_) | Holder::Fanout(..), .. }
             | Effect::Feed { .. }
@@ -259,7 +266,7 @@ impl Shared {
             Effect::ReadRetained { conn, broker, filter, after, most } => {
                 self.read_retained(conn, broker, filter, after, most);
             }
-            Effect::Close { conn } => self.wakers.borrow().wake(conn),
+            Effect::Close { conn } => self.due.borrow_mut().add(conn.index),
             Effect::Persist(changes) => services.persist(changes),
             Effect::Recall { broker, client, nonce } => services.clone().recall(worker, broker, client, nonce),
             Effect::FindEnded(kept) => services.find_ended(worker, kept),
@@ -280,6 +287,18 @@ impl Shared {
             Effect::TimeWill { token, time } => services.will_timed(token, time),
             Effect::WillPublished { token } => services.will_published(token),
             Effect::WillRefused { token } => services.will_refused(token),
+        }
+    }
+
+    fn post(&self, to: WorkerId, Batch { seq, runs, bytes }: Batch) {
+        let mailbox = &self.config.mailboxes[usize::from(to.0)];
+        if !mailbox.post_quietly(Mail::Local(LocalBatch { from: self.config.id, seq, runs })) {
+            return;
+        }
+        if bytes <= SMALL_BATCH_BYTES && self.may_stand_in.take() {
+            self.unwoken.set(Some(to));
+        } else {
+            mailbox.ring();
         }
     }
 
@@ -321,15 +340,9 @@ impl Shared {
         }
     }
 
-    /// Stores the waker of a connection's task.
-    pub fn register(&self, conn: ConnKey, waker: Waker) {
-        self.wakers.borrow_mut().set(conn, Some(waker));
-    }
-
-    /// Cleans up after a connection whose task ends.
+    /// Cleans up after a connection that ends.
     pub fn forget(&self, conn: ConnKey) {
         self.flushed(conn);
-        self.wakers.borrow_mut().set(conn, None);
         self.step(Input::Closed { conn });
         self.flushed(conn);
     }
@@ -337,29 +350,32 @@ impl Shared {
     fn wake_dirty(&self) {
         let mut dirty = self.dirty.borrow_mut();
         self.core.borrow_mut().take_dirty(&mut dirty);
-        let wakers = self.wakers.borrow();
-        dirty.drain(..).for_each(|conn| wakers.wake(conn));
+        let mut due = self.due.borrow_mut();
+        dirty.drain(..).for_each(|conn| due.add(conn.index));
     }
 
-    /// Schedules a flush of messages for other workers and nodes. The flusher runs after all tasks that are ready now,
-    /// so their messages share a batch.
-    pub(super) fn schedule_flush(&self) {
+    fn needs_flush(&self) -> bool {
         let core = self.core.borrow();
-        if (core.has_batches() || core.has_refusals())
-            && !self.flush_due.replace(true)
-            && let Some(waker) = self.flusher.borrow().as_ref()
-        {
-            waker.wake_by_ref();
-        }
+        core.has_batches() || core.has_refusals()
     }
 
+    /// Flushes, if there is a need. With `may_stand_in`, it may return a worker that has got a batch, and was not woken.
+    fn flush_due(&self, may_stand_in: bool) -> Option<WorkerId> {
+        if self.needs_flush() {
+            self.may_stand_in.set(may_stand_in);
+            self.flush();
+            self.may_stand_in.set(false);
+        }
+        self.unwoken.take()
+    }
+
+    /// Sends the collected messages to other workers and nodes.
     pub(super) fn flush(&self) {
         let now = self.config.clock.now();
         self.core.borrow_mut().flush(now, &mut self.effects.borrow_mut());
         self.perform();
         let refusals = self.core.borrow_mut().take_refusals();
         refusals.into_iter().for_each(|refusal| self.config.services.refused(refusal));
-        self.schedule_flush();
     }
 
     /// Now.
@@ -368,10 +384,16 @@ impl Shared {
     }
 
     pub(super) fn mailbox(&self) -> Arc<Mailbox> {
-        self.config.mailboxes[usize::from(self.config.id.0)].clone()
+        self.own_mailbox().clone()
+    }
+
+    fn own_mailbox(&self) -> &Arc<Mailbox> {
+        &self.config.mailboxes[usize::from(self.config.id.0)]
     }
 }
 
+/// A larger batch is worth waking its receiver.
+const SMALL_BATCH_BYTES: usize = 4 << 10;
 /// Most bytes in one read.
 const READ_BYTES: usize = 128 << 10;
 
@@ -386,16 +408,17 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
     if let Some(keeper) = Keeper::of(&config) {
         core.retain(Arc::new(keeper));
     }
-    let shared = Rc::new(Shared {
+    let shared = Shared {
         core: RefCell::new(core),
         buffer: RefCell::new(vec![0; READ_BYTES]),
         effects: RefCell::default(),
         dirty: RefCell::default(),
         usage: RefCell::default(),
-        wakers: RefCell::default(),
+        due: RefCell::default(),
+        input_bytes: Cell::new(0),
         releases: RefCell::default(),
-        flusher: RefCell::default(),
-        flush_due: Cell::new(false),
+        may_stand_in: Cell::new(false),
+        unwoken: Cell::new(None),
         tickets: RefCell::default(),
         drains: RefCell::default(),
         kicks: RefCell::default(),
@@ -403,24 +426,6 @@ async fn run(config: WorkerConfig, stats: Arc<Mutex<(Stats, usize)>>, made: Mome
         next_ticket: Cell::new(0),
         storing: Cell::new(0),
         config,
-    });
-    spawn(flusher(shared.clone()));
-    spawn(ticker(shared.clone(), stats, made));
-    let mut mail = Vec::new();
-    loop {
-        shared.mailbox().collect(&mut mail).await;
-        if let Some(stop) = sweep(&shared, &mut mail) {
-            shared.step(Input::CloseAll { reason: stop.reason });
-            wind_down(&shared, &mut mail, stop).await;
-            return;
-        }
-        if !shared.mailbox().is_empty() {
-            tokio::task::yield_now().await;
-        }
-    }
-}
-
-#[expect(clippy::disallowed_methods, reason = "tasks of a worker live and die with its runtime")]
-fn spawn(task: impl Future<Output = ()> + 'static) {
-    tokio::task::spawn_local(task);
+    };
+    Turns::new(shared).run(Ticker::new(stats, made)).await;
 }

@@ -31,7 +31,7 @@ type Addressee<'a> = (RouteIndex, &'a (ClientId, u8));
 #[derive(Debug, Default)]
 pub(super) struct Feeds {
     /// Set if shards have the queues.
-    sharding: Option<Box<dyn Sharding>>,
+    sharding: Option<Box<dyn Sharding + Send>>,
     /// The routes to the shards whose filters have not come yet. They get every message of QoS 1 and 2.
     unknown: Vec<RouteIndex>,
     /// The connections that the next flush must look at, and those that have something for the next timed report.
@@ -104,7 +104,7 @@ fn order(client: &Client, order: FeedOrder) -> Option<Effect> {
 
 impl Core {
     /// Leaves the queues of sessions to their shards. No client with a session may be connected.
-    pub(super) fn use_shard_queues(&mut self, sharding: Box<dyn Sharding>) {
+    pub(super) fn use_shard_queues(&mut self, sharding: Box<dyn Sharding + Send>) {
         self.feeds.unknown = sharding.shards().into_iter().map(|shard| self.routes.to(Holder::Shard(shard))).collect();
         (self.feeds.sharding, self.feeds.began) = (Some(sharding), None);
     }

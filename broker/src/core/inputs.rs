@@ -78,7 +78,7 @@ pub enum Input<'a> {
     /// Answered by [`Effect::Drained`] once all earlier publishes are accepted.
     Hold { ticket: u64 },
     /// From now on, shards have the queues of all sessions.
-    ShardQueues(Box<dyn Sharding>),
+    ShardQueues(Box<dyn Sharding + Send>),
     /// A will is to be published.
     Will { token: u64, broker: BrokerId, will: &'a FiringWill },
     /// Client events are to be published; answered by [`Effect::EventsPublished`].

@@ -7,8 +7,6 @@ mod own;
 mod pipeline;
 mod receive;
 
-use std::rc::Rc;
-
 use rookery_cluster::clock::Moment;
 
 pub(super) use self::ask::encoded;
@@ -17,7 +15,6 @@ use super::clients::Client;
 use super::dropped::Missed;
 use super::read::{Fault, Taken};
 use super::routes::Blocked;
-use super::tenants::{Matches, Tenant};
 use super::{Attempt, ConnKey, Core, DropReason};
 use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
@@ -29,16 +26,6 @@ use crate::mqtt::session::{Ending, Incoming, Message, allow};
 /// Refuses a repeated QoS 2 publish that may have been delivered before.
 const DOUBTFUL: Ending =
     Ending::with(ReasonCode::UNSPECIFIED_ERROR, "it is unknown whether the message was delivered before");
-
-/// The receivers of a message that the client publishes to `topic`.
-fn matches(client: &mut Client, tenant: &mut Tenant, topic: &str) -> Rc<Matches> {
-    let generation = tenant.generation();
-    client.recent_matches(generation, topic).unwrap_or_else(|| {
-        let found = tenant.matches(topic);
-        client.remember_matches(generation, topic, &found);
-        found
-    })
-}
 
 /// Whether an acknowledgement can tell the client that its message was refused for this reason.
 pub(super) fn can_refuse(client: &Client, why: Ending) -> bool {
@@ -113,7 +100,8 @@ impl Core {
             return self.publish_after_hook(now, key, &publish, topic);
         }
         let tenant = client.tenant();
-        let matches = matches(client, &mut self.tenants[tenant], topic);
+        let remembered = client.take_matches(self.tenants[tenant].generation(), topic);
+        let matches = remembered.unwrap_or_else(|| self.tenants[tenant].matches(topic));
         let settings = client.settings();
         let metered = settings.publishes_per_second > 0;
         let passed_on = forwarded(client).of(&publish.properties);
@@ -153,6 +141,9 @@ impl Core {
             Ok(published) => published,
             Err(why) => return self.refuse_publish(now, key, &publish, topic, why),
         };
+        if let Some(client) = self.clients.active(key) {
+            client.remember_matches(plan.matches);
+        }
         published.waiting += ingest.map_or(0, |ingest| self.log_publish(key, ingest, topic, &publish));
         if let Some(packet_id) = publish.packet_id {
             self.acknowledge(now, key, packet_id, publish.qos, published);

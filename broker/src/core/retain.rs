@@ -32,7 +32,7 @@ use crate::mqtt::codec::{QoS, ReasonCode};
 use crate::mqtt::session::{Ending, Message};
 
 /// The store of retained messages, for questions that the core must have answered at once.
-pub trait Retaining: fmt::Debug {
+pub trait Retaining: Send + Sync + fmt::Debug {
     /// The nodes that must accept a message that is published now.
     fn replicas(&self) -> Arc<Replicas>;
     /// The hybrid time for a message that is published now.

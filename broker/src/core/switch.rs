@@ -87,7 +87,7 @@ impl Core {
         self.clients.kept_after(None).map(|(owner, ..)| owner.clone()).collect()
     }
 
-    pub(super) fn on_shard_queues(&mut self, sharding: Box<dyn Sharding>, out: &mut Vec<Effect>) {
+    pub(super) fn on_shard_queues(&mut self, sharding: Box<dyn Sharding + Send>, out: &mut Vec<Effect>) {
         // The shards have their messages now, so none is dropped or given to another member.
         for (broker, client) in self.kept_owners() {
             if let Some((key, client)) = self.unpark(broker, &client, None) {

@@ -1,33 +1,40 @@
 //! Turns a worker's mail into inputs for its core.
 
-use std::collections::BTreeMap;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::{ClusterEvent, FeedEvent, Holder};
 use rookery_cluster::ids::WorkerId;
+use rookery_cluster::small_map::SmallMap;
 
-use super::loops::SAVE_BYTES;
-use super::{Shared, spawn};
+use super::Shared;
+use super::turns::{SAVE_BYTES, Turns};
 use crate::core::{Input, Passed, Via, origin};
-use crate::mailbox::{Mail, Stop};
-use crate::serve;
+use crate::mailbox::Mail;
 use crate::transport::Incoming;
 
-/// Handles all messages of one turn. Returns the last [`Stop`], if the worker must stop.
-pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
-    let mut accepted: BTreeMap<WorkerId, u64> = BTreeMap::new();
-    let mut stop = None;
-    for item in mail.drain(..) {
+impl Turns {
+    /// Handles the mail that was taken from the mailbox.
+    pub(super) fn sweep(&mut self) {
+        let (mut mail, mut accepted) = (std::mem::take(&mut self.mail), SmallMap::default());
+        mail.drain(..).for_each(|item| self.handle(item, &mut accepted));
+        self.mail = mail;
+        let config = &self.shared.config;
+        for (to, &through) in accepted.iter() {
+            config.mailboxes[usize::from(to.0)].post(Mail::LocalAccepted { from: config.id, through });
+        }
+    }
+
+    /// `accepted`: the last batch of each other worker.
+    fn handle(&mut self, item: Mail, accepted: &mut SmallMap<WorkerId, u64>) {
+        let shared = &self.shared;
         // Every handled message proves that the worker is not stuck (R4), even if the whole mailbox takes long.
         shared.config.progress.fetch_add(1, Ordering::Relaxed);
         match item {
             Mail::Cluster(event) => on_cluster(shared, event),
             Mail::Adopt { mut incoming, from, server_name, is_default, proxy_certified, transport, spent } => {
                 if let Err(error) = incoming.attach() {
-                    tracing::warn!(%error, "a new connection cannot be served");
-                    continue;
+                    return tracing::warn!(%error, "a new connection cannot be served");
                 }
                 let accepted = Moment(shared.config.clock.now().0.saturating_sub(spent));
                 let key = shared.core.borrow_mut().open(accepted, from, server_name, transport);
@@ -40,13 +47,13 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
                 if let Some(certificates) = incoming.certificates() {
                     shared.core.borrow_mut().certified(key, certificates);
                 }
-                spawn(serve::serve(shared.clone(), key, incoming));
+                self.adopt(key, incoming);
             }
             Mail::AdoptLocal { stream, from, transport, admitted } => {
                 let key = shared.core.borrow_mut().open_local(shared.config.clock.now(), from, transport, admitted);
-                spawn(serve::serve(shared.clone(), key, Box::new(Incoming::Local(stream))));
+                self.adopt(key, Box::new(Incoming::Local(stream)));
             }
-            Mail::AdoptPassed { incoming, passed } => adopt_passed(shared, incoming, *passed),
+            Mail::AdoptPassed { incoming, passed } => self.adopt_passed(incoming, *passed),
             Mail::Authenticated { conn, result } => shared.step(Input::Authenticated { conn, result }),
             Mail::Local(batch) => {
                 let origin = origin(shared.config.incarnation, batch.from);
@@ -97,24 +104,20 @@ pub(super) fn sweep(shared: &Rc<Shared>, mail: &mut Vec<Mail>) -> Option<Stop> {
             }
             Mail::EndRedirect => shared.step(Input::EndRedirect),
             Mail::Sync(done) => done(),
-            Mail::Stop(how) => stop = Some(how),
+            Mail::Stop(how) => self.stop = Some(how),
         }
     }
-    for (to, through) in accepted {
-        let mail = Mail::LocalAccepted { from: shared.config.id, through };
-        shared.config.mailboxes[usize::from(to.0)].post(mail);
-    }
-    stop
-}
 
-fn adopt_passed(shared: &Rc<Shared>, mut incoming: Box<Incoming>, passed: Passed) {
-    if let Err(error) = incoming.attach() {
-        return tracing::warn!(%error, "a new connection cannot be served");
+    fn adopt_passed(&mut self, mut incoming: Box<Incoming>, passed: Passed) {
+        let shared = &self.shared;
+        if let Err(error) = incoming.attach() {
+            return tracing::warn!(%error, "a new connection cannot be served");
+        }
+        let read = passed.read.clone();
+        let conn = shared.core.borrow_mut().open_passed(shared.config.clock.now(), passed);
+        shared.step(Input::Read { conn, bytes: &read });
+        self.adopt(conn, incoming);
     }
-    let read = passed.read.clone();
-    let conn = shared.core.borrow_mut().open_passed(shared.config.clock.now(), passed);
-    shared.step(Input::Read { conn, bytes: &read });
-    spawn(serve::serve(shared.clone(), conn, incoming));
 }
 
 fn on_cluster(shared: &Shared, event: ClusterEvent) {

@@ -107,7 +107,7 @@ impl Fake {
         self.post(worker, ClusterEvent::Claim(event));
     }
 
-    fn admitted(&self, client: &str) -> Admitted {
+    pub fn admitted(&self, client: &str) -> Admitted {
         Admitted {
             broker: BROKER,
             client: client.into(),

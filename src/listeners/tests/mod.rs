@@ -10,6 +10,7 @@ mod proxied;
 mod records;
 mod secure;
 mod transports;
+mod turns;
 mod workers;
 
 use std::net::SocketAddr;
@@ -98,6 +99,17 @@ impl World {
         settings: Settings,
         bounds: Bounds,
     ) -> Self {
+        Self::started_by(|config| Worker::start(config).unwrap(), budgets, config, workers, settings, bounds)
+    }
+
+    fn started_by(
+        mut start_worker: impl FnMut(WorkerConfig) -> Worker,
+        budgets: Arc<Budgets>,
+        config: &ListenersConfig,
+        workers: u16,
+        settings: Settings,
+        bounds: Bounds,
+    ) -> Self {
         let mailboxes: Vec<Arc<Mailbox>> = (0..workers).map(|_| Arc::default()).collect();
         let fake = Arc::new(Fake::new(mailboxes.clone(), settings, budgets.clone()));
         let (resolver, ca_pem) = resolver();
@@ -123,7 +135,7 @@ impl World {
                 accountant: Arc::new(Accountant::new(usize::MAX)),
                 progress: Arc::new(AtomicU64::new(0)),
             };
-            let worker = Worker::start(config).unwrap();
+            let worker = start_worker(config);
             worker.mailbox().post(Mail::Cluster(ClusterEvent::InterestComplete(true)));
             worker
         };

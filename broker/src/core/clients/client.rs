@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::mem;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +68,7 @@ pub struct Client {
     /// Filters for which it is counted as a subscriber. Only limited subscriptions are counted.
     pub(super) counted: Rare<BTreeSet<Arc<str>>>,
     /// The last topic that the client published to, and its matches. Publishers often use one topic.
-    recent: Option<Recent>,
+    recent: Option<Box<Recent>>,
     /// Retained messages of this client that may lack confirmations, with the numbers of their acknowledgements.
     unconfirmed: Rare<Vec<(u64, Arc<Retained>)>>,
     /// Subscriptions whose retained messages the client has yet to get.
@@ -93,11 +92,11 @@ pub struct Client {
     will_is_delayed: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Recent {
-    topic: Box<str>,
+    topic: String,
     generation: u64,
-    matches: Rc<Matches>,
+    matches: Option<Arc<Matches>>,
 }
 
 impl Client {
@@ -272,22 +271,34 @@ impl Client {
         self.filters.remove(filter).map(|(filter, ())| filter)
     }
 
-    /// The remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have
-    /// this `generation`.
-    pub fn recent_matches(&self, generation: u64, topic: &str) -> Option<Rc<Matches>> {
-        let recent = self.recent.as_ref().filter(|it| it.generation == generation && *it.topic == *topic)?;
-        Some(recent.matches.clone())
+    /// Takes the remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have
+    /// this `generation`. A clone would cost each message two atomic operations.
+    #[inline]
+    pub fn take_matches(&mut self, generation: u64, topic: &str) -> Option<Arc<Matches>> {
+        let recent = self.recent.get_or_insert_default();
+        let is_valid = mem::replace(&mut recent.generation, generation) == generation;
+        if recent.topic == topic && is_valid {
+            return recent.matches.take();
+        }
+        recent.topic.clear();
+        recent.topic.shrink_to(2 * topic.len());
+        recent.topic.reserve_exact(topic.len());
+        recent.topic.push_str(topic);
+        recent.matches = None;
+        None
     }
 
-    /// Remembers the matches of `topic` for the next publish.
-    pub fn remember_matches(&mut self, generation: u64, topic: &str, matches: &Rc<Matches>) {
-        let small = matches.receivers.len() <= RECENT_RECEIVERS;
-        self.recent = small.then(|| Recent { topic: topic.into(), generation, matches: matches.clone() });
+    /// Remembers the matches for the topic and the generation of the last [`Client::take_matches`].
+    #[inline]
+    pub fn remember_matches(&mut self, matches: Arc<Matches>) {
+        if let Some(recent) = self.recent.as_mut().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
+            recent.matches = Some(matches);
+        }
     }
 
     /// Bytes of the topics that are remembered for it: its aliases, and its last topic.
     pub fn topic_bytes(&self) -> usize {
-        self.session.alias_bytes() + self.recent.as_ref().map_or(0, |recent| recent.topic.len())
+        self.session.alias_bytes() + self.recent.as_ref().map_or(0, |recent| recent.topic.capacity())
     }
 
     /// Notes that the client published a message that other workers or nodes must accept.

@@ -6,7 +6,6 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
@@ -105,7 +104,7 @@ impl Origin {
 /// Where a message goes.
 #[derive(Debug)]
 pub(in crate::core) struct Plan {
-    pub(super) matches: Rc<Matches>,
+    pub(super) matches: Arc<Matches>,
     pub(super) members: Chosen,
     pub(super) replica_routes: Option<ReplicaRoutes>,
     shards: Shards,
@@ -186,7 +185,7 @@ impl Core {
         &mut self,
         now: Moment,
         origin: &Origin,
-        matches: Rc<Matches>,
+        matches: Arc<Matches>,
         message: &Message<'_>,
     ) -> Result<Plan, Obstacle> {
         if self.switch.is_on() && message.qos != QoS::AtMostOnce {

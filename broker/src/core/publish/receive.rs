@@ -1,6 +1,6 @@
 //! Receives messages from other workers and nodes, and delivers them to this worker's clients.
 
-use std::rc::Rc;
+use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
 use rookery_cluster::handle::Run;
@@ -42,7 +42,7 @@ impl Core {
     /// Delivers the publishes of one broker; `false` if the bytes are invalid.
     fn deliver_run(&mut self, now: Moment, tenant: TenantIndex, origin: u64, via: Via<'_>, mut rest: &[u8]) -> bool {
         // A batch often has several publishes from one read of a publisher's socket, mostly on one topic.
-        let mut recent: Option<(&str, Rc<Matches>)> = None;
+        let mut recent: Option<(&str, Arc<Matches>)> = None;
         let broker = self.tenants[tenant].broker();
         while !rest.is_empty() {
             let Some(Framed { handshake, name, directions, item }) = encoding::take(&mut rest) else { return false };
@@ -51,13 +51,11 @@ impl Core {
                 continue;
             }
             let Some(bytes) = item.topic() else { return false };
-            let (topic, matches) = match &recent {
-                Some((topic, matches)) if topic.as_bytes() == bytes => (*topic, matches.clone()),
-                _ => {
+            let (topic, matches) = match &mut recent {
+                Some((topic, matches)) if topic.as_bytes() == bytes => (*topic, &*matches),
+                recent => {
                     let Ok(topic) = std::str::from_utf8(bytes) else { return false };
-                    let found = self.tenants[tenant].matches(topic);
-                    recent = Some((topic, found.clone()));
-                    (topic, found)
+                    (topic, &recent.insert((topic, self.tenants[tenant].matches(topic))).1)
                 }
             };
             let receivers = &*self.wills.receivers(now, &self.clients, broker, name, &matches.receivers);

@@ -5,7 +5,6 @@ mod subscriptions;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::rc::Rc;
 use std::sync::Arc;
 
 use rookery_cluster::clock::Moment;
@@ -62,7 +61,7 @@ pub struct Tenant {
     groups: Groups,
     /// By need and filter, with the `$share` prefix of shared ones.
     untold: [BTreeMap<Arc<str>, Untold>; Need::ALL.len()],
-    remembered: HashMap<Box<str>, Rc<Matches>, Seeded>,
+    remembered: HashMap<Box<str>, Arc<Matches>, Seeded>,
     remembered_bytes: usize,
     /// Steps of costly look-ups that no tick has repaid yet.
     debt: usize,
@@ -155,11 +154,11 @@ impl Tenant {
     }
 
     /// The receivers of messages on `topic`.
-    pub fn matches(&mut self, topic: &str) -> Rc<Matches> {
+    pub fn matches(&mut self, topic: &str) -> Arc<Matches> {
         if let Some(known) = self.remembered.get(topic) {
             return known.clone();
         }
-        let found = Rc::new(self.find(topic));
+        let found = Arc::new(self.find(topic));
         let bytes = topic.len() + found.bytes();
         if bytes > REMEMBERED_MATCH_BYTES {
             return found;

@@ -1,0 +1,116 @@
+//! Which connections have something to do, and when.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Wake;
+
+use crate::mailbox::Mailbox;
+
+/// A worker looks for new input after it has served so many connections of a round.
+const SLICE: usize = 32;
+/// Once so much input has come during a round, the worker finishes it at once. Otherwise output would pile up.
+pub(super) const READ_AHEAD_BYTES: usize = 128 << 10;
+
+/// The slots of the connections that have output or are to be closed, oldest first, each at most once.
+///
+/// They are served in rounds. A write costs about the same for one message as for ten, so a worker takes new input between the
+/// slices of a long round: the connections that still wait get those messages with the same write.
+#[derive(Default)]
+pub(super) struct Due {
+    slots: VecDeque<u32>,
+    is_due: Vec<bool>,
+    left_in_round: usize,
+    /// The count of input bytes when the round began.
+    input_before: usize,
+}
+
+impl Due {
+    pub(super) fn add(&mut self, slot: u32) {
+        let at = slot as usize;
+        if at >= self.is_due.len() {
+            self.is_due.resize(at + 1, false);
+        }
+        if !mem::replace(&mut self.is_due[at], true) {
+            self.slots.push_back(slot);
+        }
+    }
+
+    /// How many connections to serve before the next input. `input_bytes` counts all input so far.
+    pub(super) fn next_slice(&mut self, input_bytes: usize) -> usize {
+        if self.left_in_round == 0 {
+            (self.left_in_round, self.input_before) = (self.slots.len(), input_bytes);
+        }
+        let may_read = input_bytes.wrapping_sub(self.input_before) < READ_AHEAD_BYTES;
+        if may_read { self.left_in_round.min(SLICE) } else { self.left_in_round }
+    }
+
+    pub(super) fn take(&mut self) -> Option<u32> {
+        self.left_in_round = self.left_in_round.saturating_sub(1);
+        self.slots.pop_front().inspect(|slot| self.is_due[*slot as usize] = false)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+}
+
+/// The waker of one connection, for its socket and its timers.
+pub(super) struct Alarm {
+    slot: u32,
+    has_rung: AtomicBool,
+    mailbox: Arc<Mailbox>,
+}
+
+impl Alarm {
+    pub(super) fn new(slot: u32, mailbox: Arc<Mailbox>) -> Arc<Self> {
+        Arc::new(Self { slot, has_rung: AtomicBool::new(false), mailbox })
+    }
+
+    /// Returns whether it has rung since the last call.
+    pub(super) fn reset(&self) -> bool {
+        self.has_rung.load(Ordering::Relaxed) && self.has_rung.swap(false, Ordering::AcqRel)
+    }
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if !self.has_rung.swap(true, Ordering::AcqRel) {
+            self.mailbox.post_woken(self.slot);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn serve(due: &mut Due, input_bytes: usize) -> Vec<u32> {
+        (0..due.next_slice(input_bytes)).filter_map(|_| due.take()).collect()
+    }
+
+    #[test]
+    fn a_connection_waits_once_however_many_messages_it_gets() {
+        let mut due = Due::default();
+        [7, 2, 7, 0, 2].into_iter().for_each(|slot| due.add(slot));
+        assert_eq!(serve(&mut due, 0), [7, 2, 0]);
+        due.add(7);
+        assert_eq!((serve(&mut due, 0), due.len()), (vec![7], 0));
+    }
+
+    #[test]
+    fn a_flood_of_input_does_not_prolong_a_round() {
+        let (mut due, start) = (Due::default(), usize::MAX - 5);
+        (0..1000).for_each(|slot| due.add(slot));
+        assert_eq!(serve(&mut due, start).len(), SLICE);
+        due.add(0);
+        assert_eq!(serve(&mut due, start.wrapping_add(READ_AHEAD_BYTES - 1)).len(), SLICE);
+        assert_eq!(serve(&mut due, start.wrapping_add(READ_AHEAD_BYTES)), Vec::from_iter(2 * SLICE as u32..1000));
+        assert_eq!(serve(&mut due, READ_AHEAD_BYTES), [0]);
+    }
+}

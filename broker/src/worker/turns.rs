@@ -1,0 +1,256 @@
+//! A worker's loop. In each turn it handles its mail, reads its sockets, sends batches to others, and writes.
+//!
+//! Waking a thread costs more than a message does. So a worker leaves its state at its mailbox while it sleeps, and a worker
+//! with little to do takes the turn of the sleeper to which it has sent a small batch.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_cluster::clock::Moment;
+use rookery_cluster::ids::WorkerId;
+use tokio::runtime::Handle;
+use tokio::task::{coop, yield_now};
+use tokio::time::{Sleep, sleep, timeout};
+
+use super::due::Alarm;
+use super::{Input, PROGRESS_EVERY, Shared, Stats};
+use crate::core::ConnKey;
+use crate::mailbox::{Mail, Mailbox, Stop};
+use crate::serve::Connection;
+use crate::transport::Incoming;
+
+/// How often a worker's counters are published.
+const STATS_EVERY: Duration = Duration::from_millis(500);
+/// How long a stopping worker waits until its clients' sockets are closed.
+const DRAIN: Duration = Duration::from_secs(2);
+/// Approximate bytes of sessions that are handed over at one time.
+pub(super) const SAVE_BYTES: usize = 4 << 20;
+/// A worker has little to do if a turn concerns at most so many connections. It also serves at most so many for a sleeper.
+const FEW_CONNECTIONS: usize = 8;
+/// Most ready sockets in one turn. Mail and ticks must not wait for all of them.
+const SOCKETS_PER_TURN: usize = 128;
+
+/// All state of a worker. One thread at a time has it.
+pub(crate) struct Turns {
+    pub(super) shared: Shared,
+    /// By the slots of their keys.
+    connections: Vec<Option<Served>>,
+    pub(super) mail: Vec<Mail>,
+    /// The slots of connections whose sockets or timers are ready, each once.
+    woken: VecDeque<u32>,
+    pub(super) stop: Option<Stop>,
+    /// Has the worker's sockets and timers.
+    runtime: Handle,
+}
+
+struct Served {
+    connection: Connection,
+    alarm: Arc<Alarm>,
+    waker: Waker,
+}
+
+/// Sends ticks to the core, and publishes its counters.
+pub(super) struct Ticker {
+    next: Pin<Box<Sleep>>,
+    stats: Arc<Mutex<(Stats, usize)>>,
+    published: Moment,
+    /// When the worker's runtime was made.
+    made: Moment,
+}
+
+impl Ticker {
+    pub(super) fn new(stats: Arc<Mutex<(Stats, usize)>>, made: Moment) -> Self {
+        Self { next: Box::pin(sleep(Duration::ZERO)), stats, published: made, made }
+    }
+
+    fn tick(&mut self, shared: &Shared) {
+        shared.config.progress.fetch_add(1, Ordering::Relaxed);
+        shared.step(Input::Tick);
+        shared.flush();
+        let (now, core) = (shared.now(), shared.core.borrow());
+        if now.since(self.published) >= STATS_EVERY {
+            self.published = now;
+            *self.stats.lock() = (core.stats.clone(), core.connections());
+        }
+        let due = core.next_wakeup().min(now + PROGRESS_EVERY).lazily_since(self.made);
+        self.next.set(sleep(due.since(now).max(Duration::from_millis(1))));
+    }
+}
+
+/// Takes the state from the mailbox if the worker's future is dropped while it sleeps. That closes its sockets.
+struct Owner(Arc<Mailbox>);
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let turns = self.0.sleeper.lock().take();
+        drop(turns);
+    }
+}
+
+impl Turns {
+    pub(super) fn new(shared: Shared) -> Box<Self> {
+        let (connections, mail, woken) = Default::default();
+        Box::new(Self { shared, connections, mail, woken, stop: None, runtime: Handle::current() })
+    }
+
+    /// Takes turns until [`Mail::Stop`] has come, and the sockets are closed.
+    pub(super) async fn run(mut self: Box<Self>, mut ticker: Ticker) {
+        let owner = Owner(self.shared.mailbox());
+        ticker.tick(&self.shared);
+        loop {
+            self.turn(&mut ticker).await;
+            if self.stop.is_some() {
+                return self.wind_down(&mut ticker).await;
+            }
+            if self.has_work() {
+                yield_now().await;
+                continue;
+            }
+            let mut awake = Some(self);
+            // The waker comes first: whoever finds the state may leave work, and must be able to wake the worker.
+            sleep_once(&owner.0, &mut ticker, || *owner.0.sleeper.lock() = awake.take()).await;
+            let Some(turns) = awake.or_else(|| owner.0.sleeper.lock().take()) else { return };
+            self = turns;
+        }
+    }
+
+    async fn turn(&mut self, ticker: &mut Ticker) {
+        // Only a timer that was polled can end, and a busy worker never sleeps.
+        if poll_fn(|cx| Poll::Ready(ticker.next.as_mut().poll(cx).is_ready())).await {
+            ticker.tick(&self.shared);
+        }
+        self.shared.own_mailbox().take(&mut self.mail, &mut self.woken);
+        let is_quiet = self.mail.len() + self.woken.len() <= FEW_CONNECTIONS;
+        let has_mail = !self.mail.is_empty();
+        self.sweep();
+        // A stopping worker also closes the connections that this mail has brought.
+        if let Some(Stop { reason, .. }) = self.stop.as_ref().filter(|_| has_mail) {
+            self.shared.step(Input::CloseAll { reason: *reason });
+        }
+        for _ in 0..self.woken.len().min(SOCKETS_PER_TURN) {
+            renew_budget().await;
+            let Some(slot) = self.woken.pop_front() else { break };
+            self.serve(slot, true);
+        }
+        if let Some(sleeper) = self.shared.flush_due(is_quiet && self.due() <= FEW_CONNECTIONS) {
+            self.stand_in_for(sleeper);
+        }
+        for _ in 0..self.shared.due.get_mut().next_slice(self.shared.input_bytes.get()) {
+            renew_budget().await;
+            self.serve_next_due();
+        }
+    }
+
+    fn due(&self) -> usize {
+        self.shared.due.borrow().len()
+    }
+
+    fn has_work(&self) -> bool {
+        self.due() + self.woken.len() > 0 || self.shared.needs_flush() || !self.shared.own_mailbox().is_empty()
+    }
+
+    fn serve_next_due(&mut self) {
+        if let Some(slot) = self.shared.due.get_mut().take() {
+            self.serve(slot, false);
+        }
+    }
+
+    /// `is_woken`: the slot was taken from `woken`. Only then may its alarm ring again, or it would be there twice.
+    fn serve(&mut self, slot: u32, is_woken: bool) {
+        // A long round does not mean that the worker is stuck (R4).
+        self.shared.config.progress.fetch_add(1, Ordering::Relaxed);
+        // An old key may name the slot's next connection, which finds nothing to do.
+        let Some(entry) = self.connections.get_mut(slot as usize) else { return };
+        let Some(Served { connection, alarm, waker }) = entry else { return };
+        if connection.poll(&self.shared, is_woken && alarm.reset(), &mut Context::from_waker(waker)).is_ready() {
+            *entry = None;
+        }
+    }
+
+    /// Begins to serve a connection that the core has opened.
+    pub(super) fn adopt(&mut self, key: ConnKey, incoming: Box<Incoming>) {
+        let (slot, alarm) = (key.index as usize, Alarm::new(key.index, self.shared.mailbox()));
+        self.connections.resize_with(self.connections.len().max(slot + 1), || None);
+        let (connection, waker) = (Connection::new(key, incoming), Waker::from(alarm.clone()));
+        self.connections[slot] = Some(Served { connection, alarm, waker });
+        self.woken.push_back(key.index);
+    }
+
+    /// Takes the turn of a worker that has got a batch without being woken. Wakes it if that leaves anything to do.
+    fn stand_in_for(&mut self, other: WorkerId) {
+        let mailbox = &self.shared.config.mailboxes[usize::from(other.0)];
+        let is_done = mailbox.sleeper.try_lock().is_some_and(|mut it| it.as_mut().is_some_and(|it| it.short_turn()));
+        if !is_done {
+            return mailbox.ring();
+        }
+        // The PUBACKs can leave in this turn.
+        if self.shared.own_mailbox().take_batches(&mut self.mail) {
+            self.sweep();
+        }
+    }
+
+    /// A turn on another worker's thread. Returns whether all work is done.
+    fn short_turn(&mut self) -> bool {
+        if !self.shared.own_mailbox().take_batches(&mut self.mail) {
+            return false;
+        }
+        let runtime = self.runtime.clone();
+        let _timers_and_tasks = runtime.enter();
+        self.sweep();
+        (0..FEW_CONNECTIONS).for_each(|_| self.serve_next_due());
+        self.due() == 0 && !self.shared.needs_flush()
+    }
+
+    /// Waits until the sockets are closed, then hands over the sessions that the worker keeps. Until then, it still accepts
+    /// messages for these sessions.
+    async fn wind_down(&mut self, ticker: &mut Ticker) {
+        let (mailbox, save) = (self.shared.mailbox(), self.stop.as_mut().and_then(|stop| stop.save.take()));
+        let all_closed = async {
+            while self.shared.core.borrow().connections() > 0 || self.shared.needs_flush() {
+                if self.has_work() {
+                    yield_now().await;
+                } else {
+                    sleep_once(&mailbox, ticker, || {}).await;
+                }
+                self.turn(ticker).await;
+            }
+        };
+        if timeout(DRAIN, all_closed).await.is_err() {
+            tracing::warn!("some connections did not close in time");
+        }
+        let Some(save) = save else { return };
+        let mut after = None;
+        loop {
+            let part = self.shared.core.borrow().save(after.as_ref(), SAVE_BYTES);
+            let Some(last) = part.last() else { return };
+            after = Some((last.broker, last.client.clone()));
+            save(part);
+        }
+    }
+}
+
+/// The runtime lets a task use only so many sockets before it must yield.
+async fn renew_budget() {
+    if !coop::has_budget_remaining() {
+        yield_now().await;
+    }
+}
+
+/// Waits until the task is woken for any reason. Calls `falls_asleep` unless there is mail, or a tick is due.
+async fn sleep_once(mailbox: &Mailbox, ticker: &mut Ticker, falls_asleep: impl FnOnce()) {
+    let mut falls_asleep = Some(falls_asleep);
+    poll_fn(|cx| match falls_asleep.take() {
+        Some(falls_asleep) if mailbox.poll(cx).is_pending() && ticker.next.as_mut().poll(cx).is_pending() => {
+            falls_asleep();
+            Poll::Pending
+        }
+        _ => Poll::Ready(()),
+    })
+    .await;
+}
