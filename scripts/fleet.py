@@ -159,10 +159,10 @@ class Client:
         self.writer.close()
 
 
-async def each(numbers: Iterable[int], work: Callable[[int], Awaitable[None]]) -> None:
+async def each(numbers: Iterable[int], work: Callable[[int], Awaitable[None]], at_once: int = CLIENTS_AT_ONCE) -> None:
     async def some(left: Iterator[int]) -> None:
         for number in left:
             await work(number)
 
     left = iter(numbers)
-    await asyncio.gather(*(some(left) for _ in range(CLIENTS_AT_ONCE)))
+    await asyncio.gather(*(some(left) for _ in range(at_once)))
