@@ -477,6 +477,7 @@ pub const MODULES: &[Module] = &[
             RETAINED,
             RETAINED_STORE,
             SESSIONS,
+            SMALL_MAP,
             "broker/src/core",
             CODEC,
         ],

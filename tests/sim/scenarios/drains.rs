@@ -74,8 +74,10 @@ fn a_drain_outlasts_a_restart_unless_it_was_made_for_one() {
         s.must("B is ready", 5000, || s.is_ready(B));
         s.restarts(C);
         s.must_be_refused("bob", C);
-        let problems = s.cluster_status(C).problems;
-        assert!(matches!(&problems[..], [it] if it.ends_with("takes no clients until you undrain it")), "{problems:?}");
+        // B had only just started, so C may have stopped without handing its shard over.
+        let is_only_drain =
+            |problems: &[String]| matches!(problems, [it] if it.ends_with("takes no clients until you undrain it"));
+        s.must("the drain is the only problem", 10_000, || is_only_drain(&s.cluster_status(C).problems));
         assert!(matches!(s.run_task(async |world| world.undrain(A, C).await), Some(Ok(()))));
         s.up("bob", C);
         s.must("C leads its shard again", 20_000, || s.leader(SHARD) == Some(C));
