@@ -170,7 +170,7 @@ pub struct Mailbox {
     pub(crate) sleeper: Mutex<Option<Box<Turns>>>,
 }
 
-/// Whoever adds to an empty queue must see to it that it is read.
+/// A sender that finds the queue empty must wake the worker, or take the worker's turn. Later senders rely on that.
 #[derive(Default)]
 struct Queue {
     mail: Vec<Mail>,
@@ -250,8 +250,8 @@ impl Mailbox {
         woken.extend(queue.woken.drain(..));
     }
 
-    /// Moves all messages to `into`, which must be empty, if there is nothing but batches of other workers and their answers.
-    /// Returns whether it did.
+    /// Takes the mail only if all of it is batches and confirmations from other workers, and no socket is ready. Returns
+    /// whether it took the mail. `into` must be empty.
     pub(crate) fn take_batches(&self, into: &mut Vec<Mail>) -> bool {
         let mut queue = self.queue.lock();
         let is_batch = |mail: &Mail| matches!(mail, Mail::Local(_) | Mail::LocalAccepted { .. });

@@ -166,8 +166,9 @@ pub(super) struct Shared {
     /// Counts the bytes from clients, workers and nodes. It wraps.
     input_bytes: Cell<usize>,
     releases: RefCell<BTreeMap<ConnKey, Vec<Effect>>>,
-    /// Whether this flush may leave another worker asleep, and which one it has left.
+    /// Whether the current flush may send one small batch without waking its receiver.
     may_stand_in: Cell<bool>,
+    /// The receiver of that batch. This worker must take its turn, or wake it.
     unwoken: Cell<Option<WorkerId>>,
     /// Callbacks of [`Mail::Asked`], until the core has answered.
     tickets: RefCell<BTreeMap<u64, Answer>>,

@@ -1,7 +1,7 @@
-//! A worker's loop. In each turn it handles its mail, reads its sockets, sends batches to others, and writes.
+//! A worker's loop. One pass is a *turn*: handle the mail, read the sockets, send batches, write the output.
 //!
-//! Waking a thread costs more than a message does. So a worker leaves its state at its mailbox while it sleeps, and a worker
-//! with little to do takes the turn of the sleeper to which it has sent a small batch.
+//! Waking a thread takes more CPU time than delivering a message. So a sleeping worker stores its state in its mailbox. A
+//! lightly loaded worker that sends it a small batch uses that state to deliver the batch itself.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
