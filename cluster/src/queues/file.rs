@@ -14,7 +14,7 @@
 //! bodies begin with their key or offset, so that bytes in the wrong place do not pass.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::binary_heap::{BinaryHeap, PeekMut};
 use std::io;
 use std::ops::Range;
 
@@ -232,7 +232,8 @@ impl Directory {
 
     /// The parts of its runs that are among `keys`, in order, each with its run.
     pub(super) fn among<'a>(&'a self, keys: &'a Keys) -> impl Iterator<Item = (Range<Key>, Run)> + use<'a> {
-        self.runs().flat_map(|run| keys.within(run.keys.clone()).map(move |part| (part, run.clone())))
+        let mut keys = keys.scan();
+        self.runs().flat_map(move |run| keys.within(run.keys.clone()).map(move |part| (part, run.clone())))
     }
 
     /// Bytes of all its messages.
@@ -263,12 +264,16 @@ pub(super) fn keys_of<'a>(directories: impl Iterator<Item = &'a Directory>) -> K
     let mut next_of = |file: usize| runs[file].next().map(|run| Reverse((run.keys.start, run.keys.end, file)));
     let mut firsts: BinaryHeap<_> = files.filter_map(&mut next_of).collect();
     let mut keys: Vec<Range<Key>> = Vec::new();
-    while let Some(Reverse((start, end, file))) = firsts.pop() {
+    while let Some(mut first) = firsts.peek_mut() {
+        let Reverse((start, end, file)) = *first;
         match keys.last_mut().filter(|last| start <= last.end) {
             Some(last) => last.end = last.end.max(end),
             None => keys.push(start..end),
         }
-        firsts.extend(next_of(file));
+        match next_of(file) {
+            Some(next) => *first = next,
+            None => _ = PeekMut::pop(first),
+        }
     }
     keys.into()
 }

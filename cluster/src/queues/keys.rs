@@ -102,25 +102,50 @@ impl<T: Copy + Ord> Ranges<T> {
 
     /// The parts of `range` that are in the set, in order.
     pub fn within(&self, range: Range<T>) -> impl Iterator<Item = Range<T>> + use<'_, T> {
-        let Range { start, end } = range;
-        let later = self.0[self.0.partition_point(|it| it.end <= start)..].iter();
-        later.take_while(move |it| it.start < end).map(move |it| it.start.max(start)..it.end.min(end))
+        parts(&self.0[self.0.partition_point(|it| it.end <= range.start)..], range)
+    }
+
+    /// Begins a series of look-ups in rising order.
+    pub fn scan(&self) -> Scan<'_, T> {
+        Scan(&self.0)
     }
 
     /// What is not in `other`.
     #[must_use]
     pub fn without(&self, other: &Self) -> Self {
-        let mut left = Vec::new();
+        let (mut left, mut other) = (Vec::new(), other.scan());
         for range in &self.0 {
             let mut start = range.start;
             for hole in other.within(range.clone()) {
-                left.push(start..hole.start);
+                left.extend((start < hole.start).then_some(start..hole.start));
                 start = hole.end;
             }
-            left.push(start..range.end);
+            left.extend((start < range.end).then_some(start..range.end));
         }
         left.into()
     }
+}
+
+/// A cursor over a set. It skips the ranges that end before the last look-up.
+#[derive(Debug)]
+pub struct Scan<'a, T>(&'a [Range<T>]);
+
+impl<'a, T: Copy + Ord> Scan<'a, T> {
+    /// As [`Ranges::within`]. `range` must not begin before the previous one. The search doubles its steps, so it is
+    /// short if `range` is near the previous one.
+    pub fn within(&mut self, range: Range<T>) -> impl Iterator<Item = Range<T>> + use<'a, T> {
+        let (is_behind, mut reach) = (|it: &Range<T>| it.end <= range.start, 1);
+        while self.0.get(reach).is_some_and(is_behind) {
+            reach *= 2;
+        }
+        self.0 = &self.0[self.0[..reach.min(self.0.len())].partition_point(is_behind)..];
+        parts(self.0, range)
+    }
+}
+
+/// The parts of `sorted` within a range. None of `sorted` ends before that range.
+fn parts<T: Copy + Ord>(sorted: &[Range<T>], Range { start, end }: Range<T>) -> impl Iterator<Item = Range<T>> {
+    sorted.iter().take_while(move |it| it.start < end).map(move |it| it.start.max(start)..it.end.min(end))
 }
 
 impl<T: Copy + Ord> From<Vec<Range<T>>> for Ranges<T> {
@@ -200,6 +225,18 @@ mod tests {
             prop_assert_eq!(one.contains(key(start)), ones.contains(&start));
             let within: Vec<_> = one.within(key(start)..key(start + len)).collect();
             prop_assert_eq!(members(within.into_iter()), ones.range(start..start + len).copied().collect());
+        }
+
+        #[test]
+        fn a_scan_finds_what_single_searches_find(
+            all in proptest::collection::btree_set(0..400_u64, 0..200),
+            starts in proptest::collection::btree_set(0..410_u64, 0..20),
+        ) {
+            let all = Positions::from_iter(all.into_iter().map(|it| it..it + 1));
+            let mut scan = all.scan();
+            for start in starts {
+                prop_assert!(scan.within(start..start + 5).eq(all.within(start..start + 5)));
+            }
         }
     }
 }

@@ -22,6 +22,9 @@ use crate::limits::disk_reserve;
 pub struct Upkeep {
     /// The pause between two rounds. A round frees space, repairs what is missing, and checks one file.
     pub pause: Duration,
+    /// How long a store that opens with files neither merges nor checks them. A node that starts needs its CPU time to load
+    /// the shards. Repairs and the freeing of space do not wait.
+    pub after_start: Duration,
     /// How often a shard decides whether its finished messages are worth a snapshot. Only that frees their space.
     pub snapshot_every: Duration,
     /// The pause after all files were checked.
@@ -30,8 +33,8 @@ pub struct Upkeep {
 
 impl Default for Upkeep {
     fn default() -> Self {
-        let [pause, snapshot_every, check_every] = [10, 60, 24 * 3600].map(Duration::from_secs);
-        Self { pause, snapshot_every, check_every }
+        let [pause, after_start, snapshot_every, check_every] = [10, 60, 60, 24 * 3600].map(Duration::from_secs);
+        Self { pause, after_start, snapshot_every, check_every }
     }
 }
 
@@ -56,10 +59,11 @@ pub struct ShardFiles {
 /// How far the upkeep has come.
 #[derive(Default)]
 struct Progress {
-    /// The store's revision at which space was last freed.
-    freed: u64,
-    /// Its revision at which no message was missing.
+    /// The store's revision at which space was last freed, and whether files were merged too.
+    freed: (u64, bool),
+    /// The store's revision at which no message was missing.
     complete: u64,
+    first_merge: Moment,
     next_snapshot: Moment,
     /// The number of the last file that was checked, and when the check of all files begins again.
     checked: u64,
@@ -92,6 +96,10 @@ impl ShardFiles {
 
     async fn run_rounds(&self) {
         let mut progress = Progress::default();
+        if !self.store.is_unused() {
+            let later = self.node.config.clock.now() + self.node.config.upkeep.after_start;
+            (progress.first_merge, progress.next_check) = (later, later);
+        }
         loop {
             if self.store.is_unused() {
                 self.store.upkeep_due.notified().await;
@@ -108,9 +116,9 @@ impl ShardFiles {
             progress.next_snapshot = now + upkeep.snapshot_every;
         }
         // First, because on a full disk only removing files lets the other steps succeed.
-        let revision = self.store.revision();
-        if progress.freed != revision && self.free_space().await {
-            progress.freed = revision;
+        let (revision, may_merge) = (self.store.revision(), now >= progress.first_merge);
+        if progress.freed != (revision, may_merge) && self.free_space(may_merge).await {
+            progress.freed = (revision, may_merge);
         }
         for file in self.store.suspects() {
             self.paced(move |store| store.check(file)).await;
@@ -135,12 +143,12 @@ impl ShardFiles {
     }
 
     /// Returns whether all rewrites have succeeded.
-    async fn free_space(&self) -> bool {
+    async fn free_space(&self, may_merge: bool) -> bool {
         let Some(rewrites) = self.logged(self.with_store(|store| Ok(store.plan_rewrites())).await) else {
             return false;
         };
         let mut succeeded = true;
-        for files in rewrites {
+        for files in rewrites.into_iter().filter(|files| may_merge || files.len() == 1) {
             succeeded &= self.paced(move |store| store.rewrite(&files)).await;
         }
         succeeded

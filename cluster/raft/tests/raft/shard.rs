@@ -35,6 +35,7 @@ impl Storage {
         memory: 1 << 20,
         upkeep: Upkeep {
             pause: Duration::from_millis(50),
+            after_start: Duration::from_millis(200),
             snapshot_every: Duration::from_millis(200),
             check_every: Duration::from_millis(500),
         },

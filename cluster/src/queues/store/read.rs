@@ -122,20 +122,18 @@ impl MessageStore {
         state.files.clone()
     }
 
-    /// Reads `key`, and what follows it in the same file.
-    fn read_files(&self, files: &Files, key: Key, found: &mut Found) -> Result<(), ReadError> {
+    /// Reads `first`, and as many of the next messages as one pass over the files finds. They are mostly in the order of the files.
+    fn read_files(&self, files: &Files, first: Key, found: &mut Found) -> Result<(), ReadError> {
         let mut why_not = ReadError::Missing;
-        for file in files.values().filter(|file| file.directory.find(key).is_some()) {
-            match self.read_file(file, key, found) {
-                Ok(()) => {}
-                Err(error) if is_damage(&error) => self.suspect(file.number),
-                Err(error) => why_not = ReadError::Disk(error),
-            }
-            if found.next() != Some(key) {
-                return Ok(());
+        for file in files.values() {
+            let Some(key) = found.next() else { break };
+            match file.directory.find(key).map(|_| self.read_file(file, key, found)) {
+                None | Some(Ok(())) => {}
+                Some(Err(error)) if is_damage(&error) => self.suspect(file.number),
+                Some(Err(error)) => why_not = ReadError::Disk(error),
             }
         }
-        Err(why_not)
+        if found.next() == Some(first) { Err(why_not) } else { Ok(()) }
     }
 
     fn read_file(&self, file: &File, key: Key, found: &mut Found) -> io::Result<()> {

@@ -1,14 +1,17 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use proptest::prelude::*;
 
 use super::*;
+use crate::clock::SystemClock;
 use crate::disk::{Disk, MemDisk};
-use crate::ids::QueueId;
-use crate::queues::Message;
+use crate::ids::{NodeId, QueueId};
+use crate::net::{PeerChannels, Purpose};
+use crate::queues::{Message, MessageStores, StoresConfig, Upkeep};
 
 const DIR: &str = "/data/queues";
 const ALL: Amount = Amount { messages: usize::MAX, bytes: usize::MAX };
@@ -400,5 +403,47 @@ proptest! {
             }
             prop_assert!(replica.state.is_in(&store));
         }
+    }
+}
+
+struct NoPeers;
+
+impl PeerChannels for NoPeers {
+    fn channel(&self, _: NodeId, _: Purpose) -> Option<tonic::transport::Channel> {
+        None
+    }
+
+    fn reset(&self, _: NodeId, _: Purpose) {}
+}
+
+#[tokio::test]
+async fn after_a_start_finished_files_go_at_once_and_merges_wait() {
+    for (after_start, files) in [(Duration::from_secs(3600), 4), (Duration::ZERO, 1)] {
+        let (disk, mut model) = (MemDisk::new(1), Model::default());
+        let before = open(&disk);
+        for queue in 0..5 {
+            model.publish(&before, [queue], 100);
+            model.snapshot(&before);
+        }
+        model.finish(0, 1);
+        before.close();
+
+        // A round asks for the other replicas when it has done all else.
+        let (round_ended, mut rounds) = tokio::sync::mpsc::channel(1);
+        let stores = MessageStores::new(StoresConfig {
+            disk: Arc::new(disk),
+            dir: DIR.into(),
+            memory: 1 << 30,
+            peers: Arc::new(NoPeers),
+            clock: Arc::new(SystemClock),
+            upkeep: Upkeep { after_start, ..Upkeep::default() },
+            retention_of: |_| Ok(Retention::default()),
+            other_replicas: Box::new(move |_| round_ended.try_send(()).ok().map(|()| Vec::new())),
+        });
+        let store = stores.of(GroupId(3)).await.unwrap().store().clone();
+        store.saved(model.retention(), 0);
+        rounds.recv().await.unwrap();
+        assert_eq!(store.on_disk().0, files);
+        assert!(model.is_in(&store));
     }
 }
