@@ -3,8 +3,11 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
 use std::ops::Bound;
 
+use serde::de::{MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -173,7 +176,42 @@ impl<K: Ord + Serialize, V: Serialize> Serialize for SmallMap<K, V> {
 
 impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SmallMap<K, V> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Ok(Self(Entries::of(BTreeMap::deserialize(from)?.into_iter().collect())))
+        let mut all: Vec<(K, V)> = from.deserialize_map(ListOfEntries(PhantomData))?;
+        if !all.is_sorted_by(|(one, _), (next, _)| one < next) {
+            all = Vec::from_iter(BTreeMap::from_iter(all));
+        }
+        Ok(Self(Entries::of(all)))
+    }
+}
+
+/// Reads a large `BTreeMap`. Serde would insert the entries one by one, which searches for each and leaves the nodes half empty.
+///
+/// # Errors
+/// Those of `from`.
+pub fn deserialize_tree<'de, K, V, D>(from: D) -> Result<BTreeMap<K, V>, D::Error>
+where
+    K: Ord + Deserialize<'de>,
+    V: Deserialize<'de>,
+    D: Deserializer<'de>,
+{
+    from.deserialize_map(ListOfEntries(PhantomData)).map(BTreeMap::from_iter)
+}
+
+struct ListOfEntries<K, V>(PhantomData<(K, V)>);
+
+impl<'de, K: Deserialize<'de>, V: Deserialize<'de>> Visitor<'de> for ListOfEntries<K, V> {
+    type Value = Vec<(K, V)>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a map")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut all = Vec::with_capacity(map.size_hint().unwrap_or(0).min(FEW));
+        while let Some(entry) = map.next_entry()? {
+            all.push(entry);
+        }
+        Ok(all)
     }
 }
 
@@ -182,6 +220,14 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn entries_out_of_order_are_sorted_and_the_last_of_a_key_counts() {
+        let bytes = postcard::to_allocvec(&[(5_u8, 0_u8), (2, 1), (5, 2)][..]).unwrap();
+        assert!(postcard::from_bytes::<SmallMap<u8, u8>>(&bytes).unwrap().iter().eq([(&2, &1), (&5, &2)]));
+        let tree = deserialize_tree(&mut postcard::Deserializer::from_bytes(&bytes));
+        assert_eq!(tree, Ok(BTreeMap::from([(2_u8, 1_u8), (5, 2)])));
+    }
 
     proptest! {
         #[test]

@@ -114,8 +114,8 @@ impl ShardState {
 
     /// Counts the filters of all queues.
     pub(super) fn count_filters(&mut self) {
-        let mut counts = FilterCounts::new();
-        let mut count = |broker, filter, demand| *counts.entry((broker, filter, demand)).or_default() += 1;
+        let mut all = Vec::new();
+        let mut count = |broker, filter, demand| all.push((broker, filter, demand));
         for (key, session) in self.sessions.iter().filter(|_| self.has_queues()) {
             let queued = session.subscriptions.iter().filter(|(filter, it)| is_queued(filter, Some(**it)));
             queued.for_each(|(filter, _)| count(key.broker, filter.clone(), Demand::Queue));
@@ -128,8 +128,13 @@ impl ShardState {
             let filters = queues.iter().flat_map(|queue| self.filters_of(*queue));
             filters.for_each(|filter| count(*broker, filter, Demand::Refuse));
         }
-        for ((broker, filter, demand), queues) in &counts.clone() {
-            let fanout = Demand::fanout(*queues).filter(|_| *demand == Demand::Queue);
+        // In sorted order, each insertion finds its path in the processor's cache.
+        all.sort_unstable();
+        let mut counts = FilterCounts::new();
+        for same in all.chunk_by(|one, next| one == next) {
+            let ((broker, filter, demand), queues) = (&same[0], u32::try_from(same.len()).unwrap_or(u32::MAX));
+            counts.insert((*broker, filter.clone(), *demand), queues);
+            let fanout = Demand::fanout(queues).filter(|_| *demand == Demand::Queue);
             counts.extend(fanout.map(|fanout| ((*broker, filter.clone(), fanout), 1_u32)));
         }
         self.filter_counts = counts;

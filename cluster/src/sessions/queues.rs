@@ -16,6 +16,7 @@ use super::{ClaimKey, Claimant, Outcome, Refusal, ShardState};
 use crate::clock::UnixMillis;
 use crate::ids::{BrokerId, Epoch, Incarnation, QueueId, SessionId, WorkerId};
 use crate::queues::{Key, Retention};
+use crate::small_map::deserialize_tree;
 
 /// About the bytes that a message takes in a file besides its topic and content.
 const STORED_OVERHEAD: u64 = 16;
@@ -41,6 +42,7 @@ pub struct QueueSpan {
 pub(super) struct Queues {
     /// Those of all sessions and shared subscriptions. Change them with [`Queues::change`].
     /// They are boxed, because rising IDs leave half of the places in a B-tree empty.
+    #[serde(deserialize_with = "deserialize_tree")]
     pub(super) by_id: BTreeMap<QueueId, Box<Queue>>,
     /// The shared subscriptions that have a queue, by their whole filters.
     pub(super) shared: BTreeMap<ClaimKey, SharedQueue>,

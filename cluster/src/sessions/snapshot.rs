@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::command::{decode, encode};
 use super::durable::{Attached, Sessions};
@@ -20,6 +20,7 @@ use crate::consensus::UnknownCommand;
 use crate::ids::{Epoch, Incarnation, IncarnationNumber, NodeId, Sequence};
 use crate::level::Level;
 use crate::queues::Retention;
+use crate::small_map::deserialize_tree;
 
 /// The fields of version 8, and the notes. A shard writes this version only while it has a note.
 const WITH_NOTES: u8 = 9;
@@ -51,6 +52,7 @@ struct Stored<'a> {
     sweep: Option<Sweep>,
     streams: BTreeMap<Incarnation, Sequence>,
     attached: Cow<'a, BTreeMap<Claimant, Attached>>,
+    #[serde(deserialize_with = "deserialize_sessions")]
     sessions: Cow<'a, Sessions>,
     due_wills: Cow<'a, BTreeMap<ClaimKey, DueWill>>,
     firing: BTreeMap<(ClaimKey, Epoch), Bytes>,
@@ -61,6 +63,10 @@ struct Stored<'a> {
     timers_set: u64,
     /// Since version 5. Fields of later versions must follow.
     level: Level,
+}
+
+fn deserialize_sessions<'de, 'a, D: Deserializer<'de>>(from: D) -> Result<Cow<'a, Sessions>, D::Error> {
+    deserialize_tree(from).map(Cow::Owned)
 }
 
 /// What a shard's snapshot says about its queued messages. Reads only its beginning.
@@ -175,7 +181,9 @@ impl ShardState {
         }
         (state.records, state.streams) = (records, streams);
         (state.attached, state.due_wills) = (stored.attached.into_owned(), stored.due_wills.into_owned());
-        state.names = state.sessions.values().map(|session| session.id).collect();
+        let mut names = Vec::from_iter(state.sessions.values().map(|session| session.id));
+        names.sort_unstable();
+        state.names = names.into();
         state.firing = stored.firing.into_iter().collect();
         state.will_times = stored.will_times.into_iter().collect();
         state.due = state.due_wills.iter().map(|(key, will)| (will.at, key.clone())).collect();
