@@ -80,11 +80,6 @@ impl AppendResponse {
     }
 }
 
-/// The last entry of a request, or the one before it if it has none.
-pub(crate) fn last_entry(request: &AppendRequest) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
 /// Bytes of an entry's commands.
 pub(crate) fn command_bytes(entry: &Entry) -> usize {
     match &entry.payload {

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::window::Window;
 use super::{commits, spare};
 use crate::store::Progress;
-use crate::types::{AppendRequest, AppendResponse, AppendResult, LogId, Types, command_bytes, last_entry};
+use crate::types::{AppendRequest, AppendResponse, AppendResult, LogId, Types, command_bytes};
 
 /// Requests that may be in flight to one follower.
 const WINDOW_REQUESTS: usize = 64;
@@ -141,7 +141,7 @@ impl<F: Follower> Appends<F> {
 
     fn send(&mut self, request: &AppendRequest) {
         let (prev, bytes) = (request.prev_log_id, request.entries.iter().map(command_bytes).sum());
-        let last = last_entry(request);
+        let last = request.last_log_id();
         self.bytes += bytes;
         self.last_sent = last.map_or(0, |last| last.index());
         let sent = Request { prev, last, bytes, at: self.follower.now() };

@@ -25,7 +25,7 @@ use crate::peers::Peers;
 use crate::store::Progress;
 use crate::types::{
     AppendRequest, AppendResponse, AppendResult, Snapshot, TransferRequest, TransferResponse, Types, Vote, VoteRequest,
-    VoteResponse, last_entry,
+    VoteResponse,
 };
 
 /// A heartbeat, or an append of the metadata group, waits this long for the follower and its disk.
@@ -142,7 +142,7 @@ impl RaftNetworkV2<Types> for Client {
     type SnapshotData = Bytes;
 
     async fn append_entries(&mut self, rpc: AppendRequest, _: RPCOption) -> Sent<AppendResult> {
-        (&*self).send(&rpc).await?.result(rpc.prev_log_id, last_entry(&rpc))
+        (&*self).send(&rpc).await?.result(rpc.prev_log_id, rpc.last_log_id())
     }
 
     fn stream_append<'s, S>(&'s mut self, requests: S, _: RPCOption) -> BoxFuture<'s, Sent<Answers<'s>>>
