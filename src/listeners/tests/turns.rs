@@ -1,6 +1,7 @@
 //! Which thread takes a worker's turns, and when.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 
 use futures_util::FutureExt as _;
 use rookery_broker::mqtt::codec::QoS;
@@ -16,8 +17,8 @@ async fn running<T>(worker: &mut (impl Future<Output = ()> + Unpin), result: imp
     }
 }
 
-#[tokio::test]
-async fn a_small_message_needs_no_turn_of_the_subscribers_thread() {
+/// Two workers. The first has no thread: it runs only while the test polls its future.
+fn world_with_sleeper() -> (World, impl Future<Output = ()> + Unpin) {
     let mut work = None;
     let start = |config: WorkerConfig| match config.id {
         WorkerId(0) => {
@@ -29,7 +30,12 @@ async fn a_small_message_needs_no_turn_of_the_subscribers_thread() {
     };
     let world =
         World::started_by(start, Budgets::unlimited(), &on_loopback(), 2, Settings::default(), Bounds::new(1000));
-    let mut work = work.unwrap();
+    (world, work.unwrap())
+}
+
+#[tokio::test]
+async fn a_small_message_needs_no_turn_of_the_subscribers_thread() {
+    let (world, mut work) = world_with_sleeper();
     let mut subscriber = running(&mut work, world.connect(Transport::Tcp, "subscriber")).await;
     let mut publisher = world.connect(Transport::Tcp, "publisher").await;
     running(&mut work, subscriber.subscribe(&[("t", QoS::AtMostOnce)])).await.unwrap();
@@ -51,6 +57,36 @@ async fn a_small_message_needs_no_turn_of_the_subscribers_thread() {
     assert_eq!((&mut work).now_or_never(), None);
     drop(work);
     assert!(within(subscriber.next()).await.is_err());
+}
+
+struct Bell(std::sync::mpsc::SyncSender<()>);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        _ = self.0.try_send(());
+    }
+}
+
+#[tokio::test]
+async fn a_sleeper_is_woken_for_the_subscribers_that_another_thread_has_not_served() {
+    let (world, mut work) = world_with_sleeper();
+    let (mut subscribers, mut publishers) = (Vec::new(), Vec::new());
+    for n in 0..12 {
+        let mut subscriber = running(&mut work, world.connect(Transport::Tcp, &format!("subscriber-{n}"))).await;
+        publishers.push(world.connect(Transport::Tcp, &format!("publisher-{n}")).await);
+        running(&mut work, subscriber.subscribe(&[("t", QoS::AtMostOnce)])).await.unwrap();
+        subscribers.push(subscriber);
+    }
+    let (rings, rung) = std::sync::mpsc::sync_channel(1);
+    let waker = Waker::from(Arc::new(Bell(rings)));
+    assert!(std::pin::Pin::new(&mut work).poll(&mut Context::from_waker(&waker)).is_pending());
+
+    publishers[0].publish("t", "for all", QoS::AtMostOnce, false).await.unwrap();
+    // This blocks the runtime, so no tick can wake the worker instead.
+    rung.recv_timeout(Duration::from_secs(30)).expect("the worker is woken");
+    for subscriber in &mut subscribers {
+        assert_eq!(running(&mut work, message(subscriber)).await.payload, "for all");
+    }
 }
 
 /// Posts a message whenever the worker handles the last one.
