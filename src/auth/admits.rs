@@ -62,7 +62,7 @@ impl Verified {
         let ((prefix, topics), name) = (terms.as_ref(), self.client_id);
         let client_id = choose(prefix, &name)?;
         let acl = topics.resolve_for(&client_id, &name).map_err(|why| Denied::BadClientId(why.to_string()))?;
-        Ok(Self { client_id, ids: ClientIds::ChosenBy(name), acl: Arc::new(acl), ..self })
+        Ok(Self { client_id, ids: ClientIds::ChosenBy(name), acl: acl.into_shared(), ..self })
     }
 
     /// Whether the connection may stay, given newer metadata or a later time. Costs only three look-ups.

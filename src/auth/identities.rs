@@ -32,7 +32,7 @@ pub fn user_acl(state: &State, broker: BrokerId, values: &Variables<'_>) -> Acl 
 
 /// A user whose password was right. `certificate` is the name in its certificate, if the broker wants one too.
 pub fn user(state: &State, broker: BrokerId, name: &str, client_id: ClientId, certificate: Option<&str>) -> Verified {
-    let acl = Arc::new(user_acl(state, broker, &Variables { certificate, ..Variables::named(&client_id, name) }));
+    let acl = user_acl(state, broker, &Variables { certificate, ..Variables::named(&client_id, name) }).into_shared();
     let (principal, ids) =
         (Principal::User(state.user_version(broker, name).unwrap_or_default()), ClientIds::ChosenBy(name.into()));
     Verified { broker, client_id, ids, jti: Arc::default(), principal, expires: None, acl }

@@ -252,7 +252,7 @@ fn signed(broker: BrokerId, kid: Kid, claims: Claims) -> Result<Signed, Denied> 
     let ids =
         claims.client_prefix.map_or(ClientIds::One, |prefix| ClientIds::WithPrefix((prefix, claims.topic_acl).into()));
     let verified =
-        Verified { broker, client_id, ids, jti, principal: Principal::Token(kid.0), expires, acl: Arc::new(acl) };
+        Verified { broker, client_id, ids, jti, principal: Principal::Token(kid.0), expires, acl: acl.into_shared() };
     Ok(Signed { verified, not_before: claims.nbf.map(millis) })
 }
 

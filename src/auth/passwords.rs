@@ -167,7 +167,7 @@ pub(super) fn check(
         jti: stored_id(&hash, found).into(),
         principal: Principal::Password,
         expires: *expires,
-        acl: Arc::new(acl),
+        acl: acl.into_shared(),
     };
     verified.still_admitted(state, now)?;
     Ok(verified)

@@ -176,7 +176,7 @@ pub struct Passed {
 impl Admitted {
     /// A client that may use all topics, and has no credential that expires or can be revoked by its ID.
     pub fn new(broker: BrokerId, client: ClientId, principal: Principal, settings: Arc<Settings>) -> Self {
-        let (jti, acl) = (Arc::default(), Arc::new(Acl::all()));
+        let (jti, acl) = (Arc::default(), Acl::all().into_shared());
         Self {
             broker,
             client,

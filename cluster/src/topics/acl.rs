@@ -1,5 +1,7 @@
 //! Which topics a client may publish and subscribe to.
 
+use std::sync::{Arc, LazyLock};
+
 use serde::{Deserialize, Serialize};
 
 use super::cover::{covers, overlap};
@@ -119,6 +121,12 @@ impl Acl {
         Self { publish: all.clone(), subscribe: all, exceptions: None }
     }
 
+    /// Wraps the ACL in an `Arc`. All ACLs that equal [`Acl::all`] share one allocation.
+    pub fn into_shared(self) -> Arc<Self> {
+        static ALL: LazyLock<Arc<Acl>> = LazyLock::new(|| Arc::new(Acl::all()));
+        if self == **ALL { ALL.clone() } else { Arc::new(self) }
+    }
+
     /// The rights of a credential for one client ID.
     ///
     /// # Errors
@@ -179,6 +187,11 @@ impl Acl {
     /// Whether the client may publish to this valid topic name. Allocates nothing.
     #[inline]
     pub fn may_publish(&self, topic: &str) -> bool {
+        let is_unrestricted = self.publish.all && self.exceptions.is_none() && !topic.starts_with('$');
+        is_unrestricted || self.check_publish(topic)
+    }
+
+    fn check_publish(&self, topic: &str) -> bool {
         let is_listed = if topic.starts_with('$') {
             let system = topic.strip_prefix(SYSTEM).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
             let counts = |filter: &str| !system || bridge_of_state_topic(filter).is_some();

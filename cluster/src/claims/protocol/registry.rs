@@ -69,8 +69,9 @@ pub struct Stats {
 pub struct Registry {
     bounds: Bounds,
     incarnation: Option<Incarnation>,
-    /// By nonce, which is unique in an incarnation of the node.
-    connections: BTreeMap<Nonce, Connection>,
+    /// By nonce, which is unique in an incarnation of the node. Boxed, because rising nonces leave half of the places in a
+    /// B-tree empty.
+    connections: BTreeMap<Nonce, Box<Connection>>,
     pending: PendingClaims,
     /// Releases in flight. A repeated revocation must not start another.
     releasing: BTreeSet<(Claimant, Epoch)>,
@@ -185,7 +186,7 @@ impl Registry {
         let claim = Box::new(PendingClaim::new(now, clean_start, session_expiry, will, watched, patient, ownership));
         self.pending.add(broker, nonce, claim.timer());
         let claim = Claim::Pending(claim);
-        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None });
+        self.connections.insert(nonce, Connection { key, by, worker, claim, can_rest, resumption: None }.into());
         let propose = self.propose_claim(by);
         self.with_timer(release.into_iter().chain(propose))
     }
@@ -195,7 +196,8 @@ impl Registry {
         let (broker, client) = (key.broker, key.client.clone());
         let claim = Claim::Granted(GrantedClaim { grant, contested: false, renewal: Renewal::Needed });
         self.reused_by.insert(grant.by.nonce, by.nonce);
-        self.connections.insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None });
+        self.connections
+            .insert(by.nonce, Connection { key, by, worker, claim, can_rest: true, resumption: None }.into());
         let event = ClaimEvent::Granted { broker, client, nonce: by.nonce, epoch: grant.epoch, session: None };
         Action::PostNow(worker, event)
     }
@@ -203,7 +205,9 @@ impl Registry {
     /// The connection has ended. Its claim rests, unless it leaves a session or a will, or another connection has
     /// claimed the client ID.
     pub fn release(&mut self, now: Moment, key: ClaimKey, nonce: Nonce, epoch: Epoch, leave: Leave) -> Vec<Action> {
-        let Some(Connection { by, claim, can_rest, .. }) = self.connections.get(&nonce) else { return Vec::new() };
+        let Some(Connection { by, claim, can_rest, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+            return Vec::new();
+        };
         let (by, can_rest) = (*by, *can_rest);
         let (grant, contested, renewal) = match claim {
             Claim::Granted(GrantedClaim { grant, contested, renewal }) => (*grant, *contested, *renewal),
@@ -316,7 +320,7 @@ impl Registry {
     /// The claim that was granted to `by`, with the connection that uses it now and the worker of that connection.
     fn granted_to(&mut self, by: Claimant) -> Option<(Nonce, WorkerId, &mut GrantedClaim)> {
         let nonce = *self.reused_by.get(&by.nonce).unwrap_or(&by.nonce);
-        match self.connections.get_mut(&nonce)? {
+        match self.connections.get_mut(&nonce)?.as_mut() {
             Connection { worker, claim: Claim::Granted(claim), .. } if claim.grant.by == by => {
                 Some((nonce, *worker, claim))
             }
@@ -425,7 +429,7 @@ impl Registry {
             Claim::Pending(claim) => self.pending.remove(connection.key.broker, by.nonce, claim.timer()),
             Claim::Granted(claim) => _ = self.reused_by.remove(&claim.grant.by.nonce),
         }
-        Some(connection)
+        Some(*connection)
     }
 }
 

@@ -21,6 +21,15 @@ fn rights_are_apart() {
 }
 
 #[test]
+fn only_clients_that_may_use_every_topic_share_their_rights() {
+    let shared = |acl: Acl| Arc::ptr_eq(&acl.into_shared(), &Acl::all().into_shared());
+    assert!(shared(acl(&["#"], &["#"], "dev-7").unwrap()));
+    assert!(!shared(acl(&["#"], &["#", "$SYS/#"], "dev-7").unwrap()));
+    assert!(!shared(acl(&["a"], &["#"], "dev-7").unwrap()));
+    assert!(!shared(Acl::all().within(acl(&["a"], &["a"], "dev-7").unwrap())));
+}
+
+#[test]
 fn nothing_listed_is_nothing_allowed() {
     let none = acl(&[], &[], "c").unwrap();
     assert!(!none.may_publish("a") && !may_subscribe(&none, "a"));

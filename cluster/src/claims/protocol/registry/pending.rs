@@ -118,7 +118,7 @@ impl PendingClaim {
 impl Registry {
     /// The claim of `by`, if it is pending.
     pub(super) fn pending_claim(&mut self, by: Claimant) -> Option<&mut PendingClaim> {
-        match self.connections.get_mut(&by.nonce)? {
+        match self.connections.get_mut(&by.nonce)?.as_mut() {
             Connection { by: it, claim: Claim::Pending(claim), .. } if *it == by => Some(&mut **claim),
             _ => None,
         }
@@ -207,7 +207,9 @@ impl Registry {
 
     /// The timer of a pending claim has expired.
     pub(super) fn repeat_or_refuse(&mut self, now: Moment, nonce: Nonce) -> Vec<Action> {
-        let Some(Connection { key, by, claim: Claim::Pending(claim), .. }) = self.connections.get_mut(&nonce) else {
+        let Some(Connection { key, by, claim: Claim::Pending(claim), .. }) =
+            self.connections.get_mut(&nonce).map(Box::as_mut)
+        else {
             return Vec::new();
         };
         let (by, before) = (*by, claim.timer());

@@ -10,7 +10,7 @@ impl Registry {
     /// A worker reports about a watched connection, before it releases the claim. A broker's proposals keep their
     /// order, so the shard has the report before the release.
     pub fn report(&mut self, nonce: Nonce, report: Report) -> Vec<Action> {
-        let Some(Connection { key, by, .. }) = self.connections.get(&nonce) else { return Vec::new() };
+        let Some(Connection { key, by, .. }) = self.connections.get(&nonce).map(Box::as_ref) else { return Vec::new() };
         let (key, incarnation) = (key.clone(), by.incarnation);
         let proposal = Proposal::Report { key: key.clone(), nonce, report };
         self.reporting += 1;
@@ -25,7 +25,9 @@ impl Registry {
 
     /// A connection reports what it has done with its session's queue, also before it releases the claim.
     pub fn progress(&mut self, nonce: Nonce, epoch: Epoch, progress: Progress) -> Vec<Action> {
-        let Some(Connection { key, by, worker, .. }) = self.connections.get(&nonce) else { return Vec::new() };
+        let Some(Connection { key, by, worker, .. }) = self.connections.get(&nonce).map(Box::as_ref) else {
+            return Vec::new();
+        };
         let (key, incarnation, purpose) = (key.clone(), by.incarnation, Purpose::Progress(*worker, nonce));
         let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress: progress.into() };
         vec![Action::Propose(Request { incarnation, key, proposal, urgency: Urgency::Now, purpose })]
