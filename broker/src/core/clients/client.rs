@@ -273,7 +273,7 @@ impl Client {
 
     /// Takes the remembered matches of `topic`, if the client published to it last and its tenant's subscriptions still have
     /// this `generation`. A clone would cost each message two atomic operations.
-    #[inline]
+    #[inline(always)]
     pub fn take_matches(&mut self, generation: u64, topic: &str) -> Option<Arc<Matches>> {
         let recent = self.recent.get_or_insert_default();
         let is_valid = mem::replace(&mut recent.generation, generation) == generation;
@@ -289,7 +289,7 @@ impl Client {
     }
 
     /// Remembers the matches for the topic and the generation of the last [`Client::take_matches`].
-    #[inline]
+    #[inline(always)]
     pub fn remember_matches(&mut self, matches: Arc<Matches>) {
         if let Some(recent) = self.recent.as_mut().filter(|_| matches.receivers.len() <= RECENT_RECEIVERS) {
             recent.matches = Some(matches);

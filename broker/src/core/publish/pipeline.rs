@@ -2,7 +2,8 @@
 //! will, or one of the node itself.
 //!
 //! [`Core::plan`] finds where a message goes, and whether it can go there now. It delivers nothing, so a message that has
-//! to wait is simply planned again. [`Core::commit`] then retains, delivers and forwards it.
+//! to wait is simply planned again. [`Core::commit`] then retains, delivers and forwards it. Both are inlined, so that a
+//! plan and its origin are not copied through memory.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -180,7 +181,7 @@ impl Published {
 
 impl Core {
     /// Finds where a message goes. `matches` are those of its topic.
-    #[inline]
+    #[inline(always)]
     pub(in crate::core) fn plan(
         &mut self,
         now: Moment,
@@ -251,7 +252,7 @@ impl Core {
     ///
     /// # Errors
     /// It cannot be retained. Nobody has got it.
-    #[inline]
+    #[inline(always)]
     pub(in crate::core) fn commit(
         &mut self,
         now: Moment,

@@ -50,7 +50,7 @@ pub fn split_mqtt_31(buf: &[u8], max_packet: usize) -> Result<Option<Frame>, Dec
     split_as(first_byte, buf, max_packet)
 }
 
-#[inline]
+#[inline(always)]
 fn split_as(first_byte: u8, buf: &[u8], max_packet: usize) -> Result<Option<Frame>, DecodeError> {
     check_first_byte(first_byte)?;
     let Some((remaining, len)) = varint(&buf[1..])? else { return Ok(None) };

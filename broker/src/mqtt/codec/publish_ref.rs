@@ -200,7 +200,7 @@ impl<'a> Cuts<'a> {
 /// topic nor alias.
 /// 0x90: wildcards in the topic name.
 /// 0x94: topic alias 0.
-#[inline]
+#[inline(always)]
 pub fn decode_publish(
     version: Version,
     sender: Sender,

@@ -139,6 +139,7 @@ pub fn publish(publish: &PublishRef<'_>, settings: &Settings) -> Result<(), Endi
 ///
 /// # Errors
 /// 0x90: it is too long or too deep. 0x87: it belongs to the broker's client events, or names one of its queues.
+#[inline(always)]
 pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
     if settings.client_events && is_below(EVENTS, name) {
         return Err(Ending::with(ReasonCode::NOT_AUTHORIZED, "only the broker publishes below $events"));
@@ -160,6 +161,7 @@ pub fn topic_of_broker(name: &str, settings: &Settings) -> Result<(), Ending> {
 ///
 /// # Errors
 /// 0x90: it is too long or too deep. 0x87: the broker or the token does not allow it.
+#[inline(always)]
 pub fn topic(name: &str, settings: &Settings, acl: &Acl) -> Result<(), Ending> {
     topic_of_broker(name, settings)?;
     if !acl.may_publish(name) {

@@ -87,6 +87,7 @@ pub struct Settings {
 
 impl Settings {
     /// The named queue that a filter asks for, and where it begins if it is a replay.
+    #[inline(always)]
     pub fn queue_for<'f>(&self, filter: &'f str) -> Option<(&NamedQueue, Option<&'f str>)> {
         let (queues, wanted) = (self.queues.as_ref()?, QueueFilter::parse(filter)?);
         Some((queues.iter().find(|queue| queue.name == wanted.name)?, wanted.replay))

@@ -15,6 +15,14 @@ const HEAD: &[u8] = b"\x26\x00\x0drookery-stamp";
 /// that property for the stamp.
 #[inline]
 pub fn added(settings: &Settings, client: &str, topic: &str, properties: Forwardable<'_>) -> Option<Vec<u8>> {
+    if settings.pushed.is_empty() && properties.is_empty() {
+        None
+    } else {
+        stamped(settings, client, topic, properties)
+    }
+}
+
+fn stamped(settings: &Settings, client: &str, topic: &str, properties: Forwardable<'_>) -> Option<Vec<u8>> {
     let has_name = || properties.parts().iter().any(|part| part.windows(HEAD.len()).any(|it| it == HEAD));
     let is_needed = settings.pushed.iter().any(|filter| matches(filter, topic)) || !properties.is_empty() && has_name();
     let [first, second, third] = *properties.parts();
