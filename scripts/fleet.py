@@ -18,6 +18,9 @@ WINDOW = 200
 CLIENTS_AT_ONCE = 500
 CREDENTIALS_PER_CALL = 100
 PATIENCE_SECONDS = 300
+REMOVAL_SECONDS = 1800
+# The exit code of a command that has stopped waiting for its change.
+STILL_GOING_ON = 4
 HEADER = "| step | time | memory of a node | its peak | its disk |\n" + "| --- " * 5 + "|"
 
 
@@ -50,6 +53,15 @@ class Cluster:
     def run(self, *command: str) -> Any:
         where = ["--data-dir" if command[0] == "dev" else "--dev-dir", str(self.folder), "--output", "json"]
         return json.loads(subprocess.check_output([self.program, *command, *where]))
+
+    def remove(self, node: int) -> None:
+        """Returns when no group needs the node any more."""
+        command = [self.program, "cluster", "remove", str(node), "--yes", "--dev-dir", str(self.folder)]
+        deadline = time.monotonic() + REMOVAL_SECONDS
+        while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode == STILL_GOING_ON:
+            assert time.monotonic() < deadline, done.stderr
+        # The removal may have ended between two commands.
+        assert not done.returncode or "there is no node" in done.stderr, done.stderr
 
     def broker(self, action: str, *flags: str) -> Any:
         return self.run("broker", action, "hello", "--namespace", "demo", *flags)
