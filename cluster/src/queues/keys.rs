@@ -131,8 +131,8 @@ impl<T: Copy + Ord> Ranges<T> {
 pub struct Scan<'a, T>(&'a [Range<T>]);
 
 impl<'a, T: Copy + Ord> Scan<'a, T> {
-    /// As [`Ranges::within`]. `range` must not begin before the previous one. The search doubles its steps, so it is
-    /// short if `range` is near the previous one.
+    /// As [`Ranges::within`]. `range` must not begin before the range of the previous call.
+    /// This is a galloping search from the cursor, so a nearby range takes only a few comparisons.
     pub fn within(&mut self, range: Range<T>) -> impl Iterator<Item = Range<T>> + use<'a, T> {
         let (is_behind, mut reach) = (|it: &Range<T>| it.end <= range.start, 1);
         while self.0.get(reach).is_some_and(is_behind) {

@@ -23,7 +23,7 @@ pub struct Upkeep {
     /// The pause between two rounds. A round frees space, repairs what is missing, and checks one file.
     pub pause: Duration,
     /// How long a store that opens with files neither merges nor checks them. A node that starts needs its CPU time to load
-    /// the shards. Repairs and the freeing of space do not wait.
+    /// the shards. Repairs do not wait, and files with only finished messages are removed at once.
     pub after_start: Duration,
     /// How often a shard decides whether its finished messages are worth a snapshot. Only that frees their space.
     pub snapshot_every: Duration,

@@ -122,7 +122,8 @@ impl MessageStore {
         state.files.clone()
     }
 
-    /// Reads `first`, and as many of the next messages as one pass over the files finds. They are mostly in the order of the files.
+    /// Reads `first`, and as many of the next messages as one pass over the files finds.
+    /// Later messages are usually in later files.
     fn read_files(&self, files: &Files, first: Key, found: &mut Found) -> Result<(), ReadError> {
         let mut why_not = ReadError::Missing;
         for file in files.values() {
