@@ -16,6 +16,7 @@ use futures_util::future::OptionFuture;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use openraft::impls::ProgressResponder;
+use openraft::metrics::RaftServerMetrics;
 use openraft::raft::ClientWriteResult;
 use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
 use rookery_cluster::blocking::blocking_io;
@@ -33,7 +34,7 @@ use crate::node_heartbeats::NodeHeartbeats;
 use crate::peers::Peers;
 use crate::snapshot::SnapshotFile;
 use crate::store::Store;
-use crate::types::{Batch, Raft, Types};
+use crate::types::{Batch, Raft, StoredMembership, Types, Vote};
 
 /// A majority confirms a read within this time, or the reader asks again: somebody else may lead by then.
 const READ_ROUND: Duration = Duration::from_secs(2);
@@ -57,6 +58,22 @@ pub(crate) enum Standing {
     Follows(Option<(NodeId, u64)>),
     /// And why.
     Stopped(String),
+}
+
+/// The part of openraft's server metrics that node heartbeats go by. The rest changes with each entry that a follower gets.
+#[derive(PartialEq)]
+struct Role {
+    vote: Vote,
+    state: ServerState,
+    leader: Option<u64>,
+    members: Arc<StoredMembership>,
+}
+
+impl Role {
+    fn of(metrics: &RaftServerMetrics<Types>) -> Self {
+        let members = metrics.membership_config.clone();
+        Self { vote: metrics.vote, state: metrics.state, leader: metrics.current_leader, members }
+    }
 }
 
 /// A write handed to the Raft core.
@@ -103,14 +120,20 @@ impl Replica {
     /// Asks for snapshots and purges the log when the state machine says so. Tells `node_heartbeats` when the role of
     /// the replica or the members change. Ends with the Raft core.
     pub(crate) async fn watch(self) {
-        let mut role = self.raft.server_metrics();
+        let mut metrics = self.raft.server_metrics();
+        let mut role = None;
         loop {
+            let latest = Some(Role::of(&metrics.borrow_and_update()));
+            if role != latest {
+                role = latest;
+                self.node_heartbeats.hurry();
+            }
             let for_files = OptionFuture::from(self.files.as_ref().map(|files| files.snapshot_due()));
             let goes_on = tokio::select! {
                 Some(()) = for_files => self.raft.trigger().snapshot().await.is_ok(),
                 () = self.signals.snapshot_due.notified() => self.raft.trigger().snapshot().await.is_ok(),
                 () = self.signals.snapshot_saved.notified() => self.purge().await,
-                changed = role.changed() => changed.inspect(|()| self.node_heartbeats.hurry()).is_ok(),
+                changed = metrics.changed() => changed.is_ok(),
             };
             if !goes_on {
                 return;

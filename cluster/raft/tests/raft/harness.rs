@@ -17,7 +17,7 @@ use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::log::{GroupLog, MemLog};
 use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_server};
 use rookery_cluster::queues::{MessageStore, MessageStores};
-use rookery_cluster::rng::SystemRng;
+use rookery_cluster::rng::{Rng, SystemRng};
 use rookery_raft::{GroupConfig, Groups, Settings, StartError};
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
@@ -77,10 +77,22 @@ impl Default for Kept {
     }
 }
 
+/// Counts how often it is used.
+#[derive(Default)]
+pub struct CountingRng(pub Mutex<u64>);
+
+impl Rng for CountingRng {
+    fn fill(&self, out: &mut [u8]) {
+        *self.0.lock() += 1;
+        SystemRng.fill(out);
+    }
+}
+
 pub struct Node {
     pub id: NodeId,
     pub dir: PathBuf,
     pub kept: BTreeMap<GroupId, Kept>,
+    pub rng: Arc<CountingRng>,
     addresses: Addresses,
     wires: Arc<Wires>,
     running: Option<(Runtime, Groups)>,
@@ -95,6 +107,7 @@ impl Node {
             id,
             dir,
             kept: BTreeMap::new(),
+            rng: Arc::default(),
             addresses: addresses.clone(),
             wires: wires.clone(),
             running: None,
@@ -118,7 +131,7 @@ impl Node {
                 disk: Arc::new(rookery_cluster::disk::SystemDisk),
                 snapshots: self.dir.clone(),
                 clock: Arc::new(SystemClock),
-                rng: Arc::new(SystemRng),
+                rng: self.rng.clone(),
             });
             let wanted = known.unwrap_or_else(|| "127.0.0.1:0".parse().unwrap());
             let listener = bind(wanted).await;
@@ -276,6 +289,8 @@ impl Cluster {
         let members: Vec<NodeId> = (1..=n).map(NodeId).collect();
         cluster.nodes[0].on(async |groups| groups.initialize(GROUP, &members).await).unwrap();
         cluster.leader();
+        // A heartbeat may come before the first entry. Without that entry, the followers could elect nobody.
+        eventually("all know the members", || cluster.alive().all(|node| node.status().voters.len() == members.len()));
         cluster
     }
 

@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use rookery_cluster::clock::{Clock, SystemClock};
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSE_TOGETHER_BYTES};
@@ -40,6 +41,24 @@ fn concurrent_proposals_from_all_nodes_are_applied_once_in_one_order() {
     let view = cluster.settled();
     assert_eq!(view.order.len() as u64, 3 * CALLERS * EACH);
     assert!(applied.iter().all(|(id, place)| view.order[id] == *place), "an outcome went to the wrong caller");
+}
+
+#[test]
+fn entries_do_not_make_a_node_look_at_all_its_groups() {
+    const ENTRIES: u64 = 300;
+    let cluster = Cluster::of(3);
+    // A node draws one random number whenever it looks for heartbeats and elections that are due.
+    let turns = || cluster.nodes.iter().map(|node| *node.rng.0.lock()).sum::<u64>();
+    let (before, began) = (turns(), SystemClock.now());
+    cluster.nodes[0].on(async |groups| {
+        for seq in 0..ENTRIES {
+            groups.propose(GROUP, command(1, 1, seq, 100)).await.unwrap();
+        }
+    });
+    let turns = turns() - before;
+    // Timers make each node look about twice a second.
+    let timed = 10 * (SystemClock.now().since(began).as_secs() + 1);
+    assert!(turns < timed + ENTRIES / 4, "{turns} turns, of which timers may have caused {timed}");
 }
 
 #[test]
