@@ -21,6 +21,7 @@ pub struct Moment(pub Duration);
 
 impl Moment {
     /// How long after `earlier` this is; zero if it is not after.
+    #[inline]
     pub fn since(self, earlier: Moment) -> Duration {
         self.0.saturating_sub(earlier.0)
     }

@@ -33,6 +33,7 @@ struct State {
     capacity: Option<u64>,
     fail_sync_in: Option<u64>,
     power_fails_in: Option<u64>,
+    reads: u64,
 }
 
 enum NameOp {
@@ -175,6 +176,7 @@ impl MemDisk {
             capacity: None,
             fail_sync_in: None,
             power_fails_in: None,
+            reads: 0,
         };
         MemDisk { state: Arc::new(Mutex::new(state)) }
     }
@@ -207,6 +209,11 @@ impl MemDisk {
         state.epoch += 1;
         (state.power_fails_in, state.fail_sync_in) = (None, None);
         state.locks.clear();
+    }
+
+    /// How often its files have been read.
+    pub fn reads(&self) -> u64 {
+        self.state.lock().reads
     }
 
     /// Whether the changes that [`MemDisk::power_fails_in`] allowed are used up.
@@ -377,7 +384,8 @@ impl DiskFile for MemFile {
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.with(|_, inode| {
+        self.with(|state, inode| {
+            state.reads += 1;
             let start = usize::try_from(offset).unwrap_or(usize::MAX);
             let bytes = inode.live.get(start..).and_then(|b| b.get(..out.len()));
             out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);

@@ -44,7 +44,7 @@ pub fn copy_messages(
     next_span: impl Fn(Key) -> Option<QueueSpan>,
     mut cursor: MessagesCursor,
 ) -> Result<MessagesPart, String> {
-    let (mut entries, mut bytes) = (Vec::new(), 0);
+    let (mut scan, mut entries, mut bytes) = (store.scan(), Vec::new(), 0);
     for _ in 0..PART_QUEUES {
         let Some(QueueSpan { owner, from, end, next }) = next_span(cursor.from) else { return Ok((entries, None)) };
         let until = cursor.until.filter(|_| from.queue == cursor.from.queue).unwrap_or(next);
@@ -53,7 +53,7 @@ pub fn copy_messages(
             cursor = MessagesCursor { from: Key { position: u64::MAX, ..from }, until: None };
             continue;
         }
-        let read = match store.read(from, Amount { messages: count as usize, ..ENTRY }) {
+        let read = match scan.read(from, Amount { messages: count as usize, ..ENTRY }) {
             Ok(read) => read,
             // Its client has just finished it.
             Err(_) if next_span(from).is_none_or(|span| span.from != from) => continue,

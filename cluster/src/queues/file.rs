@@ -155,12 +155,24 @@ impl Run {
     }
 }
 
+/// An offset in a directory's entries, and the run before that entry.
+#[derive(Clone, Debug)]
+pub(super) struct SeekPoint {
+    offset: usize,
+    run: Run,
+}
+
+impl Default for SeekPoint {
+    fn default() -> Self {
+        Self { offset: 0, run: Run::before_first() }
+    }
+}
+
 /// The runs of a file. It takes about 8 bytes for each.
 #[derive(Debug)]
 pub(super) struct Directory {
     entries: Box<[u8]>,
-    /// Offsets in `entries`, each with the run before that entry.
-    seek_points: Box<[(usize, Run)]>,
+    seek_points: Box<[SeekPoint]>,
     /// Where the last run ends.
     end: u64,
 }
@@ -199,7 +211,7 @@ impl Directory {
         let (mut rest, mut run, mut seek_points) = (&entries[..], Run::before_first(), Vec::new());
         for number in 0.. {
             if number % SEEK_POINT_EVERY == 0 {
-                seek_points.push((entries.len() - rest.len(), run.clone()));
+                seek_points.push(SeekPoint { offset: entries.len() - rest.len(), run: run.clone() });
             }
             if rest.is_empty() {
                 break;
@@ -209,25 +221,39 @@ impl Directory {
         Some(Self { entries, seek_points: seek_points.into(), end: run.bytes.end })
     }
 
-    /// The runs that have `key` or later ones, in order.
-    pub(super) fn runs_from(&self, key: Key) -> impl Iterator<Item = Run> + use<'_> {
-        // The first seek point is before every key.
-        let (at, run) = &self.seek_points[self.seek_points.partition_point(|(_, before)| before.keys.end <= key) - 1];
-        let (mut rest, mut run) = (&self.entries[*at..], run.clone());
-        let runs = std::iter::from_fn(move || {
+    /// The runs behind `point`, each as the seek point behind it.
+    fn walk(&self, point: &SeekPoint) -> impl Iterator<Item = SeekPoint> + use<'_> {
+        let (mut rest, mut run) = (&self.entries[point.offset..], point.run.clone());
+        std::iter::from_fn(move || {
             run = run.then(&take(&mut rest)?)?;
-            Some(run.clone())
-        });
-        runs.skip_while(move |run| run.keys.end <= key)
+            Some(SeekPoint { offset: self.entries.len() - rest.len(), run: run.clone() })
+        })
     }
 
     pub(super) fn runs(&self) -> impl Iterator<Item = Run> + use<'_> {
-        self.runs_from(Key::default())
+        self.walk(&SeekPoint::default()).map(|point| point.run)
     }
 
     /// The run that has `key`.
     pub(super) fn find(&self, key: Key) -> Option<Run> {
-        self.runs_from(key).next().filter(|run| run.keys.start <= key)
+        self.find_from(&mut SeekPoint::default(), key)
+    }
+
+    /// As [`Directory::find`]. `last` keeps the point before the run, from which a later key is found in few steps.
+    pub(super) fn find_from(&self, last: &mut SeekPoint, key: Key) -> Option<Run> {
+        let is_before = |point: &SeekPoint| point.run.keys.end <= key;
+        // The first seek point is before every key.
+        let nearest = &self.seek_points[self.seek_points.partition_point(is_before) - 1];
+        if !is_before(last) || last.offset < nearest.offset {
+            *last = nearest.clone();
+        }
+        for point in self.walk(last) {
+            if !is_before(&point) {
+                return Some(point.run).filter(|run| run.keys.start <= key);
+            }
+            *last = point;
+        }
+        None
     }
 
     /// The parts of its runs that are among `keys`, in order, each with its run.

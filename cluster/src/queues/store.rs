@@ -2,6 +2,7 @@
 
 mod folder;
 mod read;
+mod read_ahead;
 #[cfg(test)]
 mod tests;
 mod upkeep;
@@ -16,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use self::folder::{File, Folder};
-pub use self::read::{Amount, CopyCursor, ReadError};
+pub use self::read::{Amount, CopyCursor, ReadError, Scan};
 use super::budget::{Budget, Share};
 use super::changes::Changes;
 use super::file::keys_of;

@@ -1,21 +1,21 @@
 //! Reads messages: for a subscriber, and for another replica.
 
+use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::folder::{File, is_damage, read_part};
+use super::folder::{File, is_damage};
+use super::read_ahead::{FileCursor, FileReader};
 use super::{Files, MessageStore};
-use crate::disk::DiskFile;
 use crate::queues::Message;
-use crate::queues::file::{Body, Directory, Run, part, shared_body};
+use crate::queues::file::{Body, Directory, Run};
 use crate::queues::keys::{Key, Keys};
 use crate::queues::rewrite::{Source, rewrite};
 
-/// Bytes that are read at a shared body. The next bodies of the same queue mostly follow it.
-const READ_AHEAD: u64 = 32 << 10;
+/// For so many files, a [`Scan`] keeps what it has read ahead.
+const SCANNED_FILES: usize = 256;
 
 /// How much to read at most. The last message may exceed `bytes`.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +49,28 @@ impl CopyCursor {
     /// The beginning of a copy of these messages.
     pub fn new(wanted: Keys) -> Self {
         Self { wanted, after: 0 }
+    }
+}
+
+/// Reads many queues in the order of their keys. Files have that order too, so one call of the system serves many queues.
+pub struct Scan<'a> {
+    store: &'a MessageStore,
+    cursors: BTreeMap<u64, FileCursor>,
+}
+
+impl Scan<'_> {
+    /// As [`MessageStore::read`].
+    ///
+    /// # Errors
+    /// The first message cannot be read.
+    pub fn read(&mut self, from: Key, most: Amount) -> Result<Vec<Message>, ReadError> {
+        let Self { store, cursors } = self;
+        store.read_with(from, most, |file, found| {
+            if cursors.len() >= SCANNED_FILES && !cursors.contains_key(&file.number) {
+                return store.read_file(file, &mut FileCursor::default(), found);
+            }
+            store.read_file(file, cursors.entry(file.number).or_insert_with(FileCursor::for_scan), found)
+        })
     }
 }
 
@@ -94,11 +116,25 @@ impl MessageStore {
     /// # Errors
     /// The first one cannot be read.
     pub fn read(&self, from: Key, most: Amount) -> Result<Vec<Message>, ReadError> {
+        self.read_with(from, most, |file, found| self.read_file(file, &mut FileCursor::default(), found))
+    }
+
+    /// Begins a [`Scan`].
+    pub fn scan(&self) -> Scan<'_> {
+        Scan { store: self, cursors: BTreeMap::new() }
+    }
+
+    fn read_with(
+        &self,
+        from: Key,
+        most: Amount,
+        mut read_file: impl FnMut(&File, &mut Found) -> io::Result<()>,
+    ) -> Result<Vec<Message>, ReadError> {
         let mut found = Found { from, most, messages: Vec::new(), bytes: 0 };
         loop {
             let files = self.read_memory(&mut found);
             let Some(key) = found.next() else { return Ok(found.messages) };
-            match self.read_files(&files, key, &mut found) {
+            match self.read_files(&files, key, &mut found, &mut read_file) {
                 Ok(()) => {}
                 // A file was rewritten meanwhile.
                 Err(ReadError::Missing) if !Arc::ptr_eq(&files, &self.state.lock().files) => {}
@@ -124,25 +160,31 @@ impl MessageStore {
 
     /// Reads `first`, and as many of the next messages as one pass over the files finds.
     /// Later messages are usually in later files.
-    fn read_files(&self, files: &Files, first: Key, found: &mut Found) -> Result<(), ReadError> {
+    fn read_files(
+        &self,
+        files: &Files,
+        first: Key,
+        found: &mut Found,
+        mut read_file: impl FnMut(&File, &mut Found) -> io::Result<()>,
+    ) -> Result<(), ReadError> {
         let mut why_not = ReadError::Missing;
         for file in files.values() {
-            let Some(key) = found.next() else { break };
-            match file.directory.find(key).map(|_| self.read_file(file, key, found)) {
-                None | Some(Ok(())) => {}
-                Some(Err(error)) if is_damage(&error) => self.suspect(file.number),
-                Some(Err(error)) => why_not = ReadError::Disk(error),
+            match read_file(file, found) {
+                Ok(()) => {}
+                Err(error) if is_damage(&error) => self.suspect(file.number),
+                Err(error) => why_not = ReadError::Disk(error),
             }
         }
         if found.next() == Some(first) { Err(why_not) } else { Ok(()) }
     }
 
-    fn read_file(&self, file: &File, key: Key, found: &mut Found) -> io::Result<()> {
-        let open = self.folder.file(file.number)?;
-        let mut bodies = SharedBodies { file: &*open, end: file.directory.end(), at: 0, bytes: Bytes::new() };
-        for run in file.directory.runs_from(key) {
-            let Some(key) = found.next().filter(|key| run.keys.contains(key)) else { break };
-            read_run(&run, key, &mut bodies, found)?;
+    /// Reads on in a file, if it has the next message.
+    fn read_file(&self, file: &File, cursor: &mut FileCursor, found: &mut Found) -> io::Result<()> {
+        let mut reader = FileReader::new(&self.folder, file, cursor);
+        while let Some(key) = found.next()
+            && let Some(run) = reader.find(key)
+        {
+            read_run(&run, key, &mut reader, found)?;
         }
         Ok(())
     }
@@ -214,39 +256,17 @@ impl MessageStore {
     }
 }
 
-fn read_run(run: &Run, from: Key, bodies: &mut SharedBodies<'_>, found: &mut Found) -> io::Result<()> {
-    let messages = run.messages(&read_part(bodies.file, run.bytes.clone())?)?;
+fn read_run(run: &Run, from: Key, reader: &mut FileReader<'_>, found: &mut Found) -> io::Result<()> {
+    let messages = run.messages(&reader.run(run)?)?;
     for (tag, body) in messages.into_iter().skip((from.position - run.keys.start.position) as usize) {
         if found.next().is_none() {
             break;
         }
         let body = match body {
             Body::Own(body) => body,
-            Body::Shared(at) => bodies.read(&at)?,
+            Body::Shared(at) => reader.shared_body(&at)?,
         };
         found.push(Message { tag, body });
     }
     Ok(())
-}
-
-/// Reads shared bodies, several with one call of the system.
-struct SharedBodies<'a> {
-    file: &'a dyn DiskFile,
-    /// Where the file's messages end.
-    end: u64,
-    /// The bytes that were read last, and where they begin.
-    at: u64,
-    bytes: Bytes,
-}
-
-impl SharedBodies<'_> {
-    fn read(&mut self, body: &Range<u64>) -> io::Result<Bytes> {
-        if body.start < self.at || body.end > self.at + self.bytes.len() as u64 {
-            let end = body.end.max(self.end.min(body.start + READ_AHEAD));
-            (self.at, self.bytes) = (body.start, read_part(self.file, body.start..end)?);
-        }
-        // A copy, so that a small message does not keep all that was read in memory.
-        let bytes = Bytes::copy_from_slice(&part(&self.bytes, &(body.start - self.at..body.end - self.at))?);
-        shared_body(body.start, &bytes)
-    }
 }

@@ -93,6 +93,51 @@ fn copy(from: &MessageStore, to: &MessageStore, wanted: Keys) -> usize {
 }
 
 #[test]
+fn a_scan_reads_many_queues_with_one_call_of_the_system() {
+    const QUEUES: u64 = 2000;
+    let disk = MemDisk::new(1);
+    let (store, mut model) = (open(&disk), Model::default());
+    for _ in 0..4 {
+        (0..QUEUES).for_each(|queue| model.publish(&store, [queue], 100));
+        model.publish(&store, 0..QUEUES, 100);
+        model.snapshot(&store);
+    }
+    let (mut scan, before) = (store.scan(), disk.reads());
+    for (queue, (_, messages)) in &model.queues {
+        assert_eq!(&scan.read(key(*queue, 0), ALL).unwrap(), messages);
+    }
+    let reads = disk.reads() - before;
+    assert!(reads < QUEUES / 40, "{reads} reads");
+}
+
+#[test]
+fn a_scan_goes_on_after_a_merge_and_may_go_back() {
+    let (store, mut model) = (open(&MemDisk::new(1)), Model::default());
+    for _ in 0..4 {
+        (0..100).for_each(|queue| model.publish(&store, [queue], 100));
+        model.snapshot(&store);
+    }
+    let mut scan = store.scan();
+    let mut check = |queue| assert_eq!(scan.read(key(queue, 0), ALL).unwrap(), model.queues[&queue].1);
+    [0, 70, 69, 3].into_iter().for_each(&mut check);
+    free_space(&store).unwrap();
+    assert_eq!(store.on_disk().0, 1);
+    [4, 99, 0].into_iter().for_each(check);
+}
+
+#[test]
+fn a_scan_is_not_stopped_by_damage_behind_its_messages() {
+    let disk = MemDisk::new(1);
+    let (store, mut model) = (open(&disk), Model::default());
+    (0..3).for_each(|queue| model.publish(&store, [queue], 1000));
+    model.snapshot(&store);
+    disk.open(&only_file(&disk)).unwrap().set_len(1500).unwrap();
+    let mut scan = store.scan();
+    assert_eq!(scan.read(key(0, 0), ALL).unwrap(), model.queues[&0].1);
+    assert!(matches!(scan.read(key(1, 0), ALL), Err(ReadError::Missing)));
+}
+
+#[test]
 fn a_read_goes_through_files_and_memory_and_stops_at_its_limit() {
     let (store, mut model) = (open(&MemDisk::new(1)), Model::default());
     for round in 0..3 {
