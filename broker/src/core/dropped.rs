@@ -117,6 +117,7 @@ impl Core {
     }
 
     /// Counts a dropped message, and reports it if somebody wants that.
+    #[cold]
     pub(super) fn drop_message(
         &mut self,
         tenant: TenantIndex,

@@ -119,6 +119,7 @@ impl Ingests {
 
 impl Core {
     /// Stops reading from the connection until the log has room.
+    #[cold]
     pub(super) fn pause_for_log(&mut self, key: ConnKey, ingest: IngestId) {
         self.ingests.queues.entry(ingest).or_default().has_paused = true;
         self.stats.publishers_paused += 1;

@@ -168,6 +168,7 @@ impl Core {
     /// Refuses a PUBLISH that had no effect. The acknowledgement has the reason code. QoS 0 has no acknowledgement and
     /// MQTT 3.1.1 no reason code: then the connection ends (R9). Exception: QoS 0 messages above the allowed rate are
     /// only dropped and counted.
+    #[cold]
     fn refuse_publish(
         &mut self,
         now: Moment,

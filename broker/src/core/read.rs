@@ -6,7 +6,7 @@ use rookery_cluster::limits::USUAL_PACKET_BYTES;
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{
-    DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, packet_len, split, split_mqtt_31,
+    DecodeError, Frame, Packet, ReasonCode, Sender, Version, decode, packet_len, plain_puback, split, split_mqtt_31,
 };
 use crate::mqtt::session::Ending;
 
@@ -43,13 +43,18 @@ impl Fault {
     }
 }
 
+// Without `#[cold]`, the compiler treats the success path behind several `?` as rare, and inlines little there.
 impl From<DecodeError> for Fault {
+    #[cold]
+    #[inline(never)]
     fn from(error: DecodeError) -> Self {
         Self::Decode(error)
     }
 }
 
 impl From<Ending> for Fault {
+    #[cold]
+    #[inline(never)]
     fn from(ending: Ending) -> Self {
         Self::End(ending)
     }
@@ -124,6 +129,9 @@ impl Core {
                 split(&bytes[used..], limit).or_else(|error| self.split_loosely(key, &bytes[used..], limit, error));
             let result = match framed {
                 Ok(None) => break,
+                Ok(Some(_)) if plain_puback(&bytes[used..]).is_some() && self.takes_pubacks_together(key) => {
+                    self.on_pubacks(now, key, &bytes[used..]).map(|bytes| (Taken::Yes, bytes))
+                }
                 Ok(Some(frame)) => {
                     let body = frame.body(&bytes[used..]);
                     self.on_frame(now, key, frame, body, out).map(|taken| (taken, frame.total))
@@ -201,6 +209,31 @@ impl Core {
         Ok(Taken::Yes)
     }
 
+    /// Whether the client is served, and nobody counts or traces its single packets.
+    fn takes_pubacks_together(&self, key: ConnKey) -> bool {
+        !self.traces.are_on() && self.clients.served(key).is_some_and(|client| !client.is_metered())
+    }
+
+    /// Handles the plain PUBACKs at the start of `bytes`; a busy subscriber sends many in one read. Returns how many
+    /// bytes they take.
+    fn on_pubacks(&mut self, now: Moment, key: ConnKey, bytes: &[u8]) -> Result<usize, Fault> {
+        let Some((client, output)) = self.clients.connected(key) else {
+            self.stats.impossible("a PUBACK of a client that is not served");
+            return Ok(bytes.len());
+        };
+        let (session, mut rest) = (client.session_mut(), bytes);
+        session.heard(now);
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Some((packet_id, after)) = plain_puback(rest)
+        {
+            (result, rest) = (session.on_puback(now, output, packet_id), after);
+        }
+        let writes = !output.is_empty();
+        self.after_acknowledgements(key, writes);
+        Ok(result.map(|()| bytes.len() - rest.len())?)
+    }
+
     /// Handles all packets of a served client except PUBLISH.
     fn on_packet(&mut self, now: Moment, key: ConnKey, packet: Packet, out: &mut Vec<Effect>) -> Result<(), Fault> {
         if self.traces.are_on()
@@ -236,13 +269,18 @@ impl Core {
             }
         }
         let writes = !output.is_empty();
+        self.after_acknowledgements(key, writes);
+        Ok(())
+    }
+
+    /// The client's window has moved on. `writes`: whether the connection has output.
+    fn after_acknowledgements(&mut self, key: ConnKey, writes: bool) {
         self.drop_unsent(key);
         if writes {
             self.clients.mark_dirty(key);
         }
         self.continue_reads(key);
         self.note_feed(key);
-        Ok(())
     }
 }
 

@@ -117,9 +117,9 @@ impl Core {
         self.routes.to(Holder::Store);
     }
 
-    /// The nodes that must keep a publish; `None` if it is not retained.
-    pub(super) fn replica_routes(&mut self, retain: bool) -> Option<ReplicaRoutes> {
-        let replicas = self.retention.by.as_ref().filter(|_| retain)?.replicas();
+    /// The nodes that must keep a retained publish; `None` if this worker has no store.
+    pub(super) fn replica_routes(&mut self) -> Option<ReplicaRoutes> {
+        let replicas = self.retention.by.as_ref()?.replicas();
         let peers = replicas.peers.iter().map(|&peer| Holder::Peer(peer));
         let routes = peers.chain([Holder::Store]).map(|holder| self.routes.to(holder)).collect();
         Some(ReplicaRoutes { routes, replicas })

@@ -90,8 +90,13 @@ impl Chosen {
     }
 
     /// `ordinary`, the routes to ordinary subscribers, followed by the other chosen routes.
-    #[inline]
+    #[inline(always)]
     pub fn with_routes<'a>(&self, ordinary: &'a [RouteIndex]) -> Cow<'a, [RouteIndex]> {
+        if self.assigned.is_empty() { Cow::Borrowed(ordinary) } else { self.add_routes(ordinary) }
+    }
+
+    #[inline(never)]
+    fn add_routes<'a>(&self, ordinary: &'a [RouteIndex]) -> Cow<'a, [RouteIndex]> {
         let mut all = Cow::Borrowed(ordinary);
         for route in self.assigned.iter().filter_map(Assigned::route) {
             if !all.contains(&route) {

@@ -30,6 +30,7 @@ mod hook;
 mod ingest;
 mod memory;
 mod pages;
+mod pubacks;
 mod qos2;
 mod refusals;
 mod retained;

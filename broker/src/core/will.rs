@@ -56,7 +56,7 @@ impl Wills {
 
     /// The receivers of a message. A `will` or client event is not delivered to clients that have had it before (R16),
     /// nor a will to its own client on a subscription with No Local (MQTT-3.8.3-3).
-    #[inline]
+    #[inline(always)]
     pub fn receivers<'a>(
         &mut self,
         now: Moment,
@@ -65,7 +65,19 @@ impl Wills {
         will: Option<WillKey>,
         to: &'a [Receiver],
     ) -> Cow<'a, [Receiver]> {
-        let Some(WillKey { name, client }) = will else { return Cow::Borrowed(to) };
+        let Some(will) = will else { return Cow::Borrowed(to) };
+        self.receivers_of_will(now, clients, broker, will, to)
+    }
+
+    #[inline(never)]
+    fn receivers_of_will<'a>(
+        &mut self,
+        now: Moment,
+        clients: &Clients,
+        broker: BrokerId,
+        WillKey { name, client }: WillKey,
+        to: &'a [Receiver],
+    ) -> Cow<'a, [Receiver]> {
         let mut receivers = match self.seen.arrives(now, broker, name) {
             None => Cow::Borrowed(to),
             Some(before) => Cow::Owned(moved_here_since(clients, before, to)),

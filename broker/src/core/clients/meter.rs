@@ -66,6 +66,7 @@ impl Client {
     }
 
     /// Checks that the client may publish to this topic name, which must be valid.
+    #[inline(always)]
     pub fn may_publish(&self, topic: &str) -> Result<(), Ending> {
         allow::topic(topic, &self.admitted.settings, &self.admitted.acl)
     }

@@ -86,7 +86,7 @@ impl Core {
     }
 
     /// Who waits until a message of `source` is accepted. `forwarded`: how it goes to other workers or nodes.
-    #[inline]
+    #[inline(always)]
     pub(super) fn waiter_for(
         &mut self,
         now: Moment,

@@ -203,7 +203,8 @@ impl Core {
             // So is P6: a node must have the message before its publisher can repeat it elsewhere.
             QoS::ExactlyOnce => matches.for_all..matches.for_all,
         };
-        let plan = Plan { matches, members, replica_routes: self.replica_routes(message.retain), shards, bystanders };
+        let replica_routes = if message.retain { self.replica_routes() } else { None };
+        let plan = Plan { matches, members, replica_routes, shards, bystanders };
         if plan.replica_routes.as_ref().is_some_and(ReplicaRoutes::suffice) && self.is_behind_store() {
             return Err(Obstacle::Wait(Blocked::Store));
         }
@@ -220,23 +221,24 @@ impl Core {
     fn check_routes(&self, now: Moment, origin: &Origin, plan: &Plan, message: &Message<'_>) -> Result<(), Obstacle> {
         let (broker, routes) = (self.tenants[origin.tenant].broker(), plan.routes());
         let replicas = plan.replica_routes.as_ref().map_or(&[][..], ReplicaRoutes::routes);
-        let all = || routes.iter().chain(plan.shards()).chain(replicas).copied();
         let is_dropped = |to| self.routes.overflows(to, broker) && plan.is_for_bystanders(to);
-        // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
-        if message.will.is_none()
-            && let Some(route) = all().find(|&to| self.routes.is_crowded(to, broker, now) && !is_dropped(to))
-        {
-            return Err(Obstacle::Wait(Blocked::Route(route)));
+        let may_miss_some = message.qos == QoS::AtMostOnce && origin.source != Source::Node;
+        let mut is_stuck = false;
+        for some in [&routes, plan.shards(), replicas] {
+            for &to in some {
+                // A shard has few wills and client events under way, so they need not wait behind the broker's publishers.
+                if message.will.is_none() && self.routes.is_crowded(to, broker, now) && !is_dropped(to) {
+                    return Err(Obstacle::Wait(Blocked::Route(to)));
+                }
+                is_stuck |= !may_miss_some && self.routes.is_stuck(to, now) && !plan.is_for_bystanders(to);
+            }
         }
         // Must be found before anything is delivered. Otherwise the repeated message would be delivered twice.
-        let may_miss_some = message.qos == QoS::AtMostOnce && origin.source != Source::Node;
-        if !may_miss_some && all().any(|to| self.routes.is_stuck(to, now) && !plan.is_for_bystanders(to)) {
-            return Err(Obstacle::Stuck);
-        }
-        Ok(())
+        if is_stuck { Err(Obstacle::Stuck) } else { Ok(()) }
     }
 
     /// A publisher waits. Returns the route that lets it continue.
+    #[cold]
     pub(in crate::core) fn wait_for(&mut self, blocked: Blocked) -> RouteIndex {
         match blocked {
             Blocked::Route(route) => {

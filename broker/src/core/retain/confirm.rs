@@ -64,7 +64,7 @@ impl Core {
     /// deleted. A node that has just started may lack the tombstone, and would keep a deleted message.
     pub(in crate::core) fn retain_again(&mut self, now: Moment) {
         for key in self.clients.lacking_confirmations() {
-            let Some(replica_routes) = self.replica_routes(true).filter(ReplicaRoutes::suffice) else { return };
+            let Some(replica_routes) = self.replica_routes().filter(ReplicaRoutes::suffice) else { return };
             if replica_routes.routes.iter().any(|&route| self.routes.is_stuck(route, now)) {
                 return;
             }

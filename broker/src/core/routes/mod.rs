@@ -98,6 +98,7 @@ impl Routes {
 
     /// Whether the destination has accepted nothing for a second, and `broker` has used up its share of the queue.
     /// Messages for bystanders are then dropped.
+    #[inline(always)]
     pub fn overflows(&self, route: RouteIndex, broker: BrokerId) -> bool {
         self.at(route).overflows(broker)
     }

@@ -35,6 +35,14 @@ impl Ack {
     }
 }
 
+/// If `bytes` begin with a PUBACK that has nothing but a packet identifier: that, and the bytes behind the packet.
+#[inline]
+pub fn plain_puback(bytes: &[u8]) -> Option<(PacketId, &[u8])> {
+    const FIRST_BYTE: u8 = (PacketType::Puback as u8) << 4;
+    let [FIRST_BYTE, 2, high, low, rest @ ..] = bytes else { return None };
+    Some((PacketId::new(u16::from_be_bytes([*high, *low]))?, rest))
+}
+
 impl ReasonProperties {
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut p = Self::default();

@@ -23,7 +23,7 @@ mod types;
 mod unsubscribe;
 mod wire;
 
-pub use ack::{Ack, ReasonProperties};
+pub use ack::{Ack, ReasonProperties, plain_puback};
 pub use auth::{Auth, AuthProperties};
 pub use connack::{Connack, ConnackProperties};
 pub use connect::{Connect, ConnectProperties, Dialect, Will};

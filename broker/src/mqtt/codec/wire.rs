@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
     }
 
     /// As [`Reader::text`], and whether it has `+` or `#`.
-    #[inline]
+    #[inline(always)]
     pub fn topic(&mut self) -> Read<(&'a str, bool)> {
         let mut after = *self;
         let bytes = after.binary()?;

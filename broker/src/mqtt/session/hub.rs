@@ -31,7 +31,7 @@ impl Forwarded {
     }
 
     /// The properties to forward; `None` if nothing is to be removed.
-    #[inline]
+    #[inline(always)]
     pub fn of(self, properties: &PublishProperties<'_>) -> Option<Vec<u8>> {
         if self == Self::All { None } else { properties.with_user_properties(|name| self.has(name)) }
     }
