@@ -69,7 +69,7 @@ pub(super) fn admit_verified(
         return Err(Denied::OtherClient);
     }
     let values = Variables { certificate: Some(name), ..Variables::named(&verified.client_id, verified.name()) };
-    verified.acl = Arc::new(certified.narrow(state, verified.broker, Some(Acl::clone(&verified.acl)), &values));
+    verified.acl = certified.narrow(state, verified.broker, Some(Acl::clone(&verified.acl)), &values).into_shared();
     admit(state, verified, Some(certified.certificate))
 }
 
@@ -93,7 +93,7 @@ pub(super) fn admit_certified(
         return Err(Denied::User("the certificate names no user of the broker, and no topics are set for others"));
     }
     let values = Variables { certificate: Some(name), ..Variables::named(&client_id, name) };
-    let acl = Arc::new(certified.narrow(state, broker, is_user.then(|| user_acl(state, broker, &values)), &values));
+    let acl = certified.narrow(state, broker, is_user.then(|| user_acl(state, broker, &values)), &values).into_shared();
     let (jti, principal) = (certified.certificate.id.clone(), Principal::Certificate);
     admit(state, Verified { broker, client_id, ids, jti, principal, expires: None, acl }, Some(certified.certificate))
 }

@@ -40,7 +40,7 @@ pub fn user(state: &State, broker: BrokerId, name: &str, client_id: ClientId, ce
 
 /// An anonymous client, if the broker admits such.
 pub fn anonymous(state: &State, broker: BrokerId, client_id: ClientId) -> Option<Verified> {
-    let acl = Arc::new(state.access_rules(broker).anonymous.as_ref()?.topics.acl(&Variables::of(&client_id)));
+    let acl = state.access_rules(broker).anonymous.as_ref()?.topics.acl(&Variables::of(&client_id)).into_shared();
     let (principal, ids) =
         (Principal::Anonymous(state.access_versions(broker).anonymous), ClientIds::ChosenBy(Arc::default()));
     Some(Verified { broker, client_id, ids, jti: Arc::default(), principal, expires: None, acl })

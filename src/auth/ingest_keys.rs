@@ -133,7 +133,7 @@ impl IngestKey {
         }
         let (broker, client_id) = (self.ingest.broker, format!("{prefix}{device}").into());
         let (jti, principal) = (self.id.as_str().into(), Principal::Ingest(self.ingest.id));
-        Ok(Verified { broker, client_id, ids: ClientIds::One, jti, principal, expires: None, acl: Arc::new(acl) })
+        Ok(Verified { broker, client_id, ids: ClientIds::One, jti, principal, expires: None, acl: acl.into_shared() })
     }
 }
 
