@@ -3,6 +3,9 @@
 /// Each period in which finished messages take up space counts as so many finished bytes. So their space is freed in
 /// the end, and a quiet shard writes no more than this in a period, however large it is.
 const PERIOD_BYTES: u64 = 256 << 10;
+/// New messages are worth a snapshot when they have taken so many times its size in memory. With less, a large shard spends
+/// much of its CPU time on snapshots. With more, a start has more entries to apply.
+const ADDED_FACTOR: u64 = 3;
 
 /// What has happened to a shard's messages since its last snapshot, in bytes.
 #[derive(Debug, Default)]
@@ -33,7 +36,7 @@ impl Changes {
 
     /// Whether the new messages, of which `in_memory` bytes are in no file yet, are worth a snapshot.
     pub(super) fn has_added_enough(&self, in_memory: usize) -> bool {
-        self.flushed + in_memory as u64 >= self.snapshot
+        self.flushed + in_memory as u64 >= ADDED_FACTOR * self.snapshot
     }
 
     /// Whether a snapshot may free disk space.
@@ -63,10 +66,10 @@ mod tests {
     #[test]
     fn new_messages_count_in_memory_and_in_files() {
         let mut changes = after_snapshot(1000);
-        changes.flushed(600);
+        changes.flushed(2600);
         assert_eq!([399, 400].map(|bytes| changes.has_added_enough(bytes)), [false, true]);
         changes.snapshot_saved(1000);
-        assert!(!changes.has_added_enough(999));
+        assert!(!changes.has_added_enough(2999));
     }
 
     #[test]

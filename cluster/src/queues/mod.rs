@@ -17,7 +17,7 @@ mod stores;
 
 pub use self::budget::Budget;
 pub use self::keys::{Key, Keys, Positions, Ranges, Retention};
-pub use self::recent::{BodyId, Message};
+pub use self::recent::Message;
 pub use self::shard_files::{ShardFiles, Upkeep};
-pub use self::store::{Amount, Appender, CopyCursor, MessageStore, ReadError, Scan};
+pub use self::store::{Amount, CopyCursor, MessageStore, QueueReader, ReadError};
 pub use self::stores::{MessageStores, StoresConfig};

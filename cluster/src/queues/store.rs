@@ -13,16 +13,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::folder::{File, Folder};
-pub use self::read::{Amount, CopyCursor, ReadError, Scan};
+pub use self::read::{Amount, CopyCursor, QueueReader, ReadError};
 use super::budget::{Budget, Share};
 use super::changes::Changes;
 use super::file::keys_of;
 use super::keys::{Key, Keys, Retention};
-use super::recent::{BodyId, Recent};
+use super::recent::Recent;
 use crate::disk::SharedDisk;
 use crate::ids::GroupId;
 
@@ -90,37 +90,6 @@ impl State {
     }
 }
 
-/// Adds the messages of one command. Readers wait until it is dropped.
-pub struct Appender<'a> {
-    store: &'a MessageStore,
-    state: MutexGuard<'a, State>,
-    was_empty: bool,
-}
-
-impl Appender<'_> {
-    /// Keeps a body, for any number of this appender's messages.
-    pub fn body(&mut self, body: &[u8]) -> BodyId {
-        self.state.recent.add_body(body)
-    }
-
-    /// Adds a message. The store keeps `tag` for this receiver, without reading it.
-    pub fn add(&mut self, key: Key, tag: u64, body: BodyId) {
-        self.state.recent.add(key, tag, body);
-    }
-}
-
-impl Drop for Appender<'_> {
-    fn drop(&mut self) {
-        self.state.count_memory();
-        if self.state.share.is_large() && !std::mem::replace(&mut self.state.has_asked, true) {
-            self.store.ask_for_memory(&self.state);
-        }
-        if self.was_empty {
-            self.store.upkeep_due.notify_one();
-        }
-    }
-}
-
 impl MessageStore {
     /// Reads the directories of the group's files in `dir`, which all shards share. A damaged file is set aside, so
     /// that its messages are [missing](Self::missing). Blocks.
@@ -145,18 +114,17 @@ impl MessageStore {
         Ok(Self { group, folder, state: Mutex::new(state), flushing, rewriting, snapshot_due, flush_due, upkeep_due })
     }
 
-    /// Begins to add messages.
-    pub fn appender(&self) -> Appender<'_> {
-        let state = self.state.lock();
-        Appender { store: self, was_empty: state.is_empty(), state }
-    }
-
-    /// Adds bodies, each with the keys and tags of its messages.
-    pub fn add_all<'a>(&self, bodies: impl Iterator<Item = (&'a [u8], &'a [(Key, u64)])>) {
-        let mut appender = self.appender();
-        for (body, messages) in bodies {
-            let body = appender.body(body);
-            messages.iter().for_each(|&(key, tag)| appender.add(key, tag, body));
+    /// Adds bodies, each with the keys and tags of its messages. The store keeps a tag without reading it.
+    pub fn add_all<'a>(&self, bodies: impl IntoIterator<Item = (&'a [u8], &'a [(Key, u64)])>) {
+        let mut state = self.state.lock();
+        let was_empty = state.is_empty();
+        bodies.into_iter().for_each(|(body, messages)| state.recent.add(body, messages));
+        state.count_memory();
+        if state.share.is_large() && !std::mem::replace(&mut state.has_asked, true) {
+            self.ask_for_memory(&state);
+        }
+        if was_empty {
+            self.upkeep_due.notify_one();
         }
     }
 

@@ -333,7 +333,7 @@ impl Outcome {
 /// Writes a version byte, then postcard.
 pub(super) fn encode<T: Serialize>(version: u8, body: &T) -> Bytes {
     // Writing to a vector cannot fail, and the types hold nothing that postcard refuses.
-    postcard::to_extend(body, vec![version]).map(Bytes::from).unwrap_or_default()
+    postcard::to_stdvec(&(version, body)).map(Bytes::from).unwrap_or_default()
 }
 
 /// Reads what [`encode`] wrote. Excess bytes are an error.

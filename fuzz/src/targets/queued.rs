@@ -75,9 +75,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let disk = MemDisk::new(1);
     let store = open(&disk).expect("an empty disk");
     for (position, queues) in [(0, &[1, 2, 300][..]), (1, &[1, 2]), (2, &[1]), (900, &[2])] {
-        let mut appender = store.appender();
-        let body = appender.body(b"a message");
-        queues.iter().for_each(|queue| appender.add(Key { queue: QueueId(*queue), position }, *queue, body));
+        let messages = Vec::from_iter(queues.iter().map(|queue| (Key { queue: QueueId(*queue), position }, *queue)));
+        store.add_all([(&b"a message"[..], &messages[..])]);
     }
     store.flush(None).expect("the disk has room");
     let file = disk.content(Path::new(FILE)).unwrap_or_default();

@@ -14,7 +14,7 @@ use crate::queues::file::{Body, Directory, Run};
 use crate::queues::keys::{Key, Keys};
 use crate::queues::rewrite::{Source, rewrite};
 
-/// For so many files, a [`Scan`] keeps what it has read ahead.
+/// For so many files, a [`QueueReader`] keeps what it has read ahead.
 const SCANNED_FILES: usize = 256;
 
 /// How much to read at most. The last message may exceed `bytes`.
@@ -53,12 +53,12 @@ impl CopyCursor {
 }
 
 /// Reads many queues in the order of their keys. Files have that order too, so one call of the system serves many queues.
-pub struct Scan<'a> {
+pub struct QueueReader<'a> {
     store: &'a MessageStore,
     cursors: BTreeMap<u64, FileCursor>,
 }
 
-impl Scan<'_> {
+impl QueueReader<'_> {
     /// As [`MessageStore::read`].
     ///
     /// # Errors
@@ -119,9 +119,9 @@ impl MessageStore {
         self.read_with(from, most, |file, found| self.read_file(file, &mut FileCursor::default(), found))
     }
 
-    /// Begins a [`Scan`].
-    pub fn scan(&self) -> Scan<'_> {
-        Scan { store: self, cursors: BTreeMap::new() }
+    /// A reader for many queues, in the order of their keys.
+    pub fn scan(&self) -> QueueReader<'_> {
+        QueueReader { store: self, cursors: BTreeMap::new() }
     }
 
     fn read_with(

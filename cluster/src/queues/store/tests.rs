@@ -45,13 +45,13 @@ impl Model {
     fn publish(&mut self, store: &MessageStore, to: impl IntoIterator<Item = u64>, len: usize) {
         self.bodies += 1;
         let body: Bytes = self.bodies.to_le_bytes().into_iter().cycle().take(len).collect();
-        let mut appender = store.appender();
-        let id = appender.body(&body);
+        let mut added = Vec::new();
         for queue in to {
             let ((first, messages), tag) = (self.queues.entry(queue).or_default(), queue % 3);
-            appender.add(key(queue, *first + messages.len() as u64), tag, id);
+            added.push((key(queue, *first + messages.len() as u64), tag));
             messages.push(Message { tag, body: body.clone() });
         }
+        store.add_all([(&body[..], &added[..])]);
     }
 
     fn finish(&mut self, queue: u64, count: usize) {
@@ -169,7 +169,7 @@ fn a_large_shard_frees_memory_without_a_snapshot_also_after_a_full_disk() {
     let (disk, mut model) = (MemDisk::new(1), Model::default());
     let store = MessageStore::open(Arc::new(disk.clone()), Path::new(DIR), GroupId(3), Budget::new(5000)).unwrap();
     let asked = || [&store.flush_due, &store.snapshot_due].map(|due| due.notified().now_or_never().is_some());
-    store.saved(model.retention(), 25_000);
+    store.saved(model.retention(), 8_000);
     for _ in 0..2 {
         model.publish(&store, [1], 10_000);
         assert_eq!(asked(), [true, false]);
@@ -189,11 +189,25 @@ fn only_the_gaps_between_overlapping_files_are_missing() {
     let store = open(&MemDisk::new(1));
     for positions in [8..9, 0..5, 1..3, 5..6] {
         let messages = Vec::from_iter(positions.flat_map(|position| [1, 2].map(|queue| (key(queue, position), 0))));
-        store.add_all([(&b"body"[..], &messages[..])].into_iter());
+        store.add_all([(&b"body"[..], &messages[..])]);
         store.flush(None).unwrap();
     }
     let needed = Keys::from(vec![key(1, 0)..key(1, 10), key(2, 2)..key(2, 7)]);
     assert_eq!(store.lacks(&needed).ranges(), [key(1, 6)..key(1, 8), key(1, 9)..key(1, 10), key(2, 6)..key(2, 7)]);
+}
+
+#[test]
+fn broadcasts_and_single_messages_keep_their_order_in_memory_and_in_a_file() {
+    let (store, mut model) = (open(&MemDisk::new(1)), Model::default());
+    for round in 0..6 {
+        model.publish(&store, round..300, 20);
+        (0..round).for_each(|queue| model.publish(&store, [2 * queue], 20));
+    }
+    let all = Amount { messages: 100, bytes: 1 << 20 };
+    assert!(model.queues.iter().all(|(queue, (_, messages))| store.read_recent(key(*queue, 0), all) == *messages));
+    model.finish(4, 3);
+    model.snapshot(&store);
+    assert!(model.is_in(&store));
 }
 
 #[test]
