@@ -12,6 +12,9 @@ use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
 use crate::sessions::{Demand, FilterChange};
 use crate::topics::ReplayFrom;
 
+/// So many requests to close a feed may wait for another request.
+const WAITING_CLOSES: usize = 64;
+
 #[derive(Debug, Default)]
 pub(super) struct Following {
     readers: BTreeMap<Reader, ((WorkerId, Nonce), Cursor)>,
@@ -43,6 +46,10 @@ struct Borrowing {
 #[derive(Debug, Default)]
 struct Linked {
     requests: VecDeque<Request>,
+    /// Whether the requests must leave now.
+    is_urgent: bool,
+    /// The last [`Request::Await`].
+    asked: Option<Request>,
     /// The parts of a version that is not complete yet, and their holders.
     changes: VecDeque<InterestChange>,
     holders: BTreeSet<Holder>,
@@ -58,11 +65,7 @@ impl Following {
         let open = |(reader, (_, Cursor { wants, credit })): (&Reader, &(_, Cursor))| {
             Request::Feed(*reader, FeedOrder::Open { wants: wants.clone(), credit: *credit })
         };
-        let about_filters = self
-            .seen
-            .map(Request::Seen)
-            .into_iter()
-            .chain([Request::Await(self.awaits()), Request::Filters(self.received)]);
+        let about_filters = self.seen.map(Request::Seen).into_iter().chain([Request::Filters(self.received)]);
         let mut requests: VecDeque<_> = about_filters.chain(self.readers.iter().map(open)).collect();
         requests.extend((self.disk != DiskFill::Room).then_some(Request::Disk(self.disk)));
         for (borrower, Borrowing { terms, credit, finished, .. }) in &mut self.borrowers {
@@ -70,7 +73,7 @@ impl Following {
             let finish = BorrowOrder::Finish { finished: std::mem::take(finished), credit: LoanCredit::default() };
             requests.extend([open, finish].map(|order| Request::Borrow(*borrower, order)));
         }
-        self.link = Some(Linked { requests, ..Linked::default() });
+        self.link = Some(Linked { requests, is_urgent: true, ..Linked::default() });
     }
 
     pub(super) fn end_link(&mut self) {
@@ -79,12 +82,16 @@ impl Following {
 
     fn request(&mut self, request: Request) {
         if let Some(link) = &mut self.link {
+            // The leader sends nothing for a feed that stays open, until its queue gets a message.
+            let can_wait =
+                matches!(request, Request::Feed(_, FeedOrder::Close)) && link.requests.len() < WAITING_CLOSES;
+            link.is_urgent = !can_wait || link.is_urgent && !link.requests.is_empty();
             link.requests.push_back(request);
         }
     }
 
-    pub(super) fn has_requests(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| !link.requests.is_empty())
+    pub(super) fn has_urgent_requests(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.is_urgent && !link.requests.is_empty())
     }
 
     /// The requests for one message.
@@ -158,7 +165,11 @@ impl Following {
         by_worker: &mut BTreeMap<WorkerId, Vec<(Nonce, Stretch)>>,
     ) -> Result<(), OutOfOrder> {
         for (reader, stretch) in messages {
-            let Some(((worker, nonce), cursor)) = self.readers.get_mut(&reader) else { continue };
+            let Some(((worker, nonce), cursor)) = self.readers.get_mut(&reader) else {
+                // The request that closes the reader may still wait.
+                self.link.iter_mut().for_each(|link| link.is_urgent = true);
+                continue;
+            };
             if !cursor.advance(&stretch) {
                 return Err(OutOfOrder);
             }
@@ -211,20 +222,19 @@ impl Following {
         self.awaited > self.everywhere
     }
 
+    /// A SUBACK waits for this version. Call [`Following::everywhere`] next.
     pub(super) fn await_version(&mut self, version: u64) {
-        let awaited = self.awaits();
         self.awaited = self.awaited.max(Some(version));
-        if self.awaits() && !awaited {
-            self.request(Request::Await(true));
-        }
     }
 
-    /// The highest version that all of `live` have, or had at an earlier call.
+    /// The highest version that all of `live` have, or had at an earlier call. Asks the leader about a later one that is awaited.
     pub(super) fn everywhere(&mut self, live: &[Incarnation]) -> Option<u64> {
-        let awaited = self.awaits();
         self.everywhere = self.everywhere.max(live.iter().map(|node| self.seen_by.get(node).copied()).min().flatten());
-        if awaited && !self.awaits() {
-            self.request(Request::Await(false));
+        if let Some(version) = self.awaited.filter(|_| self.awaits()) {
+            let request = Request::Await(version, live.to_vec());
+            if self.link.as_mut().is_some_and(|link| link.asked.replace(request.clone()).as_ref() != Some(&request)) {
+                self.request(request);
+            }
         }
         self.everywhere
     }

@@ -45,7 +45,7 @@ impl Link {
     fn change<T>(&self, change: impl FnOnce(&mut Following) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state.following);
-        if state.following.has_requests() {
+        if state.following.has_urgent_requests() {
             state.requested.notify_one();
         }
         result
@@ -65,17 +65,22 @@ impl Link {
 
     pub(super) async fn await_filters(&self, version: u64) {
         self.change(|following| following.await_version(version));
+        self.update_barrier();
         // The sender lives as long as `self`.
         let _ = self.everywhere.subscribe().wait_for(|everywhere| *everywhere >= Some(version)).await;
     }
 
-    /// The live nodes may have changed, or the versions that they have.
+    /// Call it when the link, the awaited version, the live nodes or their versions have changed.
     pub(super) fn update_barrier(&self) {
-        if self.state.lock().following.awaits() {
-            let mut live = self.config.meta.live();
-            live.push(self.config.own);
-            self.change(|following| self.everywhere.send_replace(following.everywhere(&live)));
-        }
+        self.change(|following| {
+            if following.awaits() {
+                // Read under the lock, so that the last request to the leader has the latest list.
+                let mut live = self.config.meta.live();
+                live.push(self.config.own);
+                let now = following.everywhere(&live);
+                self.everywhere.send_if_modified(|known| std::mem::replace(known, now) != now);
+            }
+        });
     }
 
     /// Runs for ever.
@@ -104,6 +109,7 @@ impl Link {
     /// Returns when the link has ended.
     async fn follow(self: &Arc<Self>, leader: NodeId, has_worked: &mut bool) {
         let (FeedsConfig { own, consensus, sources, peers, .. }, requests) = (&*self.config, self.begin_link());
+        self.update_barrier();
         let replies = match leader == own.node {
             true => sources.serve(consensus.clone(), self.shard, *own, requests).await,
             false => service::call(peers, leader, self.shard, *own, requests).await,
@@ -149,7 +155,7 @@ impl Link {
         match reply {
             Reply::Messages(messages) => {
                 let mut by_worker = BTreeMap::new();
-                let result = self.state.lock().following.on_messages(messages, &mut by_worker);
+                let result = self.change(|following| following.on_messages(messages, &mut by_worker));
                 by_worker.into_iter().for_each(|(worker, its)| self.config.post(worker, FeedEvent::Messages(its)));
                 return result;
             }

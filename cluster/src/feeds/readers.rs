@@ -54,16 +54,23 @@ struct Follower {
     /// Versions that were sent, and that the node has not confirmed.
     unseen: VecDeque<u64>,
     seen: Option<u64>,
-    /// Whether a SUBACK at the node waits until all nodes have confirmed a version.
-    awaits: bool,
-    /// Whether the node must be sent the confirmed versions of all nodes.
-    has_news: bool,
+    awaited: Option<Awaited>,
     /// Bounded by the credit of its borrowers.
     loans: Vec<(Borrower, Loan)>,
     disk: DiskFill,
     /// What it was last told about disks, and about what the queues hold.
     told_disk: Option<DiskFill>,
     told_usage: Option<QueueUsage>,
+}
+
+/// The versions of the filters that a node has asked about on its link.
+#[derive(Debug)]
+struct Awaited {
+    /// The next reply is due when all `nodes` have this version.
+    lowest: u64,
+    highest: u64,
+    /// An outdated list breaks no promise, because the asking node checks the reply against the current live nodes.
+    nodes: Vec<Incarnation>,
 }
 
 /// What to read for a reader.
@@ -154,12 +161,14 @@ impl Readers {
                 self.wake_all();
             }
             Request::Filters(after) => follower.asked = Some(after),
-            Request::Await(awaits) => (follower.awaits, follower.has_news) = (awaits, awaits),
+            Request::Await(highest, nodes) => {
+                let lowest = follower.awaited.as_ref().map_or(highest, |earlier| earlier.lowest);
+                follower.awaited = Some(Awaited { lowest, highest, nodes });
+            }
             Request::Seen(version) => {
                 follower.seen = follower.seen.max(Some(version));
                 follower.unseen.retain(|unseen| *unseen > version);
-                for (link, other) in self.links.iter_mut().filter(|(_, other)| other.awaits) {
-                    other.has_news = true;
+                for (link, _) in self.links.iter().filter(|(_, other)| other.awaited.is_some()) {
                     wake(&mut self.woken, *link);
                 }
             }
@@ -210,12 +219,19 @@ impl Readers {
         Some(NextFilters { known, now: now.clone() })
     }
 
-    /// What the nodes have seen, if the link wants to know and does not yet.
+    /// What the nodes have seen, if that may let a SUBACK at the link's node leave.
     pub(super) fn next_seen(&mut self, link: LinkId) -> Option<Reply> {
-        std::mem::take(&mut self.links.get_mut(&link)?.has_news).then(|| {
-            // Later links come last, and count.
-            Reply::Seen(self.links.values().filter_map(|it| Some((it.node, it.seen?))).collect())
-        })
+        let Awaited { lowest, nodes, .. } = self.links.get(&link)?.awaited.as_ref()?;
+        let mut seen = BTreeMap::new();
+        // A node has two links for a moment, and either may be the stale one.
+        for (node, version) in self.links.values().filter_map(|it| Some((it.node, it.seen?))) {
+            seen.entry(node).and_modify(|other| *other = version.max(*other)).or_insert(version);
+        }
+        let everywhere = nodes.iter().map(|node| seen.get(node).copied()).min()?.filter(|version| version >= lowest)?;
+        let awaited = &mut self.links.get_mut(&link)?.awaited;
+        *awaited =
+            awaited.take().filter(|it| it.highest > everywhere).map(|it| Awaited { lowest: everywhere + 1, ..it });
+        Some(Reply::Seen(seen.into_iter().collect()))
     }
 
     /// The link's loans, and what it has yet to be told about disks and about what the queues hold.

@@ -107,7 +107,7 @@ fn the_next_link_goes_on_where_the_last_one_was() {
     following.begin_link();
     assert_eq!(
         following.take_requests(),
-        [Request::Seen(3), Request::Await(false), Request::Filters(None), Request::Feed(READER, open(7, 70))]
+        [Request::Seen(3), Request::Filters(None), Request::Feed(READER, open(7, 70))]
     );
 }
 
@@ -146,12 +146,48 @@ fn a_reader_has_turns_while_it_has_credit_and_until_a_later_one_comes() {
 }
 
 #[test]
-fn only_links_that_wait_hear_what_the_others_have_seen() {
+fn a_link_hears_what_the_nodes_have_seen_only_when_a_suback_can_leave() {
     let mut readers = Readers::default();
     [(1, A), (2, B)].into_iter().for_each(|(link, node)| readers.begin_link(link, node));
-    readers.on_request(1, Request::Await(true));
-    readers.on_request(2, Request::Seen(4));
-    assert_eq!([1, 1, 2].map(|link| readers.next_seen(link)), [Some(Reply::Seen(vec![(B, 4)])), None, None]);
+    [4, 6].into_iter().for_each(|version| readers.on_request(1, Request::Await(version, vec![A, B])));
+    for (link, version, is_told) in [(1, 7, false), (2, 3, false), (2, 4, true), (2, 6, true), (2, 7, false)] {
+        readers.on_request(link, Request::Seen(version));
+        let reply = is_told.then(|| Reply::Seen(vec![(A, 7), (B, version)]));
+        assert_eq!([1, 1, 2].map(|link| readers.next_seen(link)), [reply, None, None], "{link} has {version}");
+    }
+}
+
+#[test]
+fn a_barrier_asks_again_on_a_new_link_and_when_the_live_nodes_change() {
+    let mut following = Following::default();
+    following.await_version(5);
+    let cases = [(true, &[A, B][..], true), (false, &[A, B], false), (false, &[A], true), (true, &[A], true)];
+    for (is_new_link, live, asks) in cases {
+        if is_new_link {
+            following.begin_link();
+        }
+        assert_eq!(following.everywhere(live), None);
+        assert_eq!(following.take_requests().contains(&Request::Await(5, live.to_vec())), asks);
+    }
+}
+
+#[test]
+fn the_end_of_a_feed_waits_for_another_request_or_for_a_message_that_came_in_vain() {
+    let hurries: [fn(&mut Following); 2] = [
+        |following| following.on_applied(1),
+        |following| following.on_messages(vec![(READER, stretch(5, 1))], &mut BTreeMap::new()).unwrap(),
+    ];
+    for hurry in hurries {
+        let mut following = Following::default();
+        following.order((WorkerId(1), Nonce(2)), READER, open(5, 100));
+        following.begin_link();
+        following.take_requests();
+        following.order((WorkerId(1), Nonce(2)), READER, FeedOrder::Close);
+        assert!(!following.has_urgent_requests());
+        hurry(&mut following);
+        assert!(following.has_urgent_requests());
+        assert_eq!(following.take_requests()[0], Request::Feed(READER, FeedOrder::Close));
+    }
 }
 
 #[test]

@@ -20,8 +20,8 @@ pub(super) enum Request {
     Feed(Reader, FeedOrder),
     /// All its workers have this version of the filters.
     Seen(u64),
-    /// Whether it wants [`Reply::Seen`].
-    Await(bool),
+    /// Asks for [`Reply::Seen`] once these nodes have this version. The list also replaces that of earlier requests.
+    Await(u64, Vec<Incarnation>),
     Borrow(Borrower, BorrowOrder),
     /// How full its disk is, if it has a replica of the shard.
     Disk(DiskFill),
@@ -59,6 +59,7 @@ impl Request {
             Self::Feed(_, FeedOrder::Open { wants, .. }) => 40 + 20 * wants.ranges().len(),
             Self::Borrow(_, BorrowOrder::Open { terms, .. }) => 140 + terms.share.len(),
             Self::Borrow(_, BorrowOrder::Finish { finished, .. }) => 40 + 25 * finished.len(),
+            Self::Await(_, nodes) => 40 + 20 * nodes.len(),
             _ => 40,
         }
     }
