@@ -216,7 +216,7 @@ impl Core {
             return false;
         }
         let Some((connect, mut admitted)) = self.clients.take_claiming(key) else { return false };
-        let mut session = Session::new(admitted.client.clone(), &connect, &admitted.settings, now);
+        let mut session = Session::new(&connect, &admitted.settings, now);
         session.gets_stamps = admitted.principal == Principal::Push;
         let expiry = connect::session_expiry(&connect, &admitted.settings);
         let tenant = self.tenants.of(admitted.broker);

@@ -323,7 +323,7 @@ impl Core {
             Input::Address { ticket, broker, to, packet } => self.on_address(ticket, (broker, to), packet, out),
             Input::RetainedInStep => self.on_retained_in_step(),
             Input::RetainedComplete => self.on_retained_complete(),
-            Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page),
+            Input::Retained { conn, filter, page } => self.on_retained(now, conn, filter, page, out),
             Input::InterestComplete => self.on_interest_complete(true, self.awaits_homes),
             Input::AwaitHomes(awaits) => self.on_interest_complete(false, awaits),
             Input::Kick { ticket, client, session } => self.on_kick(ticket, client, (session, false), out),

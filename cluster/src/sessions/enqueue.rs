@@ -171,7 +171,7 @@ impl ShardState {
         pushed
     }
 
-    fn retained_queued(&mut self, key: &ClaimKey, epoch: Epoch, filter: &str) {
+    pub(super) fn retained_queued(&mut self, key: &ClaimKey, epoch: Epoch, filter: &str) {
         let session = self.sessions.get(key).filter(|_| self.holder(key).is_some_and(|held| held.epoch == epoch));
         if let Some(options) = session.and_then(|session| session.subscriptions.get(filter)) {
             self.change_subscriptions(key, &[(filter.into(), Some(options & !UNREAD))]);

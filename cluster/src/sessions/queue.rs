@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +100,8 @@ pub struct Progress {
     pub completed: Positions,
     /// Set once the connection has ended.
     pub stop: Option<Stop>,
+    /// A subscription whose retained messages are all in the queue.
+    pub retained_queued: Option<Arc<str>>,
 }
 
 /// How a connection has left its session.

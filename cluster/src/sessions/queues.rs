@@ -195,6 +195,9 @@ impl ShardState {
         if self.change_queue(session.id, |queue| queue.advance(progress)).is_some() {
             self.queues.note_command();
         }
+        if let Some(filter) = &progress.retained_queued {
+            self.retained_queued(key, epoch, filter);
+        }
         let has_stopped = self.has_stopped(key);
         if let Some(revocation) = self.pending.get_mut(key) {
             revocation.has_stopped = has_stopped;
@@ -228,15 +231,15 @@ impl ShardState {
 
     /// Tells the message store which messages it must keep, and which it may delete.
     pub(super) fn retention(&self) -> Retention {
-        let keys = |queue, positions: &Range<u64>| {
-            Key { queue, position: positions.start }..Key { queue, position: positions.end }
-        };
-        let queues = self.queues.by_id.iter();
-        let needed = queues.flat_map(|(id, queue)| queue.waiting().ranges().iter().map(move |range| keys(*id, range)));
         let first_of = |queue: u64| Key { queue: QueueId(queue), position: 0 };
-        let to_come = self.queues.by_id.iter();
-        let to_come = to_come.map(|(id, queue)| first_of(id.0).plus(queue.next())..first_of(id.0.saturating_add(1)));
-        let later = first_of(if self.queues.is_restoring { 0 } else { self.last_epoch.0 + 1 })..Key::END;
-        Retention::new(needed.collect(), to_come.chain([later]))
+        let (mut needed, mut to_come) = (Vec::new(), Vec::new());
+        // One pass, because each queue of a large shard is a miss of the processor's cache.
+        for (&QueueId(id), queue) in &self.queues.by_id {
+            let key = |position| first_of(id).plus(position);
+            needed.extend(queue.waiting().ranges().iter().map(|range| key(range.start)..key(range.end)));
+            to_come.push(key(queue.next())..first_of(id.saturating_add(1)));
+        }
+        to_come.push(first_of(if self.queues.is_restoring { 0 } else { self.last_epoch.0 + 1 })..Key::END);
+        Retention::new(needed.into(), to_come)
     }
 }

@@ -81,8 +81,8 @@ pub struct Client {
     unawaited_routes: RouteSet,
     /// If the session moved here: how many wills had reached this worker before.
     wills_before: Option<u64>,
-    /// When a session without a connection is deleted.
-    parked_until: Option<Moment>,
+    /// When a session without a connection is deleted. Boxed, because workers keep such sessions only during an upgrade.
+    parked_until: Option<Box<Moment>>,
     pub(super) meter: Meter,
     /// Whether its next publish waits for room in the log of its ingest.
     pub(super) awaits_log: bool,
@@ -342,12 +342,12 @@ impl Client {
         self.reads.park(&self.answers.take(), |filter| self.filters.contains_key(filter));
         self.persisting = None;
         let expiry = expiry.filter(|expiry| *expiry != u32::MAX);
-        self.parked_until = expiry.map(|expiry| now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE);
+        self.parked_until = expiry.map(|expiry| Box::new(now + Duration::from_secs(u64::from(expiry)) + EXPIRY_GRACE));
     }
 
     /// Whether this worker must delete the session by itself.
     pub fn is_expired(&self, now: Moment) -> bool {
-        self.parked_until.is_some_and(|until| now >= until)
+        self.parked_until.as_deref().is_some_and(|until| now >= *until)
     }
 
     /// Whether nothing is read from the client for now.

@@ -14,13 +14,18 @@ const REPLAYS: usize = 8;
 /// Measures how fast a client sends.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
-    rates: Rates,
+    /// Allocated when a limit first applies.
+    rates: Option<Box<Rates>>,
     /// Whether the client has sent more bytes than its rate allows, or its tenant has matched too much. Then nothing is
     /// read until a tick finds that the rate is met.
     waits: bool,
 }
 
 impl Meter {
+    fn rates(&mut self) -> &mut Rates {
+        self.rates.get_or_insert_default()
+    }
+
     pub fn pause(&mut self) {
         self.waits = true;
     }
@@ -42,8 +47,9 @@ impl Client {
     /// 0x96: more packets per second than the tenant's settings allow.
     pub(super) fn meter(&mut self, now: Moment, bytes: usize) -> Result<bool, Ending> {
         let (settings, meter) = (&self.admitted.settings, &mut self.meter);
-        meter.rates.count(now, (settings.packets_per_second, settings.bytes_per_second), bytes)?;
-        let waited = std::mem::replace(&mut meter.waits, meter.rates.must_wait(now, settings.bytes_per_second));
+        meter.rates().count(now, (settings.packets_per_second, settings.bytes_per_second), bytes)?;
+        let waited = meter.waits;
+        meter.waits = meter.rates().must_wait(now, settings.bytes_per_second);
         Ok(meter.waits && !waited)
     }
 
@@ -51,17 +57,17 @@ impl Client {
     pub fn unmeter(&mut self, now: Moment, bytes: usize) {
         let (settings, meter) = (&self.admitted.settings, &mut self.meter);
         if settings.packets_per_second != 0 {
-            meter.rates.packets.put_back(settings.packets_per_second, 1);
+            meter.rates().packets.put_back(settings.packets_per_second, 1);
         }
         if settings.bytes_per_second != 0 {
-            meter.rates.bytes.put_back(settings.bytes_per_second, bytes as u64);
-            meter.waits &= meter.rates.bytes.in_debt(now);
+            meter.rates().bytes.put_back(settings.bytes_per_second, bytes as u64);
+            meter.waits &= meter.rates().bytes.in_debt(now);
         }
     }
 
     /// Whether the client still has to wait because of its rate of bytes. If the limit was removed, the wait ends.
     pub(super) fn still_waits(&mut self, now: Moment) -> bool {
-        self.meter.waits = self.meter.rates.must_wait(now, self.admitted.settings.bytes_per_second);
+        self.meter.waits = self.meter.rates().must_wait(now, self.admitted.settings.bytes_per_second);
         self.meter.waits
     }
 
@@ -74,7 +80,7 @@ impl Client {
     /// Checks that the client may publish another message now, and counts the message.
     pub fn may_publish_now(&mut self, now: Moment) -> Result<(), Ending> {
         let most = self.admitted.settings.publishes_per_second;
-        if most == 0 || self.meter.rates.publishes.take(now, most) {
+        if most == 0 || self.meter.rates().publishes.take(now, most) {
             return Ok(());
         }
         Err(Ending::with(ReasonCode::QUOTA_EXCEEDED, "more messages per second than allowed"))

@@ -138,6 +138,11 @@ impl Client {
         }
     }
 
+    /// Whether a read for `filter` begins after a SUBACK that still waits.
+    pub fn reads_after_suback(&self, filter: &str) -> bool {
+        self.answers.iter().flat_map(|answer| &answer.reads).any(|(_, read)| **read == *filter)
+    }
+
     /// Whether the client has yet to get retained messages for `filter`.
     pub fn is_reading(&self, filter: &str) -> bool {
         self.reads.next.iter().any(|read| *read.filter == *filter)

@@ -94,7 +94,14 @@ impl Core {
     }
 
     /// Delivers a page of retained messages for a subscription.
-    pub(in crate::core) fn on_retained(&mut self, now: Moment, key: ConnKey, filter: &str, page: Page) {
+    pub(in crate::core) fn on_retained(
+        &mut self,
+        now: Moment,
+        key: ConnKey,
+        filter: &str,
+        page: Page,
+        out: &mut Vec<Effect>,
+    ) {
         // The client may be gone, or may have subscribed again.
         if !self.clients.active(key).is_some_and(|client| client.takes_page(filter)) {
             return self.continue_reads(key);
@@ -105,7 +112,7 @@ impl Core {
         for found in &page.found {
             self.deliver_retained(now, page.read_at, key, filter, found);
         }
-        self.end_queued_page(key, filter, page.next.is_none());
+        self.end_queued_page(key, filter, &page, out);
         if let Some(client) = self.clients.active(key) {
             client.page_done(page.next);
         }
@@ -114,10 +121,23 @@ impl Core {
     }
 
     /// If the page has gone to the session's queue, the next one waits for its commit.
-    fn end_queued_page(&mut self, key: ConnKey, filter: &str, is_last: bool) {
+    fn end_queued_page(&mut self, key: ConnKey, filter: &str, page: &Page, out: &mut Vec<Effect>) {
         let Some(client) = self.clients.active(key) else { return };
         let is_queued = self.tenants[client.tenant()].options(key, filter).is_some_and(|it| it.qos != QoS::AtMostOnce);
         let Some(session) = client.session_name().filter(|_| is_queued) else { return };
+        // A repeated SUBSCRIBE has marked the subscription again, and only its own read may remove that mark.
+        let is_last = page.next.is_none() && !client.reads_after_suback(filter);
+        // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
+        if is_last
+            && page.found.is_empty()
+            && let Some(report) = client.session_mut().feed_mut().and_then(|feed| feed.report_retained_queued(filter))
+        {
+            return out.push(Effect::Progress {
+                nonce: client.nonce(),
+                epoch: client.epoch(),
+                progress: report.into(),
+            });
+        }
         let (route, broker) = (self.routes.to(Holder::Shard(session.shard)), client.broker());
         if is_last {
             let done = Item::RetainedQueued { client: client.id(), epoch: client.epoch(), filter };

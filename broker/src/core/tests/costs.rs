@@ -83,7 +83,8 @@ fn a_client_that_connects_and_subscribes() {
         (0..TIMES).for_each(|n| _ = w.subscribed(&format!("dev-{n}"), &format!("cmd/dev-{n}"), QoS::AtLeastOnce))
     });
     check("allocations, with those of the test's client", counted.count_total, 66.4);
-    check("bytes", counted.bytes_current.unsigned_abs(), 1748.0);
+    check("bytes", counted.bytes_current.unsigned_abs(), 1636.0);
+    assert!(size_of::<clients::Client>() <= 640, "the allocator's next size is 768 bytes");
 }
 
 #[test]

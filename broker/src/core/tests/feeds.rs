@@ -2,6 +2,7 @@
 
 use rookery_cluster::handle::{FeedEvent, Receipt, Sharding};
 use rookery_cluster::ids::GroupId;
+use rookery_cluster::retained::{Page, Pages};
 
 use super::*;
 
@@ -85,4 +86,67 @@ fn broadcasts_to_many_queues_go_to_their_shard_a_few_at_a_time() {
     assert_eq!(sent, 3, "each takes a little more than a quarter of the window");
     w.step(Input::Feed(&FeedEvent::Appended { shard: GroupId(1), through: 1 }));
     assert_eq!(w.sent(conn, Version::V5).len(), 1, "a PUBACK does not wait for later broadcasts");
+}
+
+fn with_session() -> (World, ConnKey, Nonce) {
+    let mut w = retained::world(retained::three());
+    w.core.use_shard_queues(Box::new(TwoShards));
+    let (conn, nonce) = w.claiming_by(sessions::durable(false));
+    w.step(sessions::granted(nonce, 1, false, None));
+    w.sent(conn, Version::V5);
+    (w, conn, nonce)
+}
+
+/// Subscribes, until the worker asks for the first page of retained messages.
+fn begin_read(w: &mut World, conn: ConnKey, nonce: Nonce, filter: &str) {
+    let effects = w.subscribe(conn, filter, QoS::ExactlyOnce);
+    let [Effect::Subscribe { token, .. }, Effect::Persist(changes)] = &effects[..] else { panic!("{effects:?}") };
+    w.step(Input::Barrier { token: *token, seen: true });
+    w.step(Input::Claim(ClaimEvent::Persisted { nonce, token: changes.token, stored: true }));
+    assert!(matches!(w.flush()[..], [Effect::ReadRetained { .. }]));
+}
+
+/// A session subscribes to each of `filters`, and only the topic `kept` has a retained message. Returns the filters in its
+/// reports, which get no answers, and the number of items that are appended in its shard.
+fn after_retained_reads(filters: &[&str]) -> (Vec<String>, u32) {
+    let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("kept", None)]));
+    let (mut reported, mut appended) = (Vec::new(), 0);
+    for filter in filters {
+        begin_read(&mut w, conn, nonce, filter);
+        let page = table.page(B, filter, None, w.wall, Pages { messages: 9, bytes: 999, steps: 9 });
+        for effect in w.step(Input::Retained { conn, filter, page }).into_iter().chain(w.flush()) {
+            match effect {
+                Effect::Progress { progress, .. } => {
+                    reported.extend(progress.retained_queued.as_deref().map(String::from))
+                }
+                Effect::Send { to: Holder::Shard(_), batch } => appended += batch.runs[0].count,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+    (reported, appended)
+}
+
+#[test]
+fn a_subscription_without_retained_messages_needs_no_append() {
+    assert_eq!(after_retained_reads(&["a", "b"]), (vec!["a".to_owned(), "b".to_owned()], 0));
+}
+
+#[test]
+fn the_end_of_retained_messages_is_appended_behind_them() {
+    assert_eq!(after_retained_reads(&["kept"]), (Vec::new(), 2));
+}
+
+#[test]
+fn a_connection_has_few_reports_about_retained_messages_in_flight() {
+    let (reported, appended) = after_retained_reads(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]);
+    assert_eq!((reported.len(), appended), (8, 1));
+}
+
+#[test]
+fn the_read_of_an_earlier_subscribe_leaves_the_mark_of_a_repeated_one() {
+    let (mut w, conn, nonce) = with_session();
+    begin_read(&mut w, conn, nonce, "a");
+    assert!(matches!(w.subscribe(conn, "a", QoS::ExactlyOnce)[..], [Effect::Persist(_)]));
+    assert_eq!((w.step(Input::Retained { conn, filter: "a", page: Page::default() }), w.flush()), (vec![], vec![]));
 }

@@ -18,12 +18,12 @@ fn here(w: &World) -> Home {
     w.core.here()
 }
 
-fn granted(nonce: Nonce, epoch: u64, present: bool, home: Option<Home>) -> Input<'static> {
+pub(super) fn granted(nonce: Nonce, epoch: u64, present: bool, home: Option<Home>) -> Input<'static> {
     let session = Some(SessionGrant { id: ID, present, home });
     Input::Claim(ClaimEvent::Granted { broker: B, client: "s".into(), nonce, epoch: Epoch(epoch), session })
 }
 
-fn durable(clean_start: bool) -> Connect {
+pub(super) fn durable(clean_start: bool) -> Connect {
     let mut connect = Connect::new(Version::V5, "s");
     connect.clean_start = clean_start;
     connect.properties.session_expiry = Some(100);

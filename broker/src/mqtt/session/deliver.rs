@@ -98,7 +98,7 @@ impl Session {
             return Delivery::Dropped(Dropped::QueueFull);
         }
         self.window.queued_bytes += message.size();
-        self.window.queue.push_back(message.keep(now, qos, retain, ids));
+        self.window.queue.made().push_back(message.keep(now, qos, retain, ids));
         Delivery::Queued
     }
 
@@ -152,7 +152,7 @@ impl Session {
     pub fn pump(&mut self, now: Moment, out: &mut OutBuffer) -> Result<(), Ending> {
         self.send_again(now, out)?;
         while self.window.idle_but_for_queue() && self.window.open(out) {
-            let Some(kept) = self.window.queue.pop_front() else { break };
+            let Some(kept) = self.window.queue.made().pop_front() else { break };
             self.window.queued_bytes -= kept.message.size();
             let Ok(left) = kept.expiry_left(now) else {
                 self.drop_kept(Dropped::Expired, kept);
@@ -188,7 +188,7 @@ impl Session {
                 if kept.qos == QoS::ExactlyOnce {
                     // The client may have this message already. If its identifier were used again now, the client would
                     // take the next message for a repetition.
-                    self.window.releasing.push_back(id);
+                    self.window.releasing.made().push_back(id);
                     self.write_pubrel(out, id, ReasonCode::SUCCESS);
                 }
                 self.drop_kept(Dropped::TooLarge, *kept);

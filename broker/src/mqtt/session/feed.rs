@@ -25,6 +25,8 @@ const MOST_CREDIT: u64 = 1 << 20;
 /// for the timed report, and neither do messages with [`REPORT_BYTES`].
 const REPORT_STEPS: usize = 1000;
 const REPORT_BYTES: u64 = SERVED_SLACK.bytes / 8;
+/// With so many unanswered reports, a feed makes no more about retained messages. A SUBSCRIBE may have many filters.
+const RETAINED_REPORTS: usize = 8;
 
 /// The state of one connection's feed.
 #[derive(Debug)]
@@ -210,6 +212,12 @@ impl Feed {
         (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report())
     }
 
+    /// A report with nothing but the fact that the retained messages for `filter` are queued. `None` if the feed is busy.
+    pub fn report_retained_queued(&mut self, filter: &str) -> Option<Progress> {
+        let is_quiet = !self.has_unreported() && self.reports.len() < RETAINED_REPORTS;
+        is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report() })
+    }
+
     /// How the connection leaves the queue if it ends `at` this time.
     pub fn stop(&self, at: UnixMillis, publishes: OpenPublishes) -> Stop {
         Stop { position: self.next, at, publishes, cannot_clear: !self.clearing.is_empty() && !self.can_clear }
@@ -258,7 +266,7 @@ impl Feed {
             bytes,
             received: received.into(),
             completed: completed.into(),
-            stop: None,
+            ..Progress::default()
         }
     }
 

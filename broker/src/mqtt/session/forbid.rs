@@ -15,13 +15,13 @@ impl Session {
             if entry.qos == QoS::ExactlyOnce {
                 // The client may have this message already. If its identifier were used again now, the client would
                 // take the next message for a repetition.
-                self.window.releasing.push_back(entry.id);
+                self.window.releasing.made().push_back(entry.id);
             }
             self.drop_kept(Dropped::Forbidden, *kept);
         }
-        for kept in std::mem::take(&mut self.window.queue) {
+        for kept in self.window.queue.take() {
             if may(&kept.message.topic) {
-                self.window.queue.push_back(kept);
+                self.window.queue.made().push_back(kept);
             } else {
                 self.window.queued_bytes -= kept.message.size();
                 self.drop_kept(Dropped::Forbidden, kept);

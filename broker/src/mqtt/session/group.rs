@@ -82,7 +82,7 @@ mod tests {
             connect.properties.topic_alias_maximum = aliases;
             connect.properties.maximum_packet_size = NonZeroU32::new(200);
             let settings = Settings { outbound_bytes: 1000, ..Settings::default() };
-            let session = || Session::new("c".into(), &connect, &settings, Moment::default());
+            let session = || Session::new(&connect, &settings, Moment::default());
             let payloads: Vec<Vec<u8>> = (0..40).map(|n| vec![n; [0, 10, 10, 120, 250][usize::from(n) % 5]]).collect();
             let (mut one_by_one, mut expected) = (OutBuffer::default(), GroupDelivery::default());
             let mut single = session();

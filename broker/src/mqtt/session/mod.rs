@@ -37,7 +37,6 @@ mod window;
 use std::collections::BTreeSet;
 
 use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::ClientId;
 
 pub use ack::{Owed, PendingAcks};
 pub use content::{Dequeued, Marks};
@@ -68,8 +67,6 @@ use crate::rare::Rare;
 /// The state of one admitted client.
 #[derive(Debug)]
 pub struct Session {
-    /// Its client ID.
-    pub client: ClientId,
     /// Protocol version of the connection.
     pub version: Version,
     /// How the client differs from that version.
@@ -103,12 +100,11 @@ pub struct Session {
 
 impl Session {
     /// The session that `connect` starts.
-    pub fn new(client: ClientId, connect: &Connect, settings: &Settings, now: Moment) -> Self {
+    pub fn new(connect: &Connect, settings: &Settings, now: Moment) -> Self {
         let mut window = SendWindow::new(connect, settings);
         window.keeps = connect::session_expiry(connect, settings) > 0;
         Self {
             gets_stamps: false,
-            client,
             version: connect.version,
             dialect: connect.dialect,
             acks: PendingAcks::default(),

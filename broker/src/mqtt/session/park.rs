@@ -131,7 +131,7 @@ impl Session {
             releasing: Vec::new(),
             next: window.next_id().get(),
             inflight: Vec::new(),
-            queue: sent.chain(&window.queue).map(|kept| moved(now, kept)).collect(),
+            queue: sent.chain(window.queue.iter()).map(|kept| moved(now, kept)).collect(),
         };
         // Encoding cannot fail: the vector grows, and postcard supports all of these types.
         let bytes = postcard::to_extend(&moved, vec![VERSION]).unwrap_or_default();
@@ -169,7 +169,7 @@ impl Session {
         // Only messages of the time of the move can have come to both places. Marks of older ones may be in use again.
         let recent = |kept: &&Kept| now.since(kept.since) < MOVE_AT_MOST;
         let there: BTreeSet<_> = sent.chain(&queue).filter(recent).map(handover::identity).collect();
-        let here = std::mem::take(&mut self.window.queue);
+        let here = self.window.queue.take();
         (self.received, self.doubtful, self.forgot) = (received, doubtful, besides.forgot);
         self.window.adopt(inflight, releasing, next, handover::merge(queue, here, &there));
         Ok(())
@@ -231,7 +231,7 @@ mod tests {
         let now = Moment::default();
         let session = || {
             let connect = Connect::new(Version::V5, "c");
-            Session::new("c".into(), &connect, &Settings::default(), now)
+            Session::new(&connect, &Settings::default(), now)
         };
         let (mut there, mut here) = (session(), session());
         let publish =
@@ -259,7 +259,7 @@ mod tests {
     #[test]
     fn a_copy_has_what_is_not_acknowledged_and_no_packet_identifiers() {
         let now = Moment::default();
-        let session = || Session::new("c".into(), &Connect::new(Version::V5, "c"), &Settings::default(), now);
+        let session = || Session::new(&Connect::new(Version::V5, "c"), &Settings::default(), now);
         let (mut there, mut here) = (session(), session());
         there.received(PacketId::MIN);
         let publish =
@@ -279,7 +279,7 @@ mod tests {
     #[test]
     fn a_publish_in_doubt_stays_so_after_a_move() {
         let now = Moment::default();
-        let session = || Session::new("c".into(), &Connect::new(Version::V5, "c"), &Settings::default(), now);
+        let session = || Session::new(&Connect::new(Version::V5, "c"), &Settings::default(), now);
         let (mut there, mut here) = (session(), session());
         let number = there.acks.next_number();
         let packet_id = PacketId::MIN;

@@ -59,7 +59,7 @@ impl Session {
                 if refused {
                     return self.pump(now, out);
                 }
-                self.window.releasing.push_back(packet_id);
+                self.window.releasing.made().push_back(packet_id);
             }
             Some(Stage::Sent(_)) => return Err(contradiction("PUBREC for a QoS 1 publish")),
             Some(Stage::Reporting(_) | Stage::Releasing) if refused => {

@@ -54,7 +54,7 @@ impl Session {
     /// The shared subscriptions of which the client has unacknowledged messages.
     pub fn shares(&self) -> BTreeSet<Arc<str>> {
         let inflight = self.window.inflight.iter().filter_map(|entry| entry.kept.as_deref());
-        inflight.chain(&self.window.queue).filter_map(|kept| kept.share.clone()).collect()
+        inflight.chain(self.window.queue.iter()).filter_map(|kept| kept.share.clone()).collect()
     }
 
     /// How many messages of shared subscriptions are in the middle of a QoS 2 delivery. No other member may get them,
@@ -77,12 +77,12 @@ impl Session {
                 kept => window.inflight.push_back(super::window::Inflight { kept, ..entry }),
             }
         }
-        for kept in std::mem::take(&mut window.queue) {
+        for kept in window.queue.take() {
             if wanted(&kept) {
                 window.queued_bytes -= kept.message.size();
                 taken.push(Box::new(kept));
             } else {
-                window.queue.push_back(kept);
+                window.queue.made().push_back(kept);
             }
         }
         taken.into_iter().filter_map(|kept| Some(Undelivered { share: kept.share.clone()?, kept })).collect()

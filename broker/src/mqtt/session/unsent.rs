@@ -38,7 +38,7 @@ impl Session {
     /// Drops the expired messages at the head of the queue.
     pub fn drop_expired(&mut self, now: Moment) {
         while self.has_expired(now)
-            && let Some(kept) = self.window.queue.pop_front()
+            && let Some(kept) = self.window.queue.made().pop_front()
         {
             self.window.queued_bytes -= kept.message.size();
             self.drop_kept(Dropped::Expired, kept);
@@ -49,9 +49,9 @@ impl Session {
     /// members get them.
     pub fn take_queue(&mut self, now: Moment) -> Vec<Unsent> {
         let mut taken = Vec::new();
-        for kept in std::mem::take(&mut self.window.queue) {
+        for kept in self.window.queue.take() {
             if kept.share.is_some() {
-                self.window.queue.push_back(kept);
+                self.window.queue.made().push_back(kept);
                 continue;
             }
             self.window.queued_bytes -= kept.message.size();

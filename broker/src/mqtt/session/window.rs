@@ -9,6 +9,7 @@ use super::feed::{Feed, is_of_feed};
 use super::message::Kept;
 use super::{OutBuffer, Settings};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
+use crate::rare::Rare;
 
 /// The first identifier that no [`Feed`] uses.
 const FIRST_BESIDE_FEED: PacketId = PacketId::MIN.saturating_add(SEND_WINDOW as u16);
@@ -46,13 +47,13 @@ pub(super) struct SendWindow {
     /// again.
     pub sent: usize,
     /// Identifiers whose PUBREL waits for PUBCOMP, in the order of the PUBRECs (MQTT-4.6.0-4).
-    pub releasing: VecDeque<PacketId>,
+    pub releasing: Rare<VecDeque<PacketId>>,
     next: PacketId,
     /// How many identifiers from `next` on are known to be free.
     clear: u16,
     /// Whether to keep messages until they are acknowledged. Needed if the session may outlive its connection.
     pub keeps: bool,
-    pub queue: VecDeque<Kept>,
+    pub queue: Rare<VecDeque<Kept>>,
     pub queued_bytes: usize,
     queue_messages: usize,
     queue_bytes: usize,
@@ -69,11 +70,11 @@ impl SendWindow {
             max_packet: usize::MAX,
             inflight: VecDeque::new(),
             sent: 0,
-            releasing: VecDeque::new(),
+            releasing: Rare::default(),
             next: PacketId::MIN,
             clear: 0,
             keeps: false,
-            queue: VecDeque::new(),
+            queue: Rare::default(),
             queued_bytes: 0,
             queue_messages: 0,
             queue_bytes: 0,
@@ -164,7 +165,7 @@ impl SendWindow {
         if let Some(feed) = self.feed_of(id) {
             feed.finish(id);
         } else if let Some(at) = self.releasing.iter().position(|releasing| *releasing == id) {
-            self.releasing.remove(at);
+            self.releasing.made().remove(at);
         }
     }
 
@@ -195,7 +196,8 @@ impl SendWindow {
     ) {
         self.queued_bytes = queue.iter().map(|kept| kept.message.size()).sum();
         (self.sent, self.clear) = (0, 0);
-        (self.inflight, self.releasing, self.next, self.queue) = (inflight, releasing, next, queue);
+        (self.inflight, self.next) = (inflight, next);
+        (self.releasing, self.queue) = (Rare::from_iter(releasing), Rare::from_iter(queue));
     }
 
     /// Removes the publish that would be sent again next over this connection. It counts as delivered.
@@ -255,7 +257,7 @@ mod tests {
         let stuck: Vec<PacketId> = (0..3).map(|_| w.begin(QoS::AtLeastOnce, None)).collect();
         let released = w.begin(QoS::ExactlyOnce, None);
         w.acknowledge(released);
-        w.releasing.push_back(released);
+        w.releasing.made().push_back(released);
         let mut seen = 0u64;
         for _ in 0..200_000 {
             let got = w.begin(QoS::AtLeastOnce, None);

@@ -41,7 +41,8 @@ pub(super) fn bytes_of(proposal: &Proposal) -> usize {
         Proposal::Progress { key, progress, .. } => {
             let ranges = [&progress.finished, &progress.received, &progress.completed].map(|it| it.ranges().len());
             let identifiers = progress.stop.as_ref().map_or(0, |stop| stop.publishes.delivered.ranges().len());
-            key.client.len() + ranges.iter().sum::<usize>() * RANGE_BYTES + identifiers * IDENTIFIERS_BYTES
+            let filter = progress.retained_queued.as_ref().map_or(0, |filter| filter.len());
+            key.client.len() + filter + ranges.iter().sum::<usize>() * RANGE_BYTES + identifiers * IDENTIFIERS_BYTES
         }
         Proposal::Share { key, membership } => key.client.len() + membership.client.len(),
         Proposal::Recall { key, after, .. } | Proposal::Describe { key, after, .. } => {

@@ -19,3 +19,17 @@ fn the_answer_to_a_claim_has_the_session_unless_that_is_large() {
     let answer = claim_again("large", &"t".repeat(9000));
     assert!(matches!(answer, Outcome::GrantedSession { session, .. } if session.present), "{answer:?}");
 }
+
+#[test]
+fn only_the_current_connection_can_report_that_retained_messages_are_queued() {
+    let mut shard = Shard::new();
+    let earlier = shard.subscriber("c", &[("a", 1 | UNREAD), ("b", 1 | UNREAD)]);
+    shard.release(&earlier, KEEP);
+    let current = shard.connect_at(B, "c", false);
+    for (Client { key, on, nonce, epoch, .. }, filter) in [(earlier, "a"), (current.clone(), "b")] {
+        let progress = Progress { retained_queued: Some(filter.into()), ..Progress::default() }.into();
+        shard.propose(on, Proposal::Progress { key, nonce, epoch, progress });
+    }
+    let subscriptions = &shard.state().sessions[&current.key].subscriptions;
+    assert_eq!(["a", "b"].map(|filter| subscriptions.get(filter).copied()), [Some(1 | UNREAD), Some(1)]);
+}

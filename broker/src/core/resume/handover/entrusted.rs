@@ -70,7 +70,7 @@ impl Core {
         }
         let mut connect = Connect::new(Version::V5, &*client);
         connect.properties.session_expiry = Some(u32::MAX);
-        let mut session = Session::new(client.clone(), &connect, &admitted.settings, now);
+        let mut session = Session::new(&connect, &admitted.settings, now);
         let (mut awaits, mut lost_at) = (None, None);
         match state {
             Whereabouts::Lost(home) => {

@@ -11,7 +11,7 @@ fn session(change: impl FnOnce(&mut Connect, &mut Settings)) -> Session {
     let (mut connect, mut settings) = (Connect::new(Version::V5, "c"), Settings::default());
     settings.send_maximum = 1;
     change(&mut connect, &mut settings);
-    Session::new("c".into(), &connect, &settings, Moment::default())
+    Session::new(&connect, &settings, Moment::default())
 }
 
 fn publish(change: impl FnOnce(&mut Publish)) -> BytesMut {

@@ -34,7 +34,7 @@ fn id(id: u16) -> PacketId {
 
 impl Client {
     fn new(queue: QueueState) -> Self {
-        let mut session = Session::new("c".into(), &Connect::new(Version::V5, "c"), &Settings::default(), NOW);
+        let mut session = Session::new(&Connect::new(Version::V5, "c"), &Settings::default(), NOW);
         session.begin_feed(GroupId(1), queue);
         let mut out = OutBuffer::default();
         session.resume(NOW, &mut out).unwrap();

@@ -98,7 +98,7 @@ fn sent(out: &mut OutBuffer, version: Version) -> Vec<Result<(QoS, bool), Reason
 
 fn session_at(before: Before, version: Version) -> Session {
     let (connect, settings) = connect(version);
-    let (mut session, mut out) = (Session::new("c".into(), &connect, &settings, NOW), OutBuffer::default());
+    let (mut session, mut out) = (Session::new(&connect, &settings, NOW), OutBuffer::default());
     match before {
         Before::Free => {}
         Before::Sent(qos) => assert_eq!(deliver(&mut session, &mut out, qos), Delivery::Written),

@@ -29,8 +29,9 @@ impl Registry {
             return Vec::new();
         };
         let (key, incarnation, purpose) = (key.clone(), by.incarnation, Purpose::Progress(*worker, nonce));
+        let urgency = if progress.retained_queued.is_some() { Urgency::CanWait } else { Urgency::Now };
         let proposal = Proposal::Progress { key: key.clone(), nonce, epoch, progress: progress.into() };
-        vec![Action::Propose(Request { incarnation, key, proposal, urgency: Urgency::Now, purpose })]
+        vec![Action::Propose(Request { incarnation, key, proposal, urgency, purpose })]
     }
 
     /// Whether the shards have answered all reports.
