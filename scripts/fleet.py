@@ -21,7 +21,7 @@ PATIENCE_SECONDS = 300
 REMOVAL_SECONDS = 1800
 # The exit code of a command that has stopped waiting for its change.
 STILL_GOING_ON = 4
-HEADER = "| step | time | memory of a node | its peak | its disk |\n" + "| --- " * 5 + "|"
+HEADER = "| step | time | CPU time of all nodes | read from disk | memory of a node | its peak | its disk |\n" + "| --- " * 7 + "|"
 
 
 class Refused(Exception):
@@ -77,6 +77,16 @@ class Cluster:
         statuses = (Path(f"/proc/{node['pid']}/status").read_text() for node in self.nodes)
         return max(int(status.split(f"{field}:")[1].split()[0]) for status in statuses) >> 10
 
+    def cpu_seconds(self) -> dict[int, float]:
+        """By process, so far."""
+        fields = {node["pid"]: Path(f"/proc/{node['pid']}/stat").read_text().rpartition(")")[2].split() for node in self.nodes}
+        return {pid: (int(its[11]) + int(its[12])) / os.sysconf("SC_CLK_TCK") for pid, its in fields.items()}
+
+    def read_mib(self) -> dict[int, float]:
+        """What each process has read so far, and not found in the page cache."""
+        counters = {node["pid"]: Path(f"/proc/{node['pid']}/io").read_text() for node in self.nodes}
+        return {pid: int(its.split("read_bytes:")[1].split()[0]) / 2**20 for pid, its in counters.items()}
+
     def disk_mib(self) -> int:
         def size(node: Path) -> int:
             # Nodes remove files meanwhile, which du reports and goes on.
@@ -86,11 +96,17 @@ class Cluster:
 
     async def step(self, what: str, work: Awaitable[object]) -> None:
         """Prints a row of the table when the work is done."""
-        began = time.monotonic()
+        cpu, read, began = self.cpu_seconds(), self.read_mib(), time.monotonic()
         await work
         seconds = time.monotonic() - began
-        cells = [what, f"{seconds:.1f} s", *(f"{self.memory_mib(field)} MiB" for field in ("VmRSS", "VmHWM"))]
+        cells = [what, f"{seconds:.2f} s", f"{growth(cpu, self.cpu_seconds()):.2f} s", f"{growth(read, self.read_mib()):.0f} MiB"]
+        cells += (f"{self.memory_mib(field)} MiB" for field in ("VmRSS", "VmHWM"))
         print("|", " | ".join(cells), f"| {self.disk_mib()} MiB |", flush=True)
+
+
+def growth(before: dict[int, float], after: dict[int, float]) -> float:
+    """Of a counter, in all processes that still run."""
+    return sum(count - before.get(pid, 0) for pid, count in after.items())
 
 
 def text(value: str) -> bytes:
@@ -126,7 +142,8 @@ class Client:
 
     async def packets(self) -> list[bytes]:
         """The bodies of the packets that have arrived."""
-        more = await asyncio.wait_for(self.reader.read(1 << 18), PATIENCE_SECONDS)
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            more = await self.reader.read(1 << 18)
         assert more, "a node has closed a connection"
         data, at, bodies = self.unread + more, 0, []
         while len(data) - at > 2:
@@ -145,7 +162,8 @@ class Client:
         padding = bytes(PAYLOAD_BYTES - 4)
         bodies = (text(topic) + struct.pack("!HI", at + 1, number) + padding for at, (topic, number) in enumerate(messages))
         self.writer.write(b"".join(packet(0x32 | retain, body) for body in bodies))
-        await asyncio.wait_for(self.reader.readexactly(4 * len(messages)), PATIENCE_SECONDS)
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            await self.reader.readexactly(4 * len(messages))
 
     async def publish_all(self, messages: Iterator[tuple[str, int]]) -> None:
         while window := [message for _, message in zip(range(WINDOW), messages)]:
