@@ -78,7 +78,7 @@ class Cluster:
         return max(int(status.split(f"{field}:")[1].split()[0]) for status in statuses) >> 10
 
     def cpu_seconds(self) -> dict[int, float]:
-        """By process, so far."""
+        """The CPU time that each node has used so far, by process ID."""
         fields = {node["pid"]: Path(f"/proc/{node['pid']}/stat").read_text().rpartition(")")[2].split() for node in self.nodes}
         return {pid: (int(its[11]) + int(its[12])) / os.sysconf("SC_CLK_TCK") for pid, its in fields.items()}
 
@@ -105,7 +105,7 @@ class Cluster:
 
 
 def growth(before: dict[int, float], after: dict[int, float]) -> float:
-    """Of a counter, in all processes that still run."""
+    """How much a counter has grown, summed over the processes that still run."""
     return sum(count - before.get(pid, 0) for pid, count in after.items())
 
 

@@ -219,7 +219,7 @@ impl Readers {
         Some(NextFilters { known, now: now.clone() })
     }
 
-    /// What the nodes have seen, if that may let a SUBACK at the link's node leave.
+    /// Each node's version of the filters. `None` until all awaited nodes have a version that the link has asked about.
     pub(super) fn next_seen(&mut self, link: LinkId) -> Option<Reply> {
         let Awaited { lowest, nodes, .. } = self.links.get(&link)?.awaited.as_ref()?;
         let mut seen = BTreeMap::new();

@@ -233,7 +233,7 @@ impl ShardState {
     pub(super) fn retention(&self) -> Retention {
         let first_of = |queue: u64| Key { queue: QueueId(queue), position: 0 };
         let (mut needed, mut to_come) = (Vec::new(), Vec::new());
-        // One pass, because each queue of a large shard is a miss of the processor's cache.
+        // One pass, because reading a queue of a large shard usually misses the CPU cache.
         for (&QueueId(id), queue) in &self.queues.by_id {
             let key = |position| first_of(id).plus(position);
             needed.extend(queue.waiting().ranges().iter().map(|range| key(range.start)..key(range.end)));

@@ -106,8 +106,8 @@ fn begin_read(w: &mut World, conn: ConnKey, nonce: Nonce, filter: &str) {
     assert!(matches!(w.flush()[..], [Effect::ReadRetained { .. }]));
 }
 
-/// A session subscribes to each of `filters`, and only the topic `kept` has a retained message. Returns the filters in its
-/// reports, which get no answers, and the number of items that are appended in its shard.
+/// A session subscribes to each of `filters`. Only the topic `kept` has a retained message. The shard answers no `Progress`.
+/// Returns the filters that the worker names in a `Progress`, and how many items it appends to the shard.
 fn after_retained_reads(filters: &[&str]) -> (Vec<String>, u32) {
     let ((mut w, conn, nonce), table) = (with_session(), retained::table(&[("kept", None)]));
     let (mut reported, mut appended) = (Vec::new(), 0);

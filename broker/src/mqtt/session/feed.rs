@@ -25,7 +25,7 @@ const MOST_CREDIT: u64 = 1 << 20;
 /// for the timed report, and neither do messages with [`REPORT_BYTES`].
 const REPORT_STEPS: usize = 1000;
 const REPORT_BYTES: u64 = SERVED_SLACK.bytes / 8;
-/// With so many unanswered reports, a feed makes no more about retained messages. A SUBSCRIBE may have many filters.
+/// Limits the reports in flight that [`Feed::report_retained_queued`] adds, because a SUBSCRIBE may have many filters.
 const RETAINED_REPORTS: usize = 8;
 
 /// The state of one connection's feed.
@@ -212,7 +212,8 @@ impl Feed {
         (self.must_report() || timed && self.has_unreported() && self.reports.is_empty()).then(|| self.report())
     }
 
-    /// A report with nothing but the fact that the retained messages for `filter` are queued. `None` if the feed is busy.
+    /// Reports that all retained messages for `filter` are queued. `None` if acknowledgements wait to be reported, or too
+    /// many reports are in flight.
     pub fn report_retained_queued(&mut self, filter: &str) -> Option<Progress> {
         let is_quiet = !self.has_unreported() && self.reports.len() < RETAINED_REPORTS;
         is_quiet.then(|| Progress { retained_queued: Some(filter.into()), ..self.report() })
