@@ -71,10 +71,24 @@ impl Drop for Threads {
     }
 }
 
+/// Starts a runtime of `count` threads with this `name`.
+///
+/// # Errors
+/// The system's error.
+pub fn runtime(name: &str, count: usize) -> io::Result<Runtime> {
+    let mut builder = Builder::new_multi_thread();
+    // By default, a task that is woken runs next, so a connection writes each message by itself. At the end of the queue, it
+    // writes those of all ready tasks together. With several threads, that queue would also wake a second thread.
+    #[cfg(tokio_unstable)]
+    if count == 1 {
+        builder.disable_lifo_slot();
+    }
+    builder.worker_threads(count).thread_name(name).enable_all().build()
+}
+
 impl Pool {
     fn start(&self) -> io::Result<Handle> {
-        let runtime =
-            Builder::new_multi_thread().worker_threads(self.count).thread_name(self.name).enable_all().build()?;
+        let runtime = runtime(self.name, self.count)?;
         Ok(self.runtime.lock().insert(runtime).handle().clone())
     }
 }

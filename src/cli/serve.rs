@@ -160,12 +160,7 @@ pub(crate) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let threads = (cores / 2).clamp(1, CONTROL_THREADS);
     wait_for_slot(&SystemClock);
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(threads)
-        .thread_name("control")
-        .enable_all()
-        .build()
-        .map_err(Failure::refused)
+    rookery_cluster::threads::runtime("control", threads).map_err(Failure::refused)
 }
 
 /// Ignores SIGHUP, which only asks for changed certificates to be loaded. By default it would end the process, and

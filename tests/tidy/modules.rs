@@ -1288,6 +1288,7 @@ pub const MODULES: &[Module] = &[
             PKI,
             PROTO,
             RNG,
+            THREADS,
             WEBPUBSUB,
             "src/api",
             "src/auth",
