@@ -1,6 +1,7 @@
 //! EdDSA for the crate `jsonwebtoken`: ring signs, and ed25519-dalek verifies. Every other algorithm is refused, so a token
 //! cannot trick the check into using one.
 
+use std::cell::Cell;
 use std::sync::Once;
 
 use ed25519_dalek::{Signature, VerifyingKey};
@@ -16,6 +17,11 @@ struct EdVerifier(VerifyingKey);
 
 static PROVIDER: CryptoProvider =
     CryptoProvider { signer_factory: signer, verifier_factory: verifier, key_utils: KeyUtils::new_unimplemented() };
+
+thread_local! {
+    /// Decoding a key takes a tenth as long as checking a signature, and clients that come together mostly have the same key.
+    static LAST_KEY: Cell<Option<VerifyingKey>> = const { Cell::new(None) };
+}
 
 /// Makes this the provider of `jsonwebtoken` in this process. May be called any number of times.
 pub(super) fn install() {
@@ -36,7 +42,12 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
     if *algorithm != Algorithm::EdDSA || key.family() != AlgorithmFamily::Ed {
         return Err(ErrorKind::InvalidAlgorithm.into());
     }
-    let key = VerifyingKey::try_from(key.try_get_as_bytes()?).map_err(|_| ErrorKind::InvalidEddsaKey)?;
+    let bytes = key.try_get_as_bytes()?;
+    let key = match LAST_KEY.get() {
+        Some(last) if last.as_bytes() == bytes => last,
+        _ => VerifyingKey::try_from(bytes).map_err(|_| ErrorKind::InvalidEddsaKey)?,
+    };
+    LAST_KEY.set(Some(key));
     Ok(Box::new(EdVerifier(key)))
 }
 
