@@ -65,6 +65,7 @@ impl Core {
     /// Adds up all buffers again, and frees idle ones.
     pub(super) fn recount(&mut self) {
         self.tenants.begin_recount();
+        self.clients.kept_by_idle().for_each(|(tenant, bytes)| self.tenants.count_session(tenant, bytes));
         self.clients.recount(|client, buffered, unread| {
             self.tenants.recount_client(client.tenant(), buffered, unread, client.settings());
             self.tenants.count_session(client.tenant(), client.kept_bytes());

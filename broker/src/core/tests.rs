@@ -27,6 +27,7 @@ mod exempt;
 mod farewell;
 mod feeds;
 mod hook;
+mod idle;
 mod ingest;
 mod memory;
 mod pages;

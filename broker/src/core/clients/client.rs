@@ -373,6 +373,10 @@ impl Client {
         self.unconfirmed.made().push((number, message));
     }
 
+    pub(super) fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
     /// Forgets retained messages whose publishes were acknowledged.
     fn forget_confirmed(&mut self) {
         let Self { unconfirmed, session, .. } = self;

@@ -51,7 +51,11 @@ impl Clients {
     /// Also begins to listen to those that have waited long for their CONNACK.
     pub fn overdue(&mut self, now: Moment, wall: UnixMillis, serving: bool) -> Vec<(ConnKey, Ending)> {
         let (mut ending, mut woken) = (Vec::new(), Vec::new());
-        for (_, conn) in &mut self.table {
+        match serving {
+            true => self.table.unmark_due(now, wall),
+            false => self.table.unmark_all(),
+        }
+        self.table.for_each_busy(|conn| {
             let waits_long = match &conn.phase {
                 Phase::Authenticating(_) => now.since(conn.opened) >= LISTEN_IN_CHECK_AFTER,
                 Phase::Claiming(claiming) => now.since(claiming.since) >= LISTEN_AFTER,
@@ -61,7 +65,7 @@ impl Clients {
                 woken.push(conn.key);
             }
             ending.extend(overdue(conn, now, wall, serving).map(|why| (conn.key, why)));
-        }
+        });
         woken.into_iter().for_each(|key| self.mark_dirty(key));
         ending
     }
@@ -78,6 +82,7 @@ impl Clients {
     }
 }
 
+/// A new reason here must also keep the connection from being marked as idle, or be a time in its mark.
 fn overdue(conn: &Conn, now: Moment, wall: UnixMillis, serving: bool) -> Option<Ending> {
     let client = match &conn.phase {
         Phase::Authenticating(_) => {

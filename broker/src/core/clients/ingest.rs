@@ -18,13 +18,13 @@ impl Clients {
 
     /// Reads again from the connections that waited for the log of `ingest`.
     pub fn resume_for_log(&mut self, ingest: IngestId) {
-        for (_, conn) in &mut self.table {
+        self.table.for_each_busy(|conn| {
             if let Phase::Active(client) = &mut conn.phase
                 && client.admitted.ingest() == Some(ingest)
                 && mem::take(&mut client.awaits_log)
             {
                 self.resumable.push(conn.key);
             }
-        }
+        });
     }
 }

@@ -13,6 +13,7 @@ mod output;
 mod parked;
 mod reads;
 mod search;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -22,7 +23,6 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use rookery_cluster::clock::Moment;
 use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
-use slab::Slab;
 
 pub use self::answers::{Answer, Counting, Persisting};
 pub use self::client::{Client, Durable, Forwarded};
@@ -32,6 +32,7 @@ pub use self::connection::{Importing, Stage};
 pub use self::deadlines::Watch;
 pub use self::holding::Holding;
 pub use self::output::Skipped;
+use self::table::{Idle, Table};
 use super::keys::{ConnKey, RouteIndex, TenantIndex};
 use super::view::{Admitted, Transport};
 use crate::mqtt::session::{Ending, OutBuffer, Settings};
@@ -39,7 +40,7 @@ use crate::mqtt::session::{Ending, OutBuffer, Settings};
 /// All clients of a worker.
 #[derive(Debug, Default)]
 pub struct Clients {
-    table: Slab<Conn>,
+    table: Table,
     generation: u32,
     /// Keys of the connections over which clients are served.
     served: BTreeMap<(BrokerId, ClientId), ConnKey>,
@@ -178,7 +179,9 @@ impl Clients {
             Phase::Active(client) | Phase::Parked(client) => client.lacks_confirmations(),
             _ => false,
         };
-        self.table.iter_mut().filter_map(|(_, conn)| lacks(conn).then_some(conn.key)).collect()
+        let mut keys = Vec::new();
+        self.table.for_each_busy(|conn| keys.extend(lacks(conn).then_some(conn.key)));
+        keys
     }
 
     /// All keys.
@@ -227,18 +230,19 @@ impl Clients {
 
     /// Gives new settings to the tenant's clients.
     pub fn reconfigure(&mut self, broker: BrokerId, settings: &Arc<Settings>) {
-        for (_, conn) in &mut self.table {
+        self.table.unmark_all();
+        self.table.for_each_busy(|conn| {
             let admitted = match &mut conn.phase {
                 Phase::Active(client) | Phase::Parked(client) => &mut client.admitted,
                 Phase::Importing(importing) => &mut importing.client_mut().admitted,
                 Phase::Claiming(claiming) => &mut claiming.admitted,
-                Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => continue,
+                Phase::Greeting(_) | Phase::Authenticating(_) | Phase::Closing => return,
             };
             if admitted.broker == broker {
                 let own = &admitted.settings;
                 admitted.settings = if own.exempt { Arc::new(settings.with_exemptions(own)) } else { settings.clone() };
             }
-        }
+        });
     }
 
     /// The largest packet that the client may send now; `None` if nothing is read from the connection. `serving`:
@@ -323,12 +327,12 @@ impl Clients {
 
     /// Reads again from connections that waited for the route.
     pub fn unblock(&mut self, route: RouteIndex) {
-        for (_, conn) in &mut self.table {
+        self.table.for_each_busy(|conn| {
             if conn.blocked_on == Some(route) {
                 conn.blocked_on = None;
                 self.resumable.push(conn.key);
             }
-        }
+        });
     }
 
     /// Packets may be read from the connection again.
@@ -394,16 +398,22 @@ impl Clients {
         Some(Buffered { tenant, before, now, sent: conn.out.taken() })
     }
 
-    /// Frees idle buffers. Calls `each` for every client with two numbers of bytes: buffered for the client, and
-    /// received from the client but not parsed.
+    /// The [`Client::kept_bytes`] of the idle clients, which the next [`Clients::recount`] leaves out.
+    pub fn kept_by_idle(&self) -> impl Iterator<Item = (TenantIndex, usize)> {
+        self.table.kept_by_idle()
+    }
+
+    /// Frees unused buffers, and marks idle connections. Calls `each` for every client that had no mark, with two numbers of
+    /// bytes: buffered for the client, and received from the client but not parsed.
     pub fn recount(&mut self, mut each: impl FnMut(&Client, usize, usize)) {
-        for (_, conn) in &mut self.table {
+        self.table.mark_idle(|conn| {
             conn.out.shrink();
             if let Some(client) = conn.client() {
                 let buffered = conn.out.len() + client.session.queued_bytes();
                 each(client, buffered, conn.unread.len());
                 conn.accounted = buffered;
             }
-        }
+            Idle::of(conn)
+        });
     }
 }

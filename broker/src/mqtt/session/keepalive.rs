@@ -33,7 +33,11 @@ impl KeepAlive {
     }
 
     pub fn expired(&self, now: Moment) -> bool {
-        self.is_on() && now.since(self.last) >= Duration::from_millis(u64::from(self.interval) * 1500)
+        self.ends().is_some_and(|end| now >= end)
+    }
+
+    pub fn ends(&self) -> Option<Moment> {
+        self.is_on().then(|| self.last + Duration::from_millis(u64::from(self.interval) * 1500))
     }
 }
 

@@ -173,4 +173,9 @@ impl Session {
     pub fn silent_too_long(&self, now: Moment) -> bool {
         self.keep_alive.expired(now)
     }
+
+    /// When the client will have been silent for too long; `None` without a keep-alive.
+    pub fn keep_alive_ends(&self) -> Option<Moment> {
+        self.keep_alive.ends()
+    }
 }
