@@ -12,8 +12,8 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use rookery_cluster::handle::{
-    ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, KeptSession, Run, SavedSession, SessionAsked,
-    SessionOffer, Sharding, WorkerPort,
+    ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, InterestChange, KeptSession, Run, SavedSession,
+    SessionAsked, SessionOffer, Sharding, WorkerPort,
 };
 use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
 use rookery_cluster::retained::Page;
@@ -232,6 +232,11 @@ impl Mailbox {
         self.reader.wake();
     }
 
+    /// Calls `work` with the worker's state. `false` if the worker is awake, or another thread has its state.
+    pub(crate) fn with_sleeper(&self, work: impl FnOnce(&mut Turns) -> bool) -> bool {
+        self.sleeper.try_lock().is_some_and(|mut sleeper| sleeper.as_deref_mut().is_some_and(work))
+    }
+
     /// Whether the mailbox is empty.
     pub fn is_empty(&self) -> bool {
         self.queue.lock().is_empty()
@@ -276,5 +281,9 @@ impl WorkerPort for Mailbox {
 
     fn post_all(&self, events: Vec<ClusterEvent>) {
         Mailbox::post_all(self, events.into_iter().map(Mail::Cluster));
+    }
+
+    fn apply_asleep(&self, changes: &[InterestChange]) -> bool {
+        self.with_sleeper(|sleeper| sleeper.apply_asleep(changes))
     }
 }

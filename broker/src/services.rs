@@ -75,6 +75,10 @@ pub trait Services: Send + Sync + 'static {
     fn subscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need, token: u64);
     /// Tells other workers and nodes that `worker` has no subscribers of the filter with this need any more.
     fn unsubscribe(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>, need: Need);
+    /// See [`crate::core::Effect::UnsubscribeSoon`].
+    fn unsubscribe_soon(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
+        self.unsubscribe(worker, broker, filter, Need::Unqueued);
+    }
     /// Asks how many subscribers the broker's `filters` have at all other nodes, then posts [`super::Mail::Counted`].
     fn count_subscribers(
         self: Arc<Self>,

@@ -252,6 +252,7 @@ impl Shared {
                 services.subscribe(worker, broker, filter, need, token)
             }
             Effect::Unsubscribe { broker, filter, need } => services.unsubscribe(worker, broker, filter, need),
+            Effect::UnsubscribeSoon { broker, filter } => services.unsubscribe_soon(worker, broker, filter),
             Effect::CountSubscribers { conn, broker, filters } => {
                 services.clone().count_subscribers(self.mailbox(), conn, broker, filters);
             }

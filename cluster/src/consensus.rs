@@ -181,6 +181,12 @@ pub trait Consensus: Send + Sync + 'static {
     /// Waits until the status of `group` differs from `seen`, and gives the new one.
     fn changed(&self, group: GroupId, seen: GroupStatus) -> BoxFuture<'_, GroupStatus>;
 
+    /// As [`Consensus::changed`], but may go on waiting while `leader` and `leads` are as in `seen`. So the entries of a busy
+    /// group need not wake the caller.
+    fn leader_changed(&self, group: GroupId, seen: GroupStatus) -> BoxFuture<'_, GroupStatus> {
+        self.changed(group, seen)
+    }
+
     /// On the leader only: makes exactly `voters` the voters and `learners` the learners. New voters are first added as
     /// learners, and get their votes once they have caught up. The caller may give up at any time; the next change goes
     /// on from there.

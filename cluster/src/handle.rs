@@ -53,6 +53,12 @@ pub trait WorkerPort: Send + Sync + 'static {
     fn post_all(&self, events: Vec<ClusterEvent>) {
         events.into_iter().for_each(|event| self.post(event));
     }
+
+    /// Applies changes of filters for a worker that sleeps, which is cheaper than waking it. If this returns `true`, the
+    /// changes count as confirmed. Otherwise nothing was applied, and they must be posted.
+    fn apply_asleep(&self, _changes: &[InterestChange]) -> bool {
+        false
+    }
 }
 
 /// A worker's mailbox, shared.

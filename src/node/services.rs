@@ -348,6 +348,12 @@ impl Services for NodeServices {
         });
     }
 
+    fn unsubscribe_soon(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
+        if let Some(forward) = self.forward.get() {
+            forward.unsubscribe_soon(worker, broker, filter);
+        }
+    }
+
     fn interest_seen(&self, worker: WorkerId, token: u64) {
         if let Some(forward) = self.forward.get() {
             forward.interest_seen(worker, token);

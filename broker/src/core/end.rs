@@ -6,7 +6,7 @@ mod redirect;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_cluster::handle::{Keep, Leave};
+use rookery_cluster::handle::{Keep, Leave, Need};
 
 pub(super) use self::claims::HeldClaims;
 use self::claims::Releasing;
@@ -185,7 +185,11 @@ impl Core {
             Some(keep) => _ = self.park(key, client, keep.expiry, out),
             None => {
                 self.report_queue(&mut client);
+                let first = out.len();
                 self.delete_session(key, client, out);
+                if leave.keep.is_some() {
+                    out[first..].iter_mut().for_each(delay_unsubscribe);
+                }
             }
         }
     }
@@ -304,5 +308,12 @@ fn for_connack(ending: Ending) -> Ending {
     match ending.reason {
         ReasonCode::USE_ANOTHER_SERVER | ReasonCode::SERVER_UNAVAILABLE => ending,
         _ => Ending { reason: ReasonCode::SERVER_UNAVAILABLE, ..ending },
+    }
+}
+
+/// The shard of a kept session still has its queued filters, so no PUBACK depends on this worker's.
+fn delay_unsubscribe(effect: &mut Effect) {
+    if let Effect::Unsubscribe { broker, filter, need: Need::Unqueued } = effect {
+        *effect = Effect::UnsubscribeSoon { broker: *broker, filter: filter.clone() };
     }
 }

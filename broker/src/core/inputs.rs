@@ -188,6 +188,8 @@ pub enum Effect {
     Subscribe { broker: BrokerId, filter: Arc<str>, need: Need, token: u64 },
     /// Tell them that no client here is subscribed to the filter with this need any more.
     Unsubscribe { broker: BrokerId, filter: Arc<str>, need: Need },
+    /// The same for [`Need::Unqueued`], when the session stays in its shard. The others need not learn of that at once.
+    UnsubscribeSoon { broker: BrokerId, filter: Arc<str> },
     /// Confirm that the interest changes of `token` are in effect here.
     InterestSeen { token: u64 },
     /// Ask how many subscribers the filters have at all other nodes; answered by [`Input::Counted`].

@@ -12,6 +12,8 @@ use crate::mailbox::Mailbox;
 const SLICE: usize = 32;
 /// Once so much input has come during a round, the worker finishes it at once. Otherwise output would pile up.
 pub(super) const READ_AHEAD_BYTES: usize = 128 << 10;
+/// A larger write is hardly cheaper for each byte.
+const LARGE_WRITE_BYTES: usize = 32 << 10;
 
 /// The slots of the connections that have output or are to be closed, oldest first, each at most once.
 ///
@@ -44,6 +46,12 @@ impl Due {
         }
         let may_read = input_bytes.wrapping_sub(self.input_before) < READ_AHEAD_BYTES;
         if may_read { self.left_in_round.min(SLICE) } else { self.left_in_round }
+    }
+
+    /// Whether a turn that has read so many bytes should write now, while they are in the processor's cache. Not if many
+    /// connections share them: more input would save writes then.
+    pub(super) fn has_read_enough(&self, bytes: usize) -> bool {
+        bytes >= READ_AHEAD_BYTES.max(self.slots.len() * LARGE_WRITE_BYTES)
     }
 
     pub(super) fn take(&mut self) -> Option<u32> {
@@ -101,6 +109,15 @@ mod tests {
         assert_eq!(serve(&mut due, 0), [7, 2, 0]);
         due.add(7);
         assert_eq!((serve(&mut due, 0), due.len()), (vec![7], 0));
+    }
+
+    #[test]
+    fn a_turn_stops_reading_only_if_its_writes_are_large() {
+        let mut due = Due::default();
+        due.add(0);
+        assert_eq!([READ_AHEAD_BYTES - 1, READ_AHEAD_BYTES].map(|bytes| due.has_read_enough(bytes)), [false, true]);
+        (0..100).for_each(|slot| due.add(slot));
+        assert_eq!([99, 100].map(|writes| due.has_read_enough(writes * LARGE_WRITE_BYTES)), [false, true]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rookery_cluster::clock::Moment;
+use rookery_cluster::handle::InterestChange;
 use rookery_cluster::ids::WorkerId;
 use tokio::runtime::Handle;
 use tokio::task::{coop, yield_now};
@@ -133,10 +134,14 @@ impl Turns {
         if let Some(Stop { reason, .. }) = self.stop.as_ref().filter(|_| has_mail) {
             self.shared.step(Input::CloseAll { reason: *reason });
         }
+        let input_before = self.shared.input_bytes.get();
         for _ in 0..self.woken.len().min(SOCKETS_PER_TURN) {
             renew_budget().await;
             let Some(slot) = self.woken.pop_front() else { break };
             self.serve(slot, true);
+            if self.shared.due.get_mut().has_read_enough(self.shared.input_bytes.get().wrapping_sub(input_before)) {
+                break;
+            }
         }
         if let Some(sleeper) = self.shared.flush_due(is_quiet && self.due() <= FEW_CONNECTIONS) {
             self.stand_in_for(sleeper);
@@ -185,8 +190,7 @@ impl Turns {
     /// Takes the turn of a worker that has got a batch without being woken. Wakes it if that leaves anything to do.
     fn stand_in_for(&mut self, other: WorkerId) {
         let mailbox = &self.shared.config.mailboxes[usize::from(other.0)];
-        let is_done = mailbox.sleeper.try_lock().is_some_and(|mut it| it.as_mut().is_some_and(|it| it.short_turn()));
-        if !is_done {
+        if !mailbox.with_sleeper(Self::short_turn) {
             return mailbox.ring();
         }
         // The PUBACKs can leave in this turn.
@@ -205,6 +209,11 @@ impl Turns {
         self.sweep();
         (0..FEW_CONNECTIONS).for_each(|_| self.serve_next_due());
         self.due() == 0 && !self.shared.needs_flush()
+    }
+
+    /// Applies changes of filters on another thread, unless they would overtake mail or other work. Returns whether it did.
+    pub(crate) fn apply_asleep(&mut self, changes: &[InterestChange]) -> bool {
+        !self.has_work() && self.shared.core.get_mut().apply_without_effects(changes)
     }
 
     /// Waits until the sockets are closed, then hands over the sessions that the worker keeps. Until then, it still accepts

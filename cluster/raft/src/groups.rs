@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use parking_lot::{Mutex, RwLock};
 use rookery_cluster::consensus::{Applied, BoxFuture, Consensus, Flapped, GroupStatus, LogEnd, ProposeError};
 use rookery_cluster::disk::SharedDisk;
@@ -377,6 +378,24 @@ impl Consensus for Groups {
                 tokio::select! {
                     now = elsewhere => return now,
                     // The sender lives as long as `self`.
+                    _ = changes.changed() => {}
+                }
+            }
+        })
+    }
+
+    fn leader_changed(&self, group: GroupId, seen: GroupStatus) -> BoxFuture<'_, GroupStatus> {
+        Box::pin(async move {
+            let mut changes = self.0.changes.subscribe();
+            loop {
+                let replica = self.0.replica(group);
+                let role_changed = OptionFuture::from(replica.as_ref().map(Replica::role_changed));
+                let now = self.status(group);
+                if (now.leader, now.leads) != (seen.leader, seen.leads) {
+                    return now;
+                }
+                tokio::select! {
+                    Some(()) = role_changed => {}
                     _ = changes.changed() => {}
                 }
             }

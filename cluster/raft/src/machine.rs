@@ -35,6 +35,8 @@ pub(crate) struct Signals {
     pub(crate) snapshot_due: Notify,
     /// A snapshot was saved, so `purge` has changed.
     pub(crate) snapshot_saved: Notify,
+    /// The replica has another role or leader, or has stopped.
+    pub(crate) role_changed: Notify,
     /// What the last saved snapshot allows.
     pub(crate) purge: Mutex<Purge>,
     /// Why the machine stopped, in words for the operator.
@@ -50,6 +52,7 @@ impl Signals {
         tracing::error!(%group, why, "this replica stops; the others go on");
         let error = io::Error::new(io::ErrorKind::InvalidData, why.clone());
         self.stopped.lock().get_or_insert(why);
+        self.role_changed.notify_waiters();
         error
     }
 }

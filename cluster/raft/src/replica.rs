@@ -127,6 +127,7 @@ impl Replica {
             if role != latest {
                 role = latest;
                 self.node_heartbeats.hurry();
+                self.announce_role().await;
             }
             let for_files = OptionFuture::from(self.files.as_ref().map(|files| files.snapshot_due()));
             let goes_on = tokio::select! {
@@ -136,9 +137,27 @@ impl Replica {
                 changed = metrics.changed() => changed.is_ok(),
             };
             if !goes_on {
-                return;
+                return self.announce_role().await;
             }
         }
+    }
+
+    /// Wakes those who wait for [`Replica::role_changed`], as soon as the status shows the change. openraft updates the
+    /// server metrics before the metrics that the status is made of.
+    async fn announce_role(&self) {
+        let server = self.raft.server_metrics();
+        let is_current = |metrics: &RaftMetrics<Types>| {
+            let server = server.borrow_watched();
+            (metrics.state, metrics.current_leader) == (server.state, server.current_leader)
+        };
+        // After an error, the metrics do not change any more.
+        let _ = self.raft.metrics().wait_until(is_current).await;
+        self.signals.role_changed.notify_waiters();
+    }
+
+    /// Resolves at the first change of the role or the leader after this call.
+    pub(crate) fn role_changed(&self) -> impl Future<Output = ()> {
+        self.signals.role_changed.notified()
     }
 
     /// Purges what the last snapshot allows. False if the replica has stopped.

@@ -11,11 +11,11 @@ use tokio::time::sleep;
 
 use super::following::{Following, OutOfOrder};
 use super::pressure::Pressure;
-use super::source::until_status;
+use super::source::until_leader;
 use super::wire::{Reply, Request};
 use super::{DiskFill, FeedsConfig, service};
 use crate::backoff::Backoff;
-use crate::handle::{BorrowOrder, Borrower, FeedEvent, FeedOrder, Reader, Receipt};
+use crate::handle::{BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Receipt};
 use crate::ids::{GroupId, NodeId, Nonce, WorkerId};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
@@ -97,7 +97,7 @@ impl Link {
                 let is_other = |now: Option<NodeId>| now.is_some_and(|now| now != leader) && now != status.leader;
                 tokio::select! {
                     () = self.follow(leader, &mut has_worked) => {}
-                    () = until_status(consensus, self.shard, |now| is_other(now.leader)) => has_worked = true,
+                    () = until_leader(consensus, self.shard, |now| is_other(now.leader)) => has_worked = true,
                 }
                 self.end_link();
             }
@@ -165,10 +165,12 @@ impl Link {
                 // A mailbox that nobody reads any more must not keep the link.
                 let link = Arc::downgrade(self);
                 let applied = move || _ = link.upgrade().map(|link| link.change(|it| it.on_applied(version)));
-                let receipt = Receipt::new(config.workers.len(), Box::new(applied)).into();
-                let (count, to) = ((!is_whole).then_some(changes.len()), self.config.clone());
-                let post = move |changes| to.post_to_all(&FeedEvent::Filters { shard, changes, receipt });
-                config.filters.apply(changes, count, post);
+                let receipt = Arc::new(Receipt::new(config.workers.len(), Box::new(applied)));
+                let (count, shared) = ((!is_whole).then_some(changes.len()), receipt.clone());
+                let event =
+                    move |changes| ClusterEvent::Feed(FeedEvent::Filters { shard, changes, receipt: shared.clone() });
+                let asleep = config.filters.apply(changes, count, config.workers.clone(), event);
+                asleep.iter().for_each(|_| receipt.done());
             }
             Reply::Loans(loans) => {
                 let by_worker = self.state.lock().following.on_loans(loans);

@@ -28,8 +28,6 @@ use crate::limits::USUAL_PACKET_BYTES;
 use crate::queues::{Amount, Key, Message, MessageStore};
 use crate::sessions::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
 
-/// The status of a busy shard changes with every entry. It is looked at no more often than this.
-const STATUS_EVERY: Duration = Duration::from_millis(50);
 /// Readers whose messages one call of the blocking threads reads.
 const DISK_TURNS: usize = 16;
 /// Turns after which a link lets other tasks run, even if they brought no message.
@@ -78,21 +76,18 @@ impl Sources {
             wakers.insert(*last_link, woken.clone());
             *last_link
         };
-        let deposed = async move { until_status(&consensus, shard, |status| !status.leads).await }.boxed();
+        let deposed = async move { until_leader(&consensus, shard, |status| !status.leads).await }.boxed();
         let (replies, unreadable) = Default::default();
         let serving = Serving { source, link, woken, requests, deposed, replies, unreadable };
         Some(stream::unfold(serving, async |mut serving| Some((serving.next().await?, serving))).boxed())
     }
 }
 
-/// Waits until the status of a shard is as `holds` says.
-pub(super) async fn until_status(consensus: &SharedConsensus, shard: GroupId, holds: impl Fn(&GroupStatus) -> bool) {
-    loop {
-        let status = consensus.status(shard);
-        if holds(&status) || holds(&consensus.changed(shard, status).await) {
-            return;
-        }
-        sleep(STATUS_EVERY).await;
+/// Waits until the leader of a shard is as `holds` says.
+pub(super) async fn until_leader(consensus: &SharedConsensus, shard: GroupId, holds: impl Fn(&GroupStatus) -> bool) {
+    let mut status = consensus.status(shard);
+    while !holds(&status) {
+        status = consensus.leader_changed(shard, status).await;
     }
 }
 

@@ -52,8 +52,8 @@ pub(super) struct Inner {
     live: Mutex<Live>,
     pub(super) interest: Mutex<InterestState>,
     pub(super) filters: FilterTable,
-    /// Notified when a barrier begins while none was waiting.
-    pub(super) barrier_began: tokio::sync::Notify,
+    /// Notified when the exchange must be woken sooner than planned.
+    pub(super) interest_timer_set: tokio::sync::Notify,
     pub(super) serving: RwLock<Serving>,
     /// Notified when a peer has acknowledged interest.
     pub(super) acknowledged: tokio::sync::Notify,
@@ -111,7 +111,7 @@ impl Inner {
             control: config.control,
             live: Mutex::default(),
             interest: Mutex::new(InterestState::new(count)),
-            barrier_began: tokio::sync::Notify::new(),
+            interest_timer_set: tokio::sync::Notify::new(),
             serving: RwLock::default(),
             acknowledged: tokio::sync::Notify::new(),
             complete: tokio::sync::watch::Sender::new(false),
@@ -165,11 +165,12 @@ impl Inner {
         }
     }
 
-    pub(super) fn interest_seen(&self, worker: WorkerId, token: u64) {
+    /// Notes that a worker has a list of changes. Returns the input that tells the exchange.
+    pub(super) fn note_seen(&self, worker: WorkerId, token: u64) -> Input {
         if let Some(own) = self.workers.get(usize::from(worker.0)) {
             own.seen.fetch_max(token, Ordering::AcqRel);
         }
-        self.input(Input::Seen { worker, token });
+        Input::Seen { worker, token }
     }
 
     pub(super) fn stats(&self) -> ForwardStats {

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::driver::Inner;
 use super::interest_in::FromPeer;
 use super::interest_out::ToPeer;
+use crate::clock::Moment;
 use crate::handle::{ClusterEvent, Run};
 use crate::ids::{BrokerId, Incarnation, NodeId, WorkerId};
 use crate::interest::{Exchange, Input, Link, Output, Stats};
@@ -17,6 +19,10 @@ use crate::interest::{Exchange, Input, Link, Output, Stats};
 pub(super) struct InterestState {
     exchange: Exchange,
     outputs: Vec<Output>,
+    /// The lists that workers have got in their sleep during this step.
+    confirmed: Vec<(WorkerId, u64)>,
+    /// When [`tick`] wakes the exchange next.
+    timer: Option<Moment>,
     to: BTreeMap<NodeId, (Link, Arc<ToPeer>)>,
     from: BTreeMap<NodeId, (Link, Arc<FromPeer>)>,
 }
@@ -41,7 +47,8 @@ impl Serving {
 
 impl InterestState {
     pub(super) fn new(workers: u16) -> Self {
-        Self { exchange: Exchange::new(workers), outputs: Vec::new(), to: BTreeMap::new(), from: BTreeMap::new() }
+        let (outputs, confirmed, timer, to, from) = Default::default();
+        Self { exchange: Exchange::new(workers), outputs, confirmed, timer, to, from }
     }
 
     pub(super) fn stats(&self) -> Stats {
@@ -86,19 +93,20 @@ impl Inner {
     }
 
     fn step(&self, state: &mut InterestState, input: Input) {
-        let idle = state.exchange.next_wakeup().is_none();
         let acknowledged = matches!(input, Input::Acknowledged { .. });
-        let mut outputs = std::mem::take(&mut state.outputs);
-        state.exchange.step(self.clock.now(), input, &mut outputs);
-        for output in outputs.drain(..) {
-            self.perform(state, output);
+        let (now, mut outputs, mut next) = (self.clock.now(), std::mem::take(&mut state.outputs), Some(input));
+        while let Some(input) = next {
+            state.exchange.step(now, input, &mut outputs);
+            outputs.drain(..).for_each(|output| self.perform(state, output));
+            next = state.confirmed.pop().map(|(worker, token)| self.note_seen(worker, token));
         }
         state.outputs = outputs;
         if acknowledged {
             self.acknowledged.notify_waiters();
         }
-        if idle && state.exchange.next_wakeup().is_some() {
-            self.barrier_began.notify_one();
+        if let Some(wakeup) = state.exchange.next_wakeup().filter(|at| state.timer.is_none_or(|timer| *at < timer)) {
+            state.timer = Some(wakeup);
+            self.interest_timer_set.notify_one();
         }
     }
 
@@ -106,10 +114,9 @@ impl Inner {
         match output {
             Output::Interest { workers, token, list } => {
                 let ports = Vec::from_iter(workers.iter().map(|worker| self.ports[usize::from(worker.0)].clone()));
-                let count = list.count();
-                self.filters.apply(list.into_changes(), count, move |changes| {
-                    ports.iter().for_each(|port| port.post(ClusterEvent::Interest { token, changes: changes.clone() }));
-                });
+                let (count, event) = (list.count(), move |changes| ClusterEvent::Interest { token, changes });
+                let asleep = self.filters.apply(list.into_changes(), count, ports, event);
+                state.confirmed.extend(asleep.into_iter().map(|position| (workers[position], token)));
             }
             Output::Barrier { worker, token, seen } => {
                 if !seen {
@@ -161,17 +168,19 @@ impl Inner {
     }
 }
 
-/// Wakes the exchange when a barrier times out.
+/// Wakes the exchange at the times that it asks for.
 pub(super) async fn tick(inner: Arc<Inner>) {
     loop {
-        let next = inner.interest.lock().exchange.next_wakeup();
-        match next {
-            // All barriers have the same timeout, so a later one never ends earlier.
-            Some(at) => {
-                tokio::time::sleep(at.since(inner.clock.now())).await;
-                inner.input(Input::Tick);
+        let timer = inner.interest.lock().timer;
+        let due = OptionFuture::from(timer.map(|at| tokio::time::sleep(at.since(inner.clock.now()))));
+        tokio::select! {
+            biased;
+            () = inner.interest_timer_set.notified() => {}
+            Some(()) = due => {
+                let mut state = inner.interest.lock();
+                state.timer = None;
+                inner.step(&mut state, Input::Tick);
             }
-            None => inner.barrier_began.notified().await,
         }
     }
 }

@@ -139,9 +139,14 @@ impl Forward {
         self.inner.input(Input::Unsubscribe { worker, interest: Interest { broker, filter }, need });
     }
 
+    /// See [`Input::UnsubscribeSoon`].
+    pub fn unsubscribe_soon(&self, worker: WorkerId, broker: BrokerId, filter: Arc<str>) {
+        self.inner.input(Input::UnsubscribeSoon { worker, interest: Interest { broker, filter } });
+    }
+
     /// `worker` has applied all `ClusterEvent::Interest` lists up to `token`.
     pub fn interest_seen(&self, worker: WorkerId, token: u64) {
-        self.inner.interest_seen(worker, token);
+        self.inner.input(self.inner.note_seen(worker, token));
     }
 
     /// Waits until every live peer has sent its interest. A peer sends it only to incarnations that it knows to be live.

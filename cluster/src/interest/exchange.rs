@@ -1,6 +1,7 @@
 //! One node's view of the subscription interest in the cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::barrier::Barriers;
 use super::inbound::Inbound;
@@ -11,6 +12,11 @@ use crate::clock::Moment;
 use crate::handle::{Holder, Need};
 use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 
+/// The longest wait of an [`Input::UnsubscribeSoon`]. Meanwhile, messages come to its worker in vain.
+pub(super) const REMOVAL_DELAY: Duration = Duration::from_millis(100);
+/// Most removals that wait.
+pub(super) const WAITING_REMOVALS: usize = 64;
+
 /// The filters that have subscribers, as one node knows them.
 ///
 /// Call [`Exchange::step`] for each input, and perform its outputs in order before the next step. When
@@ -18,6 +24,8 @@ use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 pub struct Exchange {
     workers: Workers,
     own: Interests,
+    /// See [`REMOVAL_DELAY`]. Each has the time at which it is due.
+    removals: Vec<(Moment, WorkerId, Interest)>,
     peers: BTreeMap<NodeId, Peer>,
     barriers: Barriers,
     /// Whether the live set is known.
@@ -38,6 +46,7 @@ impl Exchange {
         Self {
             workers: Workers::new(workers),
             own: Interests::default(),
+            removals: Vec::new(),
             peers: BTreeMap::new(),
             barriers: Barriers::default(),
             informed: false,
@@ -65,7 +74,7 @@ impl Exchange {
 
     /// When to pass [`Input::Tick`].
     pub fn next_wakeup(&self) -> Option<Moment> {
-        self.barriers.next_deadline()
+        self.barriers.next_deadline().into_iter().chain(self.removals.first().map(|(due, ..)| *due)).min()
     }
 
     /// Counters since the start.
@@ -93,12 +102,20 @@ impl Exchange {
         match input {
             Input::Live(live) => self.on_live(&live, out),
             Input::Subscribe { worker, interest, need, token } => {
+                self.apply_removals(out);
                 self.change_own(worker, &interest, |own| own.insert((worker, need), interest.clone()), out);
                 // Also if other workers had the filter before: their barriers may not have ended yet.
                 let peers = self.peers.iter().map(|(node, peer)| (*node, peer.to.due())).collect();
                 self.barriers.begin(now, worker, token, self.workers.due(), peers);
             }
+            Input::UnsubscribeSoon { worker, interest } => {
+                self.removals.push((now + REMOVAL_DELAY, worker, interest));
+                if self.removals.len() > WAITING_REMOVALS {
+                    self.apply_removals(out);
+                }
+            }
             Input::Unsubscribe { worker, interest, need } => {
+                self.apply_removals(out);
                 self.change_own(worker, &interest, |own| own.remove((worker, need), &interest), out);
             }
             Input::Seen { worker, token } => self.workers.seen(worker, token),
@@ -131,7 +148,13 @@ impl Exchange {
                     out.push(Output::Close { peer: incarnation, link });
                 }
             }
-            Input::Tick => {}
+            Input::Tick => self.apply_removals(out),
+        }
+    }
+
+    fn apply_removals(&mut self, out: &mut Vec<Output>) {
+        for (_, worker, interest) in std::mem::take(&mut self.removals) {
+            self.change_own(worker, &interest, |own| own.remove((worker, Need::Unqueued), &interest), out);
         }
     }
 

@@ -82,6 +82,8 @@ pub enum Input {
     Subscribe { worker: WorkerId, interest: Interest, need: Need, token: u64 },
     /// `worker` has no subscribers to the filter with this need any more.
     Unsubscribe { worker: WorkerId, interest: Interest, need: Need },
+    /// The same for [`Need::Unqueued`], but it may wait briefly to share a message with the next change.
+    UnsubscribeSoon { worker: WorkerId, interest: Interest },
     /// `worker` has applied all lists up to `token`.
     Seen { worker: WorkerId, token: u64 },
     /// The link that carries this node's interest to `peer` is up. `resumes`: see [`Exchange::has_filters_of`].

@@ -290,3 +290,39 @@ fn a_link_that_comes_back_carries_what_was_not_acknowledged_up_to_a_bound() {
         [Output::Send { peer: P2, link: 3, message: snapshot(6, &["known", "lost"]) }]
     );
 }
+
+/// A session subscribes to each of `filters`, and then leaves. Returns the changes that the peer is sent about its leaving.
+fn session_leaves(exchange: &mut Exchange, filters: &[String]) -> usize {
+    let need = Need::Unqueued;
+    for (through, filter) in (2..).zip(filters) {
+        step(exchange, Input::Subscribe { worker: W0, interest: interest(filter), need, token: through });
+        step(exchange, Input::Acknowledged { peer: P2, link: 1, through });
+    }
+    let leave = |filter: &String| step(exchange, Input::UnsubscribeSoon { worker: W0, interest: interest(filter) });
+    let count = |output| match output {
+        Output::Send { message: Message { content: Content::Changes(changes), .. }, .. } => changes.len(),
+        _ => 0,
+    };
+    filters.iter().flat_map(leave).map(count).sum()
+}
+
+#[test]
+fn the_filter_of_a_session_that_leaves_is_removed_with_the_next_change_or_after_a_delay() {
+    let cases: [(_, &[_]); 3] = [
+        (subscribe(W0, "b", 9), &[("a", false), ("b", true)]),
+        (subscribe(W0, "a", 9), &[("a", true)]),
+        (Input::Tick, &[("a", false)]),
+    ];
+    for (next, sent) in cases {
+        let mut exchange = settled();
+        assert_eq!(session_leaves(&mut exchange, &["a".into()]), 0);
+        assert_eq!(exchange.next_wakeup(), Some(at(0) + exchange::REMOVAL_DELAY));
+        assert!(step(&mut exchange, next).contains(&Output::Send { peer: P2, link: 1, message: changes(3, sent) }));
+    }
+}
+
+#[test]
+fn many_removals_do_not_wait() {
+    let many = Vec::from_iter((0..=exchange::WAITING_REMOVALS).map(|number| number.to_string()));
+    assert_eq!(session_leaves(&mut settled(), &many), many.len());
+}

@@ -114,6 +114,17 @@ async fn a_barrier_waits_for_every_worker_of_every_live_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removal_that_may_wait_arrives_without_a_further_change() {
+    let (a, b, _ab, _ba) = pair(1).await;
+    for token in 1..=2 {
+        a.forward.subscribe(W0, B, "t".into(), Need::Unqueued, token);
+        b.worker(W0).until("b has the filter", |heard| !heard.view.is_empty()).await;
+        a.forward.unsubscribe_soon(W0, B, "t".into());
+        b.worker(W0).until("b has forgotten", |heard| heard.view.is_empty()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interest_survives_a_broken_link_and_catches_up() {
     let (a, b, ab, _ba) = pair(1).await;
     a.subscribe(W0, "old", 1).await;

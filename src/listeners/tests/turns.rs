@@ -146,3 +146,14 @@ async fn a_flood_gets_the_same_share_of_each_turn() {
     assert_eq!(shares[2..], [shares[1]; 3], "{shares:?}");
     assert!(shares[1] > 0);
 }
+
+#[tokio::test]
+async fn filters_for_a_sleeper_do_not_overtake_its_mail() {
+    let (world, mut work) = world_with_sleeper();
+    let mailbox = world.workers[0].mailbox();
+    let applies = || rookery_cluster::handle::WorkerPort::apply_asleep(&**mailbox, &[]);
+    assert!(!applies(), "the worker has not begun");
+    running(&mut work, until(applies)).await;
+    mailbox.post(Mail::Sync(Box::new(|| ())));
+    assert!(!applies());
+}

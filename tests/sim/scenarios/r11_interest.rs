@@ -34,6 +34,20 @@ fn r11_the_barrier_waits_for_the_workers() {
     });
 }
 
+/// Sleeping workers get the filter without running, and use it for the first publish that they read.
+#[test]
+fn r11_the_barrier_does_not_wake_sleeping_workers() {
+    scene(|s| {
+        let (ann, bob) = (s.up("ann", A), s.up("bob", B));
+        (0..s.shape.workers as usize).for_each(|worker| s.stall_asleep(B, worker, 1000));
+        s.subscribe(ann, "t", AtLeastOnce);
+        s.must("granted", 300, || s.suback(ann, "t") == Some(ReasonCode::GRANTED_QOS_1));
+        s.publish(bob, "t", AtLeastOnce);
+        s.must("delivered", 1500, || s.got(ann).len() == 1);
+        s.end();
+    });
+}
+
 /// A live peer that is out of reach: the filter gets 0x83 at the barrier's timeout.
 #[test]
 fn r11_the_barrier_ends_at_its_timeout() {

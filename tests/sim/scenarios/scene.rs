@@ -215,7 +215,13 @@ impl Scene {
         (0..self.shape.workers as usize).for_each(|worker| self.stall_one(node, worker, millis));
     }
 
+    /// The worker has mail, so no other thread does its work.
     pub fn stall_one(&self, node: Node, worker: usize, millis: u64) {
+        self.stall_asleep(node, worker, millis);
+        self.machine(node).workers()[worker].mailbox.post(Mail::Sync(Box::new(|| ())));
+    }
+
+    pub fn stall_asleep(&self, node: Node, worker: usize, millis: u64) {
         let worker = self.machine(node).workers().remove(worker);
         worker.stall(true);
         self.after(millis, move |_| worker.stall(false));

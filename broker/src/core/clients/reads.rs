@@ -138,9 +138,9 @@ impl Client {
         }
     }
 
-    /// Whether a read for `filter` begins after a SUBACK that still waits.
-    pub fn reads_after_suback(&self, filter: &str) -> bool {
-        self.answers.iter().flat_map(|answer| &answer.reads).any(|(_, read)| **read == *filter)
+    /// The filters whose reads begin after a SUBACK that still waits.
+    pub fn reads_after_suback(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.answers.iter().flat_map(|answer| &answer.reads).map(|(_, filter)| filter)
     }
 
     /// Whether the client has yet to get retained messages for `filter`.

@@ -42,6 +42,11 @@ impl Core {
         }
     }
 
+    /// Whether no change of interest would have to wait for the store.
+    pub(in crate::core) fn confirms_at_once(&self) -> bool {
+        self.retention.unconfirmed.is_none() && !self.routes.has_unsent(Holder::Store)
+    }
+
     /// Confirms the waiting changes of interest, unless the store still lacks publishes that may yet be acknowledged.
     pub(in crate::core) fn confirm_kept(&mut self, now: Moment, out: &mut Vec<Effect>) {
         let Some(Unconfirmed { token, since, begins }) = self.retention.unconfirmed else { return };

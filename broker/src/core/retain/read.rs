@@ -126,7 +126,7 @@ impl Core {
         let is_queued = self.tenants[client.tenant()].options(key, filter).is_some_and(|it| it.qos != QoS::AtMostOnce);
         let Some(session) = client.session_name().filter(|_| is_queued) else { return };
         // A repeated SUBSCRIBE has marked the subscription again, and only its own read may remove that mark.
-        let is_last = page.next.is_none() && !client.reads_after_suback(filter);
+        let is_last = page.next.is_none() && !client.reads_after_suback().any(|later| **later == *filter);
         // A report shares its commit with claims and releases. It could overtake messages, so the page must be empty.
         if is_last
             && page.found.is_empty()

@@ -7,7 +7,23 @@ use super::{Core, Effect};
 use crate::core::View;
 use crate::core::keys::FOR_SHARDS;
 
+/// A cache of matches up to this size is emptied within microseconds, bytes.
+const SMALL_CACHE_BYTES: usize = 64 << 10;
+
 impl Core {
+    /// Applies changes of filters outside a step, if that is quick and they could be confirmed at once. Returns whether it did.
+    pub fn apply_without_effects(&mut self, changes: &[InterestChange]) -> bool {
+        let is_quick = |change: &InterestChange| {
+            let InterestChange::Hashed { broker, .. } = change else { return false };
+            self.tenants.find(*broker).is_none_or(|it| self.tenants[it].remembered_bytes() <= SMALL_CACHE_BYTES)
+        };
+        let applies = self.confirms_at_once() && self.feeds.unknown_shards().is_empty() && changes.iter().all(is_quick);
+        if applies {
+            self.apply_interest(changes);
+        }
+        applies
+    }
+
     pub(in crate::core) fn on_interest(
         &mut self,
         token: u64,

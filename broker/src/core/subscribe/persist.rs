@@ -44,7 +44,8 @@ impl Core {
         reads: &[(usize, Arc<str>)],
     ) -> Option<Effect> {
         let client = self.clients.served(key)?;
-        let (tenant, reads) = (&self.tenants[client.tenant()], BTreeSet::from_iter(reads.iter().map(|(_, it)| it)));
+        let tenant = &self.tenants[client.tenant()];
+        let reads = BTreeSet::from_iter(reads.iter().map(|(_, it)| it).chain(client.reads_after_suback()));
         let bits = |filter: &Arc<str>| {
             let options = tenant.options(key, filter)?;
             // If this connection ends before they are queued, the next one reads them.

@@ -129,3 +129,33 @@ fn what_is_never_acknowledged_holds_no_interest_back() {
     assert!(effects.contains(&Effect::InterestSeen { token: 5 }), "{effects:?}");
     assert_eq!(w.sent(p, Version::V5), [disconnect(ReasonCode::SERVER_BUSY)]);
 }
+
+/// What a worker gets when `holder` has a new filter.
+fn new_filter(holder: Holder, filter: &str) -> Arc<[InterestChange]> {
+    let change = InterestChange::Add { holder, broker: B, filter: filter.into(), need: Need::Acceptance };
+    rookery_cluster::interest::Table::new(1).apply([change])
+}
+
+#[test]
+fn a_filter_that_is_applied_outside_a_step_gets_the_next_publish() {
+    let mut w = World::new();
+    let (p, _) = w.connect(Version::V5, "p");
+    w.publish(p, "t", None);
+    assert!(w.core.apply_without_effects(&new_filter(PEER, "t")));
+    w.publish(p, "t", None);
+    assert!(matches!(&w.flush()[..], [Effect::Send { to: PEER, batch }] if batch.runs[0].count == 1));
+
+    assert!(!w.core.apply_without_effects(&new_filter(PEER, "$share/g/t")));
+    (0..1000).for_each(|number| _ = w.publish(p, &format!("{number:0100}"), None));
+    assert!(!w.core.apply_without_effects(&new_filter(PEER, "u")), "a large cache would have to be emptied");
+}
+
+#[test]
+fn a_filter_needs_a_step_while_the_store_lacks_a_publish() {
+    let mut w = world(three());
+    let (p, _) = w.connect(Version::V5, "p");
+    w.retain(p, "t", Some(7), "x");
+    assert!(!w.core.apply_without_effects(&new_filter(SIBLING, "t")));
+    w.flush();
+    assert!(w.core.apply_without_effects(&new_filter(SIBLING, "t")));
+}

@@ -5,6 +5,7 @@ use rookery_cluster::ids::GroupId;
 use rookery_cluster::retained::{Page, Pages};
 
 use super::*;
+use crate::mqtt::codec::RetainHandling;
 
 #[derive(Debug)]
 struct TwoShards;
@@ -149,4 +150,31 @@ fn the_read_of_an_earlier_subscribe_leaves_the_mark_of_a_repeated_one() {
     begin_read(&mut w, conn, nonce, "a");
     assert!(matches!(w.subscribe(conn, "a", QoS::ExactlyOnce)[..], [Effect::Persist(_)]));
     assert_eq!((w.step(Input::Retained { conn, filter: "a", page: Page::default() }), w.flush()), (vec![], vec![]));
+}
+
+#[test]
+fn a_subscribe_that_wants_no_retained_messages_leaves_the_mark_of_one_that_awaits_its_suback() {
+    let (mut w, conn, nonce) = with_session();
+    let Some(Effect::Persist(first)) = w.subscribe(conn, "a", QoS::ExactlyOnce).pop() else { panic!("not stored") };
+    w.step(Input::Claim(ClaimEvent::Persisted { nonce, token: first.token, stored: true }));
+    let filter =
+        SubscribeFilter { retain_handling: RetainHandling::Never, ..SubscribeFilter::new("a", QoS::ExactlyOnce) };
+    let again =
+        Subscribe { packet_id: id(2), filters: vec![filter], subscription_id: None, user_properties: Vec::new() };
+    let effects = w.packet(conn, Version::V5, &Packet::Subscribe(again));
+    let Some(Effect::Persist(second)) = effects.last() else { panic!("{effects:?}") };
+    assert_ne!(second.changes[0].1.unwrap() & tenants::Options::UNREAD, 0);
+}
+
+#[test]
+fn a_filter_is_withdrawn_at_once_unless_its_session_stays() {
+    let ends = Effect::Unsubscribe { broker: B, filter: "a".into(), need: Need::Unqueued };
+    for (session_expiry, effect) in [(None, Effect::UnsubscribeSoon { broker: B, filter: "a".into() }), (Some(0), ends)]
+    {
+        let (mut w, conn, nonce) = with_session();
+        begin_read(&mut w, conn, nonce, "a");
+        let mut goodbye = Disconnect::new(ReasonCode::SUCCESS);
+        goodbye.properties.session_expiry = session_expiry;
+        assert!(w.packet(conn, Version::V5, &Packet::Disconnect(goodbye)).contains(&effect));
+    }
 }

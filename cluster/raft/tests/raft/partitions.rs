@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use rookery_cluster::consensus::{Consensus, ProposeError};
 use rookery_cluster::ids::NodeId;
 
@@ -122,4 +123,20 @@ fn one_follower_of_five_does_not_confirm_its_leader() {
         cluster.node(follower).on(async |groups| groups.follows(GROUP, leader).await).is_some()
     });
     assert!(!cluster.node(leader).on(async |groups| groups.leads_with(GROUP, follower, term).await));
+}
+
+#[test]
+fn the_wait_for_another_leader_ends_with_a_transfer_and_not_with_an_entry() {
+    let mut cluster = Cluster::of(3);
+    let old = cluster.leader();
+    let status = cluster.node(old).on(async |groups| {
+        let hand_over = async {
+            groups.propose(GROUP, command(1, 1, 0, 0)).await.unwrap();
+            groups.transfer_leader(GROUP, NodeId(old.0 % 3 + 1)).await.unwrap();
+        };
+        // Only its own waker makes a future in this set run again.
+        let mut changed = FuturesUnordered::from_iter([groups.leader_changed(GROUP, groups.status(GROUP))]);
+        tokio::join!(tokio::time::timeout(Duration::from_secs(30), changed.next()), hand_over).0
+    });
+    assert!(!status.unwrap().unwrap().leads);
 }

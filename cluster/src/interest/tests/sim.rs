@@ -38,9 +38,16 @@ struct Node {
     exchange: Exchange,
     table: Table,
     workers: Vec<Worker>,
+    serving: Vec<WorkerId>,
     complete: bool,
     /// How much of the membership log this node knows.
     known: usize,
+}
+
+impl Node {
+    fn with_subscribers(&self) -> impl Iterator<Item = WorkerId> {
+        (0..WORKERS).filter(|worker| !self.workers[usize::from(*worker)].own.is_empty()).map(WorkerId)
+    }
 }
 
 /// A link's two directions; messages in flight are lost when it breaks.
@@ -76,6 +83,7 @@ impl World {
             exchange: Exchange::new(WORKERS),
             table: Table::new(node),
             workers,
+            serving: Vec::new(),
             complete: false,
             known: 0,
         };
@@ -97,6 +105,8 @@ impl World {
         for output in out {
             self.perform(node, output);
         }
+        let me = &self.nodes[&node];
+        assert!(me.with_subscribers().all(|worker| me.serving.contains(&worker)));
     }
 
     fn perform(&mut self, node: u64, output: Output) {
@@ -140,10 +150,7 @@ impl World {
                     self.break_wire(peer.node.0, node);
                 }
             }
-            Output::Serving { workers, .. } => {
-                let holding = |w: &WorkerId| !me.workers[usize::from(w.0)].own.is_empty();
-                assert!(workers.iter().all(holding));
-            }
+            Output::Serving { workers, .. } => me.serving = workers,
         }
     }
 
@@ -253,7 +260,10 @@ impl World {
         } else {
             worker.own.remove(&own);
             worker.waiting.values_mut().for_each(|waits| drop(waits.take_if(|i| *i == own)));
-            Input::Unsubscribe { worker: WorkerId(index), interest, need }
+            match need == Need::Unqueued && token.is_multiple_of(2) {
+                true => Input::UnsubscribeSoon { worker: WorkerId(index), interest },
+                false => Input::Unsubscribe { worker: WorkerId(index), interest, need },
+            }
         };
         self.input(node, input);
     }
@@ -290,6 +300,7 @@ impl World {
     /// Heals everything, then lets all that is under way arrive.
     fn quiesce(&mut self) {
         (1..=NODES).for_each(|node| self.learn_live(node));
+        (1..=NODES).for_each(|node| self.input(node, Input::Tick));
         let pairs = || (1..=NODES).flat_map(|a| (1..=NODES).map(move |b| (a, b))).filter(|(a, b)| a != b);
         pairs()
             .filter(|pair| !self.wires.contains_key(pair))
@@ -313,6 +324,7 @@ impl World {
     fn check_agreement(&self) {
         for (node, me) in &self.nodes {
             assert!(me.complete);
+            assert_eq!(me.serving, Vec::from_iter(me.with_subscribers()));
             let own: Interests = me.workers.iter().flat_map(|w| w.own.iter().cloned()).collect();
             assert_eq!(me.exchange.own(), &own);
             assert!(me.workers.iter().all(|w| w.waiting.is_empty()), "every barrier ended");

@@ -96,7 +96,8 @@ impl Tenant {
         self.kept_bytes.book(self.broker, budget);
     }
 
-    pub(in crate::core::tenants) fn remembered_bytes(&self) -> usize {
+    /// The size of its cache of matches.
+    pub fn remembered_bytes(&self) -> usize {
         self.remembered_bytes
     }
 
