@@ -47,6 +47,9 @@ class Cluster:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(node["pid"], signal.SIGKILL)
         # It would wait for the return of a node that `dev kill` has ended.
+        self.stop()
+
+    def stop(self) -> None:
         self.dev.terminate()
         self.dev.wait()
 
@@ -93,6 +96,14 @@ class Cluster:
             return int(subprocess.run(["du", "-sm", node], capture_output=True, check=False).stdout.split()[0])
 
         return max(size(node) for node in self.folder.iterdir() if node.is_dir())
+
+    def drop_page_cache(self) -> None:
+        """The nodes must read their files from the disk again."""
+        for folder, _, names in os.walk(self.folder):
+            for name in names:
+                # Nodes remove files meanwhile.
+                with contextlib.suppress(FileNotFoundError), Path(folder, name).open("rb") as file:
+                    os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     async def step(self, what: str, work: Awaitable[object]) -> None:
         """Prints a row of the table when the work is done."""
