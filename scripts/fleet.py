@@ -46,7 +46,7 @@ class Cluster:
         for node in self.nodes:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(node["pid"], signal.SIGKILL)
-        # It would wait for the return of a node that `dev kill` has ended.
+        # `rookery dev` would wait for the return of a node that `dev kill` has ended.
         self.stop()
 
     def stop(self) -> None:
