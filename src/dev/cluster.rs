@@ -40,6 +40,8 @@ const STOPPED: Duration = Duration::from_secs(15);
 const ALLOW: &str = "ROOKERY_OUTBOUND_ALLOW";
 /// The variable for `listeners.default_broker`.
 const DEFAULT_BROKER: &str = "ROOKERY_LISTENERS_DEFAULT_BROKER";
+/// With these variables, a node would use the data, the address or the peers of a real node on this machine.
+const NOT_INHERITED: [&str; 3] = ["ROOKERY_NODE_DATA_DIR", "ROOKERY_CLUSTER_ADVERTISE", "ROOKERY_CLUSTER_SEEDS"];
 
 /// Runs the cluster until `stop` resolves, then stops it.
 ///
@@ -142,7 +144,11 @@ impl Nodes {
         let regions = self.layout.regions_file().exists().then_some(["--dev-regions".as_ref(), self.layout.root()]);
         // Users and anonymous clients do not name their broker.
         let has_default = settings.contains("default_broker") || std::env::var_os(DEFAULT_BROKER).is_some();
-        let child = Command::new(&program)
+        let mut command = Command::new(&program);
+        for name in NOT_INHERITED {
+            command.env_remove(name);
+        }
+        let child = command
             .envs((!has_default).then(|| (DEFAULT_BROKER, format!("{}.{}", super::BROKER, super::NAMESPACE))))
             .envs(default_allow(&settings, std::env::var_os(ALLOW)).map(|allow| (ALLOW, allow)))
             .arg("serve")

@@ -67,3 +67,14 @@ async fn dev_goes_on_in_a_renamed_folder() {
     assert!(second.interrupt().await);
     fs::remove_dir_all(&base).unwrap();
 }
+
+#[tokio::test]
+async fn dev_does_not_use_the_data_folder_of_a_real_node() {
+    let base = folder();
+    let (own, real) = (base.join("dev"), base.join("real"));
+    let mut running = Talker::start(dev(&own).args(["--nodes", "1"]).env("ROOKERY_NODE_DATA_DIR", &real));
+    running.line("Ctrl-C").await;
+    assert!(running.interrupt().await);
+    assert!(!real.exists());
+    fs::remove_dir_all(&base).unwrap();
+}
