@@ -15,6 +15,7 @@ mod serve;
 mod services;
 pub mod tls;
 pub mod transport;
+pub mod websocket;
 pub mod worker;
 
 pub use accountant::Accountant;

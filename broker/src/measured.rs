@@ -47,9 +47,10 @@ struct Frames {
     header_bytes: u8,
     /// Bytes that are missing of the current frame's payload.
     missing: usize,
+    /// The largest frame that the library's buffer has held.
     largest: usize,
-    /// Bytes of a message that comes in fragments.
-    fragments: usize,
+    /// Bytes so far of a message whose last fragment has not begun.
+    fragments: Option<usize>,
     /// See [`UNMASKED`].
     is_unmasked: bool,
 }
@@ -81,13 +82,13 @@ impl Frames {
         let (first, length) = (self.header[0], length.unwrap_or(0));
         self.largest = self.largest.max(length);
         if first & CONTROL == 0 {
-            let before = if first & OPCODE == 0 { self.fragments } else { 0 };
-            self.fragments = if first & FINAL == 0 { before + length } else { 0 };
+            let before = if first & OPCODE == 0 { self.fragments.unwrap_or(0) } else { 0 };
+            self.fragments = (first & FINAL == 0).then_some(before + length);
         }
     }
 
     fn held(&self) -> usize {
-        self.largest + self.fragments
+        self.largest + self.fragments.unwrap_or(0)
     }
 }
 
@@ -164,6 +165,18 @@ impl<S> Measured<S> {
     /// The stream. The frames cannot be followed any more after reading from it.
     pub fn get_mut(&mut self) -> &mut S {
         &mut self.stream
+    }
+
+    /// Whether no frame or message is partly read.
+    pub(crate) fn is_between_messages(&self) -> bool {
+        matches!(self.frames, Frames { header_bytes: 0, missing: 0, fragments: None, .. })
+    }
+
+    /// The library's read buffer was freed, and counts no more.
+    pub(crate) fn release_read_buffer(&mut self) {
+        self.frames.largest = 0;
+        // It holds less than before.
+        let _ = self.settle();
     }
 
     /// Also counts `bytes` that the user of the WebSocket keeps for it.

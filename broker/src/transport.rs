@@ -11,11 +11,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{Sink, Stream};
 use rustix::net::sockopt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
@@ -23,8 +21,9 @@ use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::budgets::{Charge, NoMemory};
 use super::core::OutBuffer;
-use super::measured::{Measured, UNMASKED};
+use super::measured::UNMASKED;
 use super::tls::TlsStream;
+use super::websocket::WebSocket;
 use super::{Seat, Source, pings};
 
 /// Slices in one vectored write: enough for the shared payloads of a turn, and small enough for the stack.
@@ -147,9 +146,9 @@ pub enum Incoming<S = Movable> {
     /// Bytes over TLS.
     Tls(Box<TlsStream<S>>),
     /// WebSocket messages over TCP.
-    Ws(Box<WebSocketStream<Measured<S>>>),
+    Ws(Box<WebSocket<S>>),
     /// WebSocket messages over TLS.
-    Wss(Box<WebSocketStream<Measured<TlsStream<S>>>>),
+    Wss(Box<WebSocket<TlsStream<S>>>),
     /// Bytes from a client inside the node.
     Local(DuplexStream),
 }
@@ -267,7 +266,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         }
     }
 
-    /// See [`Measured::poll_pings`].
+    /// See [`Measured::poll_pings`](crate::measured::Measured::poll_pings).
     pub fn poll_pings(&mut self, cx: &mut Context<'_>) {
         match self {
             Self::Ws(ws) => ws.get_mut().poll_pings(cx),
@@ -281,8 +280,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Incoming<S> {
         match self {
             Self::Tcp(socket) => poll_bytes(Pin::new(socket), cx, buf),
             Self::Tls(tls) => poll_bytes(Pin::new(&mut **tls), cx, buf),
-            Self::Ws(ws) => poll_message(Pin::new(&mut **ws), cx),
-            Self::Wss(ws) => poll_message(Pin::new(&mut **ws), cx),
+            Self::Ws(ws) => poll_message(ws, cx),
+            Self::Wss(ws) => poll_message(ws, cx),
             Self::Local(stream) => poll_bytes(Pin::new(stream), cx, buf),
         }
     }
@@ -357,12 +356,12 @@ fn poll_drain<T: AsyncWrite>(mut to: Pin<&mut T>, cx: &mut Context<'_>, out: &mu
     Poll::Ready(Ok(()))
 }
 
-fn poll_message<T>(mut ws: Pin<&mut WebSocketStream<T>>, cx: &mut Context<'_>) -> Poll<io::Result<Read>>
+fn poll_message<T>(ws: &mut WebSocket<T>, cx: &mut Context<'_>) -> Poll<io::Result<Read>>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     for _ in 0..ASIDES_PER_READ {
-        let offence = match ready!(ws.as_mut().poll_next(cx)) {
+        let offence = match ready!(ws.poll_next(cx)) {
             None => return Poll::Ready(Ok(Read::End)),
             Some(Ok(Message::Binary(bytes))) => return Poll::Ready(Ok(Read::Message(bytes))),
             // The library queues the answers to a ping and a close. They are sent with the next poll.
@@ -373,23 +372,19 @@ where
                 None => return Poll::Ready(Err(to_io(error))),
             },
         };
-        ws.start_send(Message::Close(Some(offence.frame()))).map_err(to_io)?;
+        let _flushed_later = ws.poll_close(cx, Some(offence.frame())).map_err(to_io)?;
         return Poll::Ready(Ok(Read::Offence(offence)));
     }
     cx.waker().wake_by_ref();
     Poll::Pending
 }
 
-fn poll_send<T>(
-    ws: &mut WebSocketStream<Measured<T>>,
-    cx: &mut Context<'_>,
-    out: &mut OutBuffer,
-) -> Poll<io::Result<()>>
+fn poll_send<T>(ws: &mut WebSocket<T>, cx: &mut Context<'_>, out: &mut OutBuffer) -> Poll<io::Result<()>>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     // The next message is made only when the socket has taken the last one, and the library's control frames.
-    ready!(Pin::new(&mut *ws).poll_flush(cx)).map_err(to_io)?;
+    ready!(ws.poll_flush(cx)).map_err(to_io)?;
     while !out.is_empty() {
         ws.get_mut().push(false, &out.take_packets(FRAME_BYTES))?;
         ready!(Pin::new(ws.get_mut()).poll_flush(cx))?;
@@ -397,12 +392,12 @@ where
     Poll::Ready(Ok(()))
 }
 
-fn poll_close<T>(ws: &mut WebSocketStream<Measured<T>>, cx: &mut Context<'_>) -> Poll<io::Result<()>>
+fn poll_close<T>(ws: &mut WebSocket<T>, cx: &mut Context<'_>) -> Poll<io::Result<()>>
 where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     ready!(Pin::new(ws.get_mut()).poll_flush(cx))?;
-    Pin::new(ws).poll_close(cx).map_err(to_io)
+    ws.poll_close(cx, None).map_err(to_io)
 }
 
 /// An error of the WebSocket library as one of its stream.

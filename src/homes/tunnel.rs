@@ -159,7 +159,8 @@ impl Stream {
                 Some(state.end)
             };
             if self.when(take).await.is_none() {
-                self.send(Frame::Data(part)).await;
+                // A slice would keep the whole buffer of a WebSocket, which no budget counts any more.
+                self.send(Frame::Data(Bytes::copy_from_slice(&part))).await;
             }
         }
     }

@@ -14,7 +14,7 @@ use super::naming::Names;
 use super::records::{read_hello, wanted_size};
 use super::tls::ClientTls;
 use super::visit::{Stream, Visit};
-use super::websocket::{READ_BUFFER_BYTES, Request, TLS_READ_BUFFER_BYTES, accept, request};
+use super::websocket::{Request, accept, request};
 
 /// A connection that is ready for its worker.
 pub(super) struct Arrived {
@@ -58,7 +58,7 @@ pub(super) async fn shake(
         }
         Transport::Ws => {
             let (stream, server_name) = match request(&mut socket, None, hubs).await? {
-                Request::Mqtt(answer) => accept(socket, answer, &charge, READ_BUFFER_BYTES).await?,
+                Request::Mqtt(answer) => accept(socket, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Plain(socket), read),
             };
             names.own = server_name;
@@ -68,7 +68,7 @@ pub(super) async fn shake(
             let mut stream = secure(transport, socket, tls, names).await?;
             let resumed = resumed(&stream);
             let (stream, server_name) = match request(&mut stream, names.own.clone(), hubs).await? {
-                Request::Mqtt(answer) => accept(stream, answer, &charge, TLS_READ_BUFFER_BYTES).await?,
+                Request::Mqtt(answer) => accept(stream, answer, &charge).await?,
                 Request::Hub(read) => return visit(Stream::Secure(Box::new(stream)), read),
             };
             names.own = server_name;

@@ -5,19 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rookery_broker::budgets::{Budgets, Charge};
-use rookery_broker::measured::{CONTROL_BYTES, MAX_MESSAGE_BYTES, Measured};
+use rookery_broker::measured::Measured;
+use rookery_broker::websocket::WebSocket;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
-use tokio_tungstenite::WebSocketStream;
-use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::Failure;
 use super::upgrade::{Answer, Upgrade};
 
-/// Size of the read buffer, which every connection has as long as it is open.
-pub(super) const READ_BUFFER_BYTES: usize = 4 << 10;
-/// The same over TLS. That reads ahead, so a small buffer costs no system calls.
-pub(super) const TLS_READ_BUFFER_BYTES: usize = 512;
 /// Bytes per read of a request.
 const REQUEST_READ_BYTES: usize = 2 << 10;
 /// How long the server waits for a refused client to close, and how many bytes it reads meanwhile. To close a socket
@@ -30,17 +25,12 @@ const LINGER_BYTES: u64 = 64 << 10;
 ///
 /// # Errors
 /// The client was refused and told why, or is gone.
-pub async fn websocket<S>(
-    mut stream: S,
-    sni: Option<Arc<str>>,
-) -> Result<(WebSocketStream<Measured<S>>, Option<Arc<str>>), Failure>
+pub async fn websocket<S>(mut stream: S, sni: Option<Arc<str>>) -> Result<(WebSocket<S>, Option<Arc<str>>), Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     match request(&mut stream, sni, false).await? {
-        Request::Mqtt(answer) => {
-            accept(stream, answer, &Budgets::unlimited().unauthenticated(0), READ_BUFFER_BYTES).await
-        }
+        Request::Mqtt(answer) => accept(stream, answer, &Budgets::unlimited().unauthenticated(0)).await,
         Request::Hub(_) => Err(Failure::Path),
     }
 }
@@ -58,8 +48,7 @@ pub(super) async fn accept<S>(
     mut stream: S,
     Answer { response, verdict, knows_pings }: Answer,
     charge: &Charge,
-    buffer_bytes: usize,
-) -> Result<(WebSocketStream<Measured<S>>, Option<Arc<str>>), Failure>
+) -> Result<(WebSocket<S>, Option<Arc<str>>), Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -69,7 +58,7 @@ where
             written.map_err(|_| Failure::Gone)?;
             let mut stream = Measured::new(stream, charge);
             stream.knows_pings = knows_pings;
-            Ok((WebSocketStream::from_raw_socket(stream, Role::Server, Some(config(buffer_bytes))).await, name))
+            Ok((WebSocket::new(stream), name))
         }
         Err(failure) => {
             // If the client does not wait for the response, that is its own loss.
@@ -112,15 +101,4 @@ async fn linger<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> io::Result
     stream.shutdown().await?;
     tokio::io::copy(&mut stream.take(LINGER_BYTES), &mut tokio::io::sink()).await?;
     Ok(())
-}
-
-fn config(buffer_bytes: usize) -> WebSocketConfig {
-    WebSocketConfig::default()
-        // `Measured` checks the masks.
-        .accept_unmasked_frames(true)
-        .write_buffer_size(0)
-        .max_write_buffer_size(CONTROL_BYTES)
-        .read_buffer_size(buffer_bytes)
-        .max_message_size(Some(MAX_MESSAGE_BYTES))
-        .max_frame_size(Some(MAX_MESSAGE_BYTES))
 }

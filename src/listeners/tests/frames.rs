@@ -57,7 +57,7 @@ pub(super) async fn admitted(world: &World) -> TcpStream {
     connected(world, "c").await
 }
 
-async fn connected(world: &World, client: &str) -> TcpStream {
+pub(super) async fn connected(world: &World, client: &str) -> TcpStream {
     let mut socket = upgraded(world).await;
     socket.write_all(&frame(BINARY, &bytes(&[connect(client)]))).await.unwrap();
     let (first, payload) = answer(&mut socket).await;

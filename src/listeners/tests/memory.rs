@@ -3,7 +3,7 @@
 use rookery_broker::mqtt::codec::QoS;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::frames::{BINARY, CLOSE, admitted, answer, long, upgraded};
+use super::frames::{BINARY, CLOSE, admitted, answer, connected, long, upgraded};
 use super::*;
 use crate::client::ClientError;
 
@@ -72,6 +72,20 @@ async fn unfinished_packets_end_at_the_share_of_their_broker() {
     assert_eq!(close_code(&mut framed).await, 1013);
     small.ping().await.unwrap();
     until(|| (budgets.stats().clients, budgets.stats().refused) == (0, 2)).await;
+}
+
+#[tokio::test]
+async fn websockets_that_have_sent_a_large_message_leave_the_share_to_others() {
+    let (world, budgets) = world(usize::MAX, MIB);
+    let publish = Publish { topic: "a".into(), payload: vec![0; 200 * KIB].into(), ..Publish::default() };
+    let (sent, mut open) = (bytes(&[Packet::Publish(Box::new(publish)), Packet::Pingreq]), Vec::new());
+    for n in 0..10 {
+        let mut socket = connected(&world, &format!("c{n}")).await;
+        socket.write_all(&[&long(BINARY, sent.len() as u64)[..], &sent].concat()).await.unwrap();
+        assert_eq!(answer(&mut socket).await, (BINARY, vec![0xd0, 0]), "client {n}");
+        open.push(socket);
+    }
+    until(|| budgets.stats().clients == 0).await;
 }
 
 #[tokio::test]
