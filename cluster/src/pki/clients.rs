@@ -22,7 +22,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use super::PkiError;
 use super::ca::params;
 use super::chains::topics_extension;
-use super::crypto_provider;
+use super::compact_keys;
 use super::tls::Time;
 use crate::clock::{SharedClock, UnixMillis};
 use crate::rng::Rng;
@@ -188,7 +188,7 @@ pub fn server_config_with_certificates(
     alpn: &[&[u8]],
     clock: SharedClock,
 ) -> Result<Arc<ServerConfig>, PkiError> {
-    let provider = Arc::new(crypto_provider());
+    let provider = Arc::new(compact_keys::provider());
     let mut config = ServerConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_client_cert_verifier(Arc::new(HasKey(provider)))

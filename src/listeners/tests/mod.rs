@@ -29,6 +29,7 @@ use rookery_cluster::ids::{ClusterId, Incarnation, IncarnationNumber, NodeId, Wo
 use rookery_cluster::net::Stream;
 use rookery_cluster::pki::{ClusterCa, DynamicResolver, NameVerdict};
 use rookery_cluster::rng::SystemRng;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
@@ -266,9 +267,13 @@ async fn message(client: &mut Client) -> Publish {
 }
 
 fn trusting(ca: &str, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
+    trusting_with(rookery_cluster::pki::crypto_provider(), ca, versions)
+}
+
+fn trusting_with(provider: CryptoProvider, ca: &str, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
-    ClientConfig::builder_with_provider(Arc::new(rookery_cluster::pki::crypto_provider()))
+    ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(versions)
         .unwrap()
         .with_root_certificates(roots)
