@@ -83,7 +83,7 @@ impl ShardState {
         self.count(claim.by.incarnation);
         let session = self.attach(&key, &claim, epoch, out);
         let answer = self.answer(&key, Held { claim, epoch }, session);
-        self.records.insert(key, Record::new(claim, epoch));
+        self.records.insert(key, Box::new(Record::new(claim, epoch)));
         answer
     }
 

@@ -47,7 +47,7 @@ struct Stored<'a> {
     time: u64,
     ticker: Option<(Incarnation, u64)>,
     expired: BTreeMap<NodeId, IncarnationNumber>,
-    records: Cow<'a, BTreeMap<ClaimKey, Record>>,
+    records: Cow<'a, BTreeMap<ClaimKey, Box<Record>>>,
     buckets: BTreeMap<ClaimKey, Bucket>,
     sweep: Option<Sweep>,
     streams: BTreeMap<Incarnation, Sequence>,

@@ -38,8 +38,8 @@ pub struct ShardState {
     /// The last number taken from each incarnation that proposes (R13). It is forgotten when the incarnation ends: from
     /// then on every proposal of it is refused.
     pub(super) streams: BTreeMap<Incarnation, Sequence>,
-    /// The claim on each client that is served.
-    pub(super) records: BTreeMap<ClaimKey, Record>,
+    /// The claim on each client that is served. Boxed, because a B-tree leaves up to half of its places empty.
+    pub(super) records: BTreeMap<ClaimKey, Box<Record>>,
     /// The wills and sessions of claimants that have one.
     pub(super) attached: BTreeMap<Claimant, Attached>,
     /// Every session that outlives its connections, served or not.

@@ -83,7 +83,7 @@ impl Clients {
     /// See [`AuthRequest::proxy_certified`].
     pub fn certified_by_proxy(&mut self, key: ConnKey, name: Arc<str>) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.proxy_certified = Some(name);
+            conn.certified.get_or_insert_default().by_proxy = Some(name);
         }
     }
 
@@ -111,7 +111,7 @@ impl Clients {
     /// The client showed these certificates in the TLS handshake.
     pub fn certified(&mut self, key: ConnKey, certificates: Arc<[Bytes]>) {
         if let Some(conn) = self.conn_mut(key) {
-            conn.certificates = Some(certificates);
+            conn.certified.get_or_insert_default().certificates = Some(certificates);
         }
     }
 
@@ -132,16 +132,17 @@ impl Clients {
             return Some(Credentials::Checked(admitted));
         }
         conn.presence = conn.server_name.as_ref().map(|_| Arc::new(()));
+        let certified = conn.certified.take().map(|it| *it).unwrap_or_default();
         let request = AuthRequest {
             server_name: conn.server_name.clone(),
             is_default: conn.is_default,
-            proxy_certified: conn.proxy_certified.take(),
+            proxy_certified: certified.by_proxy,
             is_http: false,
             presence: conn.presence.clone(),
             client_id: connect.client_id.clone(),
             user_name: connect.user_name.clone(),
             password: connect.password.clone(),
-            certificates: conn.certificates.take(),
+            certificates: certified.certificates,
             from: conn.from,
         };
         conn.phase = Phase::Authenticating(Box::new(Connect { password: None, ..connect }));

@@ -27,15 +27,13 @@ pub(super) struct Conn {
     pub key: ConnKey,
     pub from: SocketAddr,
     pub server_name: Option<Arc<str>>,
+    /// Until the CONNECT comes.
+    pub certified: Option<Box<Certified>>,
     /// See [`AuthRequest`](crate::core::AuthRequest) for these two.
     pub is_default: bool,
-    /// The name in a certificate that a proxy has verified, until the CONNECT.
-    pub proxy_certified: Option<Arc<str>>,
     pub presence: Option<Arc<()>>,
     /// Set after a long wait for the CONNACK. The worker then reads the socket, to notice if the client hangs up.
     pub listens: bool,
-    /// Until the CONNECT comes.
-    pub certificates: Option<Arc<[Bytes]>>,
     pub transport: Transport,
     /// Whether it comes from inside the node.
     pub is_local: bool,
@@ -56,6 +54,14 @@ pub(super) struct Conn {
     /// The claim that is released once the output is flushed or the socket is closed.
     pub releasing: Option<Nonce>,
     pub phase: Phase,
+}
+
+/// What a TLS handshake has shown about the client.
+#[derive(Debug, Default)]
+pub(super) struct Certified {
+    pub certificates: Option<Arc<[Bytes]>>,
+    /// The name in a certificate that a proxy has verified.
+    pub by_proxy: Option<Arc<str>>,
 }
 
 /// The phase of a connection.
@@ -171,10 +177,9 @@ impl Conn {
             from,
             server_name,
             is_default: false,
-            proxy_certified: None,
+            certified: None,
             presence: None,
             listens: false,
-            certificates: None,
             transport,
             is_local: false,
             opened: now,

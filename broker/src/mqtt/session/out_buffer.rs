@@ -6,6 +6,7 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::mqtt::codec::{MOST_HEADER, packet_len};
+use crate::rare::Rare;
 
 /// Payloads of at least this many bytes are shared between subscribers instead of copied for each. Copying more costs
 /// more than another segment in the vectored write.
@@ -16,7 +17,7 @@ const KEEP_CAPACITY: usize = 1024;
 /// Encoded packets that wait for the socket. Small packets are copied into one buffer; large payloads are shared.
 #[derive(Debug, Default)]
 pub struct OutBuffer {
-    segments: VecDeque<Bytes>,
+    segments: Rare<VecDeque<Bytes>>,
     tail: BytesMut,
     bytes: usize,
     taken: u64,
@@ -55,16 +56,16 @@ impl OutBuffer {
     /// Appends `bytes` without copying them.
     pub fn share(&mut self, bytes: Bytes) {
         if !self.tail.is_empty() {
-            self.segments.push_back(self.tail.split().freeze());
+            self.segments.made().push_back(self.tail.split().freeze());
         }
         self.bytes += bytes.len();
-        self.segments.push_back(bytes);
+        self.segments.made().push_back(bytes);
     }
 
     /// Fills `into` with the next bytes, in order; returns how many slices it used.
     pub fn slices<'a>(&'a self, into: &mut [IoSlice<'a>]) -> usize {
         let mut used = 0;
-        for segment in &self.segments {
+        for segment in self.segments.iter() {
             if used == into.len() {
                 return used;
             }
@@ -106,13 +107,13 @@ impl OutBuffer {
 
     /// Takes everything as one piece.
     pub fn take(&mut self) -> Bytes {
-        self.taken += self.bytes as u64;
-        self.bytes = 0;
+        let bytes = std::mem::take(&mut self.bytes);
+        self.taken += bytes as u64;
         if self.segments.is_empty() {
             return self.tail.split().freeze();
         }
-        let mut all = BytesMut::new();
-        for segment in self.segments.drain(..) {
+        let mut all = BytesMut::with_capacity(bytes);
+        for segment in self.segments.made().drain(..) {
             all.extend_from_slice(&segment);
         }
         all.extend_from_slice(&self.tail.split());
@@ -123,13 +124,13 @@ impl OutBuffer {
     pub fn advance(&mut self, mut n: usize) {
         self.taken += n.min(self.bytes) as u64;
         self.bytes -= n.min(self.bytes);
-        while let Some(front) = self.segments.front_mut() {
+        while let Some(front) = self.segments.existing().and_then(VecDeque::front_mut) {
             if n < front.len() {
                 front.advance(n);
                 return;
             }
             n -= front.len();
-            self.segments.pop_front();
+            self.segments.made().pop_front();
         }
         if n >= self.tail.len() {
             self.tail.clear();
@@ -142,7 +143,7 @@ impl OutBuffer {
     pub fn shrink(&mut self) {
         if self.is_empty() && self.tail.capacity() > KEEP_CAPACITY {
             self.tail = BytesMut::new();
-            self.segments.shrink_to_fit();
+            self.segments = Rare::default();
         }
     }
 }
