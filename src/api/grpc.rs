@@ -6,11 +6,12 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
 use rookery_cluster::metadata::AdminProtocol;
 use tonic::metadata::MetadataValue;
 use tonic::service::Routes;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::bearer::{ADDRESS, address, bearer};
@@ -32,6 +33,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// What an action returns that goes on answering. It ends with its first error.
 pub type Replies<T> = BoxStream<'static, ApiResult<T>>;
+/// [`Replies`] as gRPC sends them.
+pub type Streamed<T> = BoxStream<'static, Result<T, Status>>;
+/// What a method of a gRPC service returns.
+pub type Answer<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 /// A service of a `.proto` file.
 pub struct GrpcService {
@@ -55,24 +60,11 @@ macro_rules! grpc {
     } $(streams { $($streaming:ident($asked:ident) -> $item:ident as $stream:ident;)* })?) => {{
         struct Api($crate::api::Service);
 
-        #[tonic::async_trait]
         impl $package::$module::$service for Api {$(
-            async fn $method(
-                &self,
-                request: tonic::Request<$package::$request>,
-            ) -> Result<tonic::Response<$package::$reply>, tonic::Status> {
-                let done = $crate::api::grpc::run(&self.0, $method, request).await;
-                done.map(grpc!(@reply $package::$reply $({ $($rows)? })?)).map(tonic::Response::new)
-            }
+            grpc!(@method $method($package::$request) -> $package::$reply, run, grpc!(@reply $package::$reply $({ $($rows)? })?));
         )* $($(
-            type $stream = futures_util::stream::BoxStream<'static, Result<$package::$item, tonic::Status>>;
-
-            async fn $streaming(
-                &self,
-                request: tonic::Request<$package::$asked>,
-            ) -> Result<tonic::Response<Self::$stream>, tonic::Status> {
-                $crate::api::grpc::stream(&self.0, $streaming, request).await.map(tonic::Response::new)
-            }
+            type $stream = $crate::api::grpc::Streamed<$package::$item>;
+            grpc!(@method $streaming($package::$asked) -> $crate::api::grpc::Streamed<$package::$item>, stream, |replies| replies);
         )*)?}
 
         $catalog.grpc.push($crate::api::grpc::GrpcService {
@@ -82,6 +74,19 @@ macro_rules! grpc {
             actions: vec![$(std::any::type_name_of_val(&$method),)* $($(std::any::type_name_of_val(&$streaming),)*)?],
         });
     }};
+    // This is the signature that `async_trait` makes. Under its `where` clause, the compiler cannot reuse its proofs that
+    // types are `Send`, which would double the time to check this crate. So an inner function makes the future.
+    (@method $action:ident($request:ty) -> $reply:ty, $run:ident, $to_reply:expr) => {
+        fn $action<'api, 'future>(&'api self, request: tonic::Request<$request>) -> $crate::api::grpc::Answer<'future, $reply>
+        where
+            'api: 'future,
+        {
+            fn boxed(api: &Api, request: tonic::Request<$request>) -> $crate::api::grpc::Answer<'_, $reply> {
+                Box::pin(async { $crate::api::grpc::$run(&api.0, $action, request).await.map($to_reply).map(tonic::Response::new) })
+            }
+            boxed(self, request)
+        }
+    };
     (@tuned $server:expr) => {
         $server
             .max_decoding_message_size($crate::api::grpc::MAX_REQUEST_BYTES)
@@ -104,7 +109,7 @@ pub async fn stream<R, T: Send + 'static, F>(
     service: &Service,
     action: fn(Call, R) -> F,
     request: Request<R>,
-) -> Result<BoxStream<'static, Result<T, Status>>, Status>
+) -> Result<Streamed<T>, Status>
 where
     F: Future<Output = ApiResult<Replies<T>>>,
 {

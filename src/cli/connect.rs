@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::FutureExt as _;
 use rookery_cluster::clock::{Clock as _, SystemClock};
 use rookery_cluster::rng::{Rng as _, SystemRng};
 use tokio::runtime::Builder;
@@ -381,7 +382,11 @@ pub(crate) use call;
 
 /// Runs the asynchronous part of a command.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    Builder::new_current_thread().enable_all().build().map_err(Failure::refused)?.block_on(work)
+    // The runtime's code is compiled for each type of future, so all commands give it the same type.
+    let mut result = None;
+    let work = async { result = Some(work.await) }.boxed_local();
+    Builder::new_current_thread().enable_all().build().map_err(Failure::refused)?.block_on(work);
+    result.expect("the future has ended")
 }
 
 /// A new request ID. It makes it safe to repeat a write.
