@@ -29,10 +29,12 @@ async fn put_back(cluster: &mut Running, nodes: &[u64]) {
         fs::rename(copy, data).expect("puts back");
     }
     if nodes.len() > 1 {
-        // As long as node 1 leads, the others would simply catch up.
+        // Without a restart, node 1 would lead again as soon as the others answer, and they would simply catch up.
+        kill(cluster, &[1]).await;
+        start(cluster, &[1]).await;
         let at = &cluster.info().node(1).http;
         let is_alone = async || get(at, "/readyz").await.is_some_and(|said| said.contains("not ready"));
-        until("node 1 has lost its majority", is_alone).await.unwrap_or_else(|error| panic!("{error}"));
+        until("node 1 runs without a majority", is_alone).await.unwrap_or_else(|error| panic!("{error}"));
     }
     start(cluster, nodes).await;
 }
