@@ -1,7 +1,7 @@
 //! The server's end of an MQTT client's WebSocket.
 //!
-//! The buffers of the WebSocket library never shrink. But between two messages, its state holds nothing that is needed later.
-//! So an idle connection drops that state, and gets a new one for its next read.
+//! tungstenite keeps its buffers in a `WebSocketContext`, and never shrinks them. To free that memory, we drop the context
+//! when no message is partly read and no pong waits. The next read creates a new context.
 
 #[cfg(test)]
 mod tests;
@@ -79,7 +79,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         self.call(cx, |state, stream| state.close(stream, frame)).map(ok_if_closed)
     }
 
-    /// For the moment when the library has returned all whole messages that it has read.
+    /// Call this only after a read was pending. Before that, the buffer may still hold whole messages.
     fn free_if_idle(&mut self, cx: &mut Context<'_>) {
         let is_open = self.state.as_ref().is_some_and(|state| state.can_write());
         // If the socket is broken, the next read tells.

@@ -74,8 +74,8 @@ macro_rules! grpc {
             actions: vec![$(std::any::type_name_of_val(&$method),)* $($(std::any::type_name_of_val(&$streaming),)*)?],
         });
     }};
-    // This is the signature that `async_trait` makes. Under its `where` clause, the compiler cannot reuse its proofs that
-    // types are `Send`, which would double the time to check this crate. So an inner function makes the future.
+    // The trait requires this `where` clause. Inside a function that has it, the compiler checks all of the node's types for
+    // `Send` again. Making the future in an inner function avoids that, and halves the time to type-check this crate.
     (@method $action:ident($request:ty) -> $reply:ty, $run:ident, $to_reply:expr) => {
         fn $action<'api, 'future>(&'api self, request: tonic::Request<$request>) -> $crate::api::grpc::Answer<'future, $reply>
         where

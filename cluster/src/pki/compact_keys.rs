@@ -1,7 +1,7 @@
 //! TLS 1.3 cipher suites whose keys take little memory while a connection is idle.
 //!
 //! ring expands a key to more than 500 bytes, and rustls keeps one for each direction. Expanding takes much less time than a
-//! system call. So these suites keep an expanded key only while the records are large.
+//! write to a socket. So these suites keep an expanded key only while the records are large.
 
 #[cfg(test)]
 mod tests;
