@@ -14,13 +14,15 @@ COPY broker broker
 COPY ingest ingest
 COPY jwt jwt
 COPY webpubsub webpubsub
+COPY tests/deps tests/deps
+COPY tests/tidy tests/tidy
 COPY src src
 # What was compiled stays with the builder, so that changed source compiles no dependency again. Files from another
 # clone may be older than what the builder has of them, so they are all made new.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     find fuzz jepsen proto cluster broker ingest jwt webpubsub src -type f -exec touch {} + \
-    && cargo build --release --locked --bin rookery \
+    && cargo build --release --locked --package rookery \
     && cp target/release/rookery /usr/bin/rookery
 
 FROM docker.io/library/debian:bookworm-slim

@@ -1,13 +1,15 @@
 //! Deliberate bugs. The chaos suite must catch each of them, which shows that its checks can fail.
 //!
-//! They exist only with the build feature `mutants`, which tests have and releases do not. The variable `CHAOS_MUTANT`
-//! then turns one of them on. The same feature lets a node stand in for one of an earlier release.
+//! They exist in debug builds and with the build feature `mutants`, never in a release. The variable `CHAOS_MUTANT`
+//! turns one of them on. Such a build also lets a node stand in for one of an earlier release.
 
 use crate::level::Level;
 
-/// The level that this node offers. With the build feature, the variable `CHAOS_LEVEL` can lower it.
+const BUILT_IN: bool = cfg!(any(debug_assertions, feature = "mutants"));
+
+/// The level that this node offers. With mutants built in, the variable `CHAOS_LEVEL` can lower it.
 pub fn level() -> Level {
-    let chosen = cfg!(feature = "mutants").then(|| std::env::var("CHAOS_LEVEL").ok()?.parse().ok()).flatten();
+    let chosen = BUILT_IN.then(|| std::env::var("CHAOS_LEVEL").ok()?.parse().ok()).flatten();
     chosen.map_or(Level::LATEST, Level).min(Level::LATEST)
 }
 
@@ -36,16 +38,12 @@ impl Mutant {
     }
 
     /// The fault that this process has.
-    #[cfg(not(feature = "mutants"))]
     #[inline]
     pub fn chosen() -> Option<Self> {
-        None
-    }
-
-    /// The fault that this process has.
-    #[cfg(feature = "mutants")]
-    pub fn chosen() -> Option<Self> {
         static CHOSEN: std::sync::OnceLock<Option<Mutant>> = std::sync::OnceLock::new();
+        if !BUILT_IN {
+            return None;
+        }
         *CHOSEN.get_or_init(|| match std::env::var("CHAOS_MUTANT").ok()?.as_str() {
             "skip-lease-check" => Some(Self::SkipLeaseCheck),
             "drop-barrier" => Some(Self::DropBarrier),

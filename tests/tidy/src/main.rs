@@ -24,7 +24,7 @@ struct File {
 }
 
 fn root() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is in tests/tidy").to_owned()
 }
 
 /// Folders whose files do not belong to the project.
