@@ -9,6 +9,9 @@ COPY fuzz/Cargo.toml fuzz/
 COPY fuzz/src fuzz/src
 COPY jepsen jepsen
 COPY proto proto
+COPY base base
+COPY bench bench
+COPY server server
 COPY cluster cluster
 COPY broker broker
 COPY ingest ingest
@@ -21,7 +24,7 @@ COPY src src
 # clone may be older than what the builder has of them, so they are all made new.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    find fuzz jepsen proto cluster broker ingest jwt webpubsub src -type f -exec touch {} + \
+    find fuzz jepsen proto base bench server cluster broker ingest jwt webpubsub src -type f -exec touch {} + \
     && cargo build --release --locked --package rookery \
     && cp target/release/rookery /usr/bin/rookery
 

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::{BrokerId, WorkerId};
-use rookery_cluster::limits::ACCOUNT_STEP_BYTES;
+use rookery_base::ids::{BrokerId, WorkerId};
+use rookery_base::limits::ACCOUNT_STEP_BYTES;
 
 use super::core::{MemoryLimit, Usage};
 

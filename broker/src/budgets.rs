@@ -15,8 +15,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::{AccountId, BrokerId};
-use rookery_cluster::quota::Holder;
+use rookery_base::ids::{AccountId, BrokerId};
+use rookery_base::quota::Holder;
 
 pub use self::charge::{Charge, FREE_BYTES, Hold, NoMemory};
 pub use self::shares::Holders;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
-use rookery_cluster::handle::{
+use rookery_base::ids::{BrokerId, Epoch, IngestId, WorkerId};
+use rookery_shard::worker_api::{
     ClientKey, ClientsAsked, ClientsFound, ClusterEvent, Holder, InterestChange, KeptSession, Run, SavedSession,
     SessionAsked, SessionOffer, Sharding, WorkerPort,
 };
-use rookery_cluster::ids::{BrokerId, Epoch, IngestId, WorkerId};
-use rookery_cluster::retained::Page;
+use rookery_storage::retained::Page;
 use tokio::io::DuplexStream;
 use tokio::sync::oneshot;
 

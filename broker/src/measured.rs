@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::BufMut as _;
-use rookery_cluster::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
+use rookery_base::limits::{MAX_PACKET_BYTES, USUAL_PACKET_BYTES};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
@@ -321,7 +321,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Measured<S> {
 #[cfg(test)]
 mod tests {
     use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
-    use rookery_cluster::ids::BrokerId;
+    use rookery_base::ids::BrokerId;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
     use tokio_tungstenite::WebSocketStream;
     use tokio_tungstenite::tungstenite::Message;

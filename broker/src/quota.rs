@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 
 use super::core::{Limited, Quota, Tally};
 

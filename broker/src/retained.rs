@@ -9,11 +9,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::Poll;
 
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{Holder, Replicas};
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::retained::store::{Durable, Store, Write};
-use rookery_cluster::retained::{Cursor, Page, Pages, Record, Source, Time};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{Holder, Replicas};
+use rookery_storage::retained::store::{Durable, Store, Write};
+use rookery_storage::retained::{Cursor, Page, Pages, Record, Source, Time};
 
 use super::Services;
 use super::core::{Batch, ConnKey, Effect, Input, Retaining, Unkept};

@@ -1,14 +1,13 @@
 //! One connection: passes bytes from the socket to the core, and the core's output to the socket.
 
 use std::future::poll_fn;
-use std::io;
-use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use std::{io, mem};
 
 use futures_util::future::BoxFuture;
-use rookery_cluster::limits::RELEASE_FLUSH;
+use rookery_base::limits::RELEASE_FLUSH;
 use tokio::time::{Sleep, sleep, timeout};
 
 use super::budgets::{FREE_BYTES, Hold, Payer};

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::feeds::Feeds;
-use rookery_cluster::handle::{
+use rookery_base::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};
+use rookery_shard::Progress;
+use rookery_shard::worker_api::FeedPort;
+use rookery_shard::worker_api::{
     ClaimRequest, EventsPublished, Home, KeptSession, Leave, Need, Replicas, Report, Run, SendError, SessionAsked,
     SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, IngestId, NodeId, Nonce, WorkerId};
-use rookery_cluster::retained::Time;
-use rookery_cluster::retained::store::Store;
-use rookery_cluster::sessions::Progress;
+use rookery_storage::retained::Time;
+use rookery_storage::retained::store::Store;
 
 use super::budgets::Budgets;
 use super::core::{Admitted, AuthRequest, Bulletin, ConnKey, HookMessage, IngestBatch, Passed, Quota, Refusal, View};
@@ -52,7 +52,7 @@ pub trait Services: Send + Sync + 'static {
     /// comes after all messages that were on their way to this worker: the client may have got them from the old home.
     fn recall(self: Arc<Self>, worker: WorkerId, broker: BrokerId, client: ClientId, nonce: Nonce);
     /// The way to the queues of sessions, if shards have them.
-    fn feeds(&self) -> Option<&Feeds>;
+    fn feeds(&self) -> Option<&dyn FeedPort>;
     /// Tells a session's shard what the connection `nonce` has done with its queue.
     fn progress(&self, nonce: Nonce, epoch: Epoch, progress: Progress);
     /// Asks the shards which of these sessions, all kept by `worker`, have ended.

@@ -18,22 +18,21 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_cluster::blocking::spawn_blocking;
-use rookery_cluster::clock::{Moment, SharedClock};
-use rookery_cluster::handle::{Holder, SendError};
-use rookery_cluster::ids::{Incarnation, NodeId, WorkerId};
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::ids::{Incarnation, NodeId, WorkerId};
+use rookery_shard::worker_api::{Holder, SendError};
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
 
 use self::due::{Due, READ_AHEAD_BYTES};
 use self::turns::Ticker;
 pub(crate) use self::turns::Turns;
-use super::Accountant;
-use super::Services;
 use super::budgets::WorkerBudget;
 use super::core::{Batch, ConnKey, Core, Effect, Input, Stats, Usage};
 use super::mailbox::{Answer, ClientsAnswer, Drained, LocalBatch, Mail, Mailbox, Published};
 use super::retained::Keeper;
+use super::{Accountant, Services};
 
 /// What a worker is started with.
 pub struct WorkerConfig {

@@ -1,4 +1,4 @@
-//! Applies changes of filters to the node's [`Table`], in the order in which they come.
+//! Applies changes of filters to the node's `InterestTable`, in the order in which they come.
 //!
 //! The caller, which may be a worker, applies a few changes itself. Longer work goes to another thread, and later changes
 //! wait behind it. Workers go on with the version that they have.
@@ -7,16 +7,16 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_base::blocking::spawn_blocking;
+use rookery_shard::worker_api::{ClusterEvent, InterestChange, SharedWorkerPort};
 use tokio::runtime::Handle;
 
-use crate::blocking::spawn_blocking;
-use crate::handle::{ClusterEvent, InterestChange, SharedWorkerPort};
-use crate::interest::Table;
+use rookery_shard::worker_api::InterestTable;
 
 /// Most changes that the caller applies itself.
 const FEW: usize = 128;
 
-type Job = Box<dyn FnOnce(&mut Table) + Send>;
+type Job = Box<dyn FnOnce(&mut InterestTable) + Send>;
 
 /// Cheap to clone. No call blocks.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ pub struct FilterTable {
 
 struct State {
     /// `None` while another thread has it.
-    table: Option<Table>,
+    table: Option<InterestTable>,
     /// Each source has only a few lists that the workers have not confirmed.
     waiting: VecDeque<Job>,
 }
@@ -35,10 +35,13 @@ struct State {
 impl FilterTable {
     /// An empty table. `seed` is a secret.
     pub fn new(seed: u64, runtime: Handle) -> Self {
-        Self { state: Arc::new(Mutex::new(State { table: Some(Table::new(seed)), waiting: VecDeque::new() })), runtime }
+        Self {
+            state: Arc::new(Mutex::new(State { table: Some(InterestTable::new(seed)), waiting: VecDeque::new() })),
+            runtime,
+        }
     }
 
-    /// Posts the result of [`Table::apply`] to `workers` as an `event`, now or later. `count`: the number of changes; `None`
+    /// Posts the result of [`InterestTable::apply`] to `workers` as an `event`, now or later. `count`: the number of changes; `None`
     /// if one of them clears a holder.
     ///
     /// Returns the positions of the workers that have got the changes in their sleep instead. The caller must confirm for them.
@@ -73,7 +76,7 @@ impl FilterTable {
     }
 }
 
-fn run_waiting(state: &Mutex<State>, mut table: Table) {
+fn run_waiting(state: &Mutex<State>, mut table: InterestTable) {
     let mut locked = state.lock();
     while let Some(job) = locked.waiting.pop_front() {
         parking_lot::MutexGuard::unlocked(&mut locked, || job(&mut table));
@@ -83,10 +86,10 @@ fn run_waiting(state: &Mutex<State>, mut table: Table) {
 
 #[cfg(test)]
 mod tests {
+    use rookery_shard::worker_api::WorkerPort;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::handle::WorkerPort;
 
     struct Port {
         tokens: mpsc::Sender<usize>,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use clap::Parser;
-use rookery_cluster::clock::{Clock, Moment, SystemClock};
+use rookery_base::clock::{Clock, Moment, SystemClock};
 use rookery_fuzz::corpus;
 use rookery_fuzz::run::{Failure, Passed, check, mutations};
 use rookery_fuzz::targets::{Run, TARGETS, Target};

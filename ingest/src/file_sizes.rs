@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::metadata::IngestView;
+use rookery_metadata::IngestView;
 use rookery_proto::ingest::{FilesOfSize, Progress, ViewFiles};
 
 use crate::render::Marker;

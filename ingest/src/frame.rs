@@ -10,7 +10,7 @@
 //!
 //! Numbers are big-endian.
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 
 /// Bytes before the payload.
 pub const HEADER_BYTES: usize = 17;

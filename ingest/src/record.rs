@@ -4,7 +4,7 @@
 //! JSON is one record, byte for byte.
 
 use bytes::Bytes;
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 
 use crate::compressed::{GZIP_MAGIC, ZSTD_MAGIC};
 use crate::frame::{self, Frame};

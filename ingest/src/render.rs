@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest;
-use rookery_cluster::ids::IngestId;
+use rookery_base::ids::IngestId;
 use serde::{Deserialize, Serialize};
 
 use crate::compressed::decompress;

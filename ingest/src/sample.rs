@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 use serde_json::{Map, Value as Json, json};
 
 use crate::compressed::decompress;

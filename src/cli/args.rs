@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use clap::Args;
+use rookery_edge::auth::Lifetime;
 
 use super::Failure;
 use super::connect::read_file;
-use crate::auth::Lifetime;
 
 /// A broker and its namespace.
 #[derive(Clone, Debug, Args)]

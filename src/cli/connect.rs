@@ -11,8 +11,10 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::FutureExt as _;
-use rookery_cluster::clock::{Clock as _, SystemClock};
-use rookery_cluster::rng::{Rng as _, SystemRng};
+use rookery_base::clock::{Clock as _, SystemClock};
+use rookery_base::rng::{Rng as _, SystemRng};
+use rookery_edge::client::{read_text, system_authorities};
+use rookery_node::lifecycle::owner;
 use tokio::runtime::Builder;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::interceptor::InterceptedService;
@@ -24,9 +26,7 @@ use self::foreign::foreign;
 use super::Failure;
 use super::context::{self, Context};
 use super::output::Output;
-use crate::client::{read_text, system_authorities};
 use crate::dev::DevInfo;
-use crate::lifecycle::owner;
 
 /// Time limit for a TCP connection with TLS.
 const CONNECT: Duration = Duration::from_secs(3);

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
+use rookery_telemetry::tell;
 use serde_json::{Value, json};
 use tonic::transport::Uri;
 
@@ -15,7 +16,6 @@ pub(super) use self::file::{Context, Contexts};
 use super::Failure;
 use super::connect::{dev_info, variable};
 use super::output::{self, Output};
-use crate::telemetry::tell;
 
 /// The variable with the name of a context.
 pub(super) const VARIABLE: &str = "ROOKERY_CONTEXT";

@@ -2,15 +2,15 @@
 
 use std::io;
 
+use rookery_admin::api::rfc3339;
+use rookery_base::clock::{Clock as _, SystemClock, UnixMillis};
 use rookery_broker::mqtt::codec::ReasonCode;
-use rookery_cluster::clock::{Clock as _, SystemClock, UnixMillis};
+use rookery_edge::auth::{TopicAcl, looks_like_api_token};
+use rookery_edge::client::{ClientError, Options, Trust};
 use rookery_jwt::Token;
 use serde_json::Value;
 
 use super::Failure;
-use crate::api::rfc3339;
-use crate::auth::{TopicAcl, looks_like_api_token};
-use crate::client::{ClientError, Options, Trust};
 
 /// Reasons that may pass without any action.
 const PASSING: &[ReasonCode] = &[

@@ -4,7 +4,7 @@ use std::fmt;
 use std::process::ExitCode;
 
 /// The exit code of a node that is no longer part of its cluster. The systemd unit uses it.
-const GONE: u8 = crate::lifecycle::GONE;
+const GONE: u8 = rookery_node::lifecycle::GONE;
 
 /// Why a command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

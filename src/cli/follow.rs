@@ -3,15 +3,15 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use rookery_cluster::backoff::Backoff;
+use rookery_admin::api::grpc::HEARTBEAT;
+use rookery_base::backoff::Backoff;
+use rookery_base::plain::plain;
+use rookery_telemetry::tell;
 use tonic::{Code, Response, Status, Streaming};
 
 use super::Failure;
 use super::connect::errors::{failure, is_broken, may_retry};
 use super::connect::{Api, ApiOptions, Authorized};
-use crate::api::grpc::HEARTBEAT;
-use crate::plain::plain;
-use crate::telemetry::tell;
 
 /// Pauses before a stream is opened again.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));

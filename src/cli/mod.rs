@@ -2,19 +2,15 @@
 //! error: what went wrong, and what to do. [`Failure`] has the exit codes.
 
 pub(crate) mod args;
-mod bench;
-mod config;
+mod commands;
 pub(crate) mod connect;
 mod context;
-mod dev;
 pub(crate) mod explain;
 mod failure;
 pub(crate) mod follow;
-mod health;
 pub(crate) mod implied;
 pub(crate) mod output;
 pub(crate) mod pages;
-pub(crate) mod serve;
 pub(crate) mod table;
 pub(crate) mod terminal;
 #[cfg(test)]
@@ -24,29 +20,17 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches as _, Parser, Subcommand};
-
 use connect::{Api, ApiOptions};
 pub use failure::Failure;
 
-use crate::features::accounts::cli as account;
-use crate::features::audit::cli as audit;
-use crate::features::brokers::cli as broker;
-use crate::features::changes::cli as changes;
-use crate::features::clients::cli::{self as client, trace};
-use crate::features::cluster::cli as cluster;
-use crate::features::console::cli as console;
-use crate::features::hubs::cli as hub;
-use crate::features::imports::cli as import;
-use crate::features::ingest::cli::{self as ingest, datagen};
-use crate::features::links::cli as link;
-use crate::features::messages::cli::{publish, retained, subscribe};
-use crate::features::namespaces::cli as namespace;
-use crate::features::push::cli as push;
-use crate::features::queues::cli as queue;
-use crate::features::tokens::cli as token;
-use crate::features::traffic::cli as traffic;
-use crate::features::users::cli as user;
-use crate::telemetry;
+use crate::cli::commands::clients::trace;
+use crate::cli::commands::ingest::datagen;
+use crate::cli::commands::messages::{publish, retained, subscribe};
+use crate::cli::commands::{
+    accounts as account, audit, bench, brokers as broker, changes, clients as client, cluster, config, console, dev,
+    health, hubs as hub, imports as import, ingest, links as link, namespaces as namespace, push, queues as queue,
+    serve, tokens as token, traffic, users as user,
+};
 
 /// A clustered MQTT pub/sub service that you run yourself.
 #[derive(Debug, Parser)]
@@ -117,7 +101,7 @@ enum Command {
     /// List, show and delete retained messages.
     Retained(WithApi<retained::RetainedCommand>),
     /// Measure a broker: throughput, cost, loss, order, latency.
-    Bench(crate::bench::BenchOptions),
+    Bench(rookery_bench::BenchOptions),
     /// Check whether a node serves clients; for scripts and probes.
     ///
     /// Exit codes: 0: it does; 1: it does not; 2: wrong settings; 3: no answer.
@@ -150,11 +134,11 @@ struct WithApi<C: Subcommand> {
 /// Runs the command in the process's arguments.
 pub fn main() -> ExitCode {
     let ended = parse().and_then(run);
-    telemetry::flush_log();
+    rookery_telemetry::flush_log();
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            telemetry::tell(&format!("rookery: {}", crate::plain::plain(&failure.to_string())));
+            rookery_telemetry::tell(&format!("rookery: {}", rookery_base::plain::plain(&failure.to_string())));
             failure.exit_code()
         }
     }

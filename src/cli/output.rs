@@ -3,10 +3,9 @@
 use std::io::Write as _;
 
 use clap::ValueEnum;
+use rookery_admin::api::view::View;
+use rookery_base::plain::{plain, plain_json};
 use serde_json::Value;
-
-use crate::api::view::View;
-use crate::plain::{plain, plain_json};
 
 /// The format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

@@ -1,10 +1,10 @@
 //! Reads lists page by page.
 
 use clap::Args;
+use rookery_base::plain::plain;
+use rookery_telemetry::tell;
 
 use super::Failure;
-use crate::plain::plain;
-use crate::telemetry::tell;
 
 /// Rows that one call asks for.
 const PER_CALL: u32 = 1000;

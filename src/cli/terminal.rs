@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use rookery_base::plain::plain;
 
 use super::Failure;
 use super::connect::variable;
 use super::output::Output;
-use crate::plain::plain;
 
 const REDRAW_EVERY: Duration = Duration::from_millis(120);
 

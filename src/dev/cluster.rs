@@ -10,9 +10,12 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::SystemClock;
-use rookery_cluster::net::TokioNet;
-use rookery_cluster::rng::SystemRng;
+use rookery_base::clock::SystemClock;
+use rookery_base::rng::SystemRng;
+use rookery_config::Config;
+use rookery_net::TokioNet;
+use rookery_node::lifecycle::{GONE, bootstrap};
+use rookery_telemetry::tell;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
@@ -26,9 +29,6 @@ use super::{
     CREDENTIALS, DevError, DevInfo, DevNode, DevOptions, LOOPBACK, Layout, MAX_NODES, MORE_CREDENTIALS, print, settle,
     setup,
 };
-use crate::config::Config;
-use crate::lifecycle::{GONE, bootstrap};
-use crate::telemetry::tell;
 
 /// Time limit for a node to open its ports for clients.
 const READY: Duration = Duration::from_secs(60);
@@ -48,7 +48,7 @@ const NOT_INHERITED: [&str; 3] = ["ROOKERY_NODE_DATA_DIR", "ROOKERY_CLUSTER_ADVE
 /// # Errors
 /// Why the cluster does not run. Files that were created stay for the next start.
 pub async fn run(options: DevOptions, stop: impl Future<Output = ()>) -> Result<(), DevError> {
-    rookery_cluster::pki::install_crypto();
+    rookery_net::pki::install_crypto();
     if let Some(nodes) = options.nodes.filter(|nodes| !(1..=MAX_NODES).contains(nodes)) {
         return Err(DevError::Count(nodes));
     }
@@ -113,7 +113,7 @@ impl Nodes {
         }
         let config = self.layout.config(id)?;
         let failed = |error| DevError::Node { node: id, error };
-        let clock: rookery_cluster::clock::SharedClock = Arc::new(SystemClock);
+        let clock: rookery_base::clock::SharedClock = Arc::new(SystemClock);
         if id == 1 {
             let founded = bootstrap::init(&config, &clock, &SystemRng).map_err(failed)?;
             return self.layout.write_secret(&self.layout.token_file(), &founded.api_token);

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_cluster::clock::{Clock as _, SystemClock};
-use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::net::{BoxStream, Datagrams, Listener, Net, SharedNet, TokioNet};
+use rookery_base::clock::{Clock as _, SystemClock};
+use rookery_base::consensus::BoxFuture;
+use rookery_net::{BoxStream, Datagrams, Listener, Net, SharedNet, TokioNet};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

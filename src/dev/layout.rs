@@ -4,10 +4,10 @@ use std::fs;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use rookery_cluster::disk::write_atomic;
+use rookery_base::disk::write_atomic;
+use rookery_config::{Config, Flags};
 
 use super::{DevError, DevInfo, LOOPBACK, MAX_NODES, Ports};
-use crate::config::{Config, Flags};
 
 /// How many bytes to read from the end of a log to find its last line.
 const LAST_WORDS: u64 = 4096;

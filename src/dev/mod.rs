@@ -16,13 +16,12 @@ mod setup;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
 pub use cluster::run;
 pub use control::{Done, Order, order};
 pub use distance::distant_net;
 pub use layout::Layout;
 pub use ports::{PortClaims, Ports};
+use serde::{Deserialize, Serialize};
 
 /// Most nodes that `dev` starts.
 pub const MAX_NODES: u64 = 9;
@@ -205,7 +204,7 @@ pub enum DevError {
         /// The node.
         node: u64,
         /// The error.
-        error: crate::lifecycle::NodeError,
+        error: rookery_node::lifecycle::NodeError,
     },
     /// A node's process ended, or does not become ready.
     #[error("node {node} {what}; its log is {}", log.display())]

@@ -1,13 +1,12 @@
 //! Chooses the ports of a node.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self as unix, UnixDatagram};
+use std::{fs, io};
 
-use rookery_cluster::rng::{Rng as _, SystemRng};
+use rookery_base::rng::{Rng as _, SystemRng};
 use serde::{Deserialize, Serialize};
 
 use super::PortChoice;

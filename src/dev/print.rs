@@ -4,8 +4,9 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitStatus;
 
+use rookery_telemetry::tell;
+
 use super::{DevInfo, DevNode, Layout};
-use crate::telemetry::tell;
 
 /// The last version of `wrangler` that has the command `pubsub`.
 const WRANGLER: &str = "wrangler@4.61.1";
@@ -40,7 +41,7 @@ pub fn end(id: u64, status: &ExitStatus, layout: &Layout) -> String {
 
 /// Says that a node's process ended. `left` other nodes run.
 pub fn ended(id: u64, status: &ExitStatus, layout: &Layout, left: usize) {
-    if status.code() == Some(i32::from(crate::lifecycle::GONE)) {
+    if status.code() == Some(i32::from(rookery_node::lifecycle::GONE)) {
         return removed(id, layout);
     }
     let others = match left {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use rookery_admin::api::health::DRAINED;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::{StatusReply, StatusRequest};
 use tonic::transport::Endpoint;
 
 use super::demo::{authorized, cause};
-use crate::api::health::DRAINED;
 
 /// Time limit. An idle machine needs a few seconds, a busy one more.
 const PATIENCE: Duration = Duration::from_secs(60);

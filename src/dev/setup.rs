@@ -7,12 +7,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use rookery_cluster::join::NodeFiles;
+use rookery_config::Unavailable;
 use tokio::time::{sleep, timeout};
 use toml::de::{DeTable, DeValue};
 
 use super::regions::Regions;
 use super::{DEFAULT_NODES, DevError, DevOptions, Layout, MAX_NODES, PortChoice, PortClaims, Ports};
-use crate::config::Unavailable;
 
 /// Time limit for the nodes of a killed `rookery dev` to end.
 const FORMER_NODES: Duration = Duration::from_secs(15);

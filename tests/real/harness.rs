@@ -7,16 +7,16 @@ use std::process::{Output, Stdio};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::dev::Cluster;
-use crate::dev::{DEADLINE, until};
-use rookery::client::{Client, ClientError, Event};
 use rookery::dev::PortClaims;
 use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_edge::client::{Client, ClientError, Event};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
+
+use crate::dev::{Cluster, DEADLINE, until};
 
 /// The program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_rookery");

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery::config::Config;
-use rookery::node::{Administration, Stores};
+use rookery_base::clock::{Clock, Moment};
+use rookery_base::disk::MemDisk;
+use rookery_base::level::Level;
 use rookery_check::history::Node;
-use rookery_cluster::clock::{Clock, Moment};
-use rookery_cluster::disk::MemDisk;
-use rookery_cluster::level::Level;
+use rookery_config::Config;
+use rookery_node::node::{Administration, Stores};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::LocalSet;
@@ -233,7 +233,12 @@ impl Machine {
         let mut process = self.process.borrow_mut();
         let routes = &mut process.as_mut()?.routes;
         routes.take_if(|(of, _)| !Arc::ptr_eq(&of.health, &current.health));
-        Some(routes.get_or_insert_with(|| (current.clone(), rookery::api::grpc_routes(&current.service))).1.clone())
+        Some(
+            routes
+                .get_or_insert_with(|| (current.clone(), rookery_admin::api::grpc_routes(&current.service)))
+                .1
+                .clone(),
+        )
     }
 
     /// Runs `work` in the process. The receiver gets an error if the process ends first.

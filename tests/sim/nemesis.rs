@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
+use rookery_base::ids::{CellId, GroupId};
 use rookery_check::bearable;
 use rookery_check::history::{Effect, Event, Node};
-use rookery_cluster::ids::{CellId, GroupId};
 
 pub use self::faults::FAULTS;
 use crate::world::World;

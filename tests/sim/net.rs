@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::BytesMut;
 use parking_lot::{Mutex, MutexGuard};
 use rookery_check::history::Node;
-use rookery_cluster::net::SharedNet;
-use rookery_cluster::pki::{ALPN_DATA, ALPN_RELAY};
+use rookery_net::SharedNet;
+use rookery_net::pki::{ALPN_DATA, ALPN_RELAY};
 
 use crate::rng::{Rng, hash};
 use crate::time::{Time, ms};

@@ -6,18 +6,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery::config::{Config, Flags};
-use rookery::lifecycle::bootstrap;
-use rookery::node::{Host, serve_on};
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::{Consensus, GroupStatus};
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::rng::SystemRng;
 use rookery_check::history::{Event, Node};
-use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::{Consensus, GroupStatus};
-use rookery_cluster::disk::MemDisk;
-use rookery_cluster::ids::{GroupId, NodeId};
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::metadata::MIN_GRACE_S;
 use rookery_cluster::placement;
-use rookery_cluster::rng::SystemRng;
+use rookery_config::{Config, Flags};
+use rookery_metadata::MIN_GRACE_S;
+use rookery_node::lifecycle::bootstrap;
+use rookery_node::node::{Host, serve_on};
 use rookery_proto::admin::brokers_client::BrokersClient;
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::namespaces_client::NamespacesClient;
@@ -55,7 +55,7 @@ impl World {
     /// Founds a cluster, lets the other nodes join, and creates the broker with these limits and clients.
     pub async fn form(&self, limits: &[(&str, &str)], clients: Vec<String>) -> Result<(), String> {
         let first = self.machine(self.add_machine());
-        rookery_cluster::pki::install_crypto();
+        rookery_net::pki::install_crypto();
         let founded = bootstrap::init(&first.config, &(first.clock.clone() as SharedClock), &SystemRng);
         let bootstrap::Founded { api_token, join_token, .. } = founded.map_err(|error| error.to_string())?;
         self.secrets.replace(Secrets { api_token, join_token, ..Secrets::default() });
@@ -245,7 +245,7 @@ impl World {
     }
 
     /// The cluster's level, as far as a running node knows it.
-    pub fn level(&self, node: Node) -> Option<rookery_cluster::level::Level> {
+    pub fn level(&self, node: Node) -> Option<rookery_base::level::Level> {
         Some(self.machine(node).administration()?.metadata.view().level())
     }
 

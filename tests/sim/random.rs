@@ -1,8 +1,8 @@
 //! One random run: a cluster forms, serves under faults, is healed, and must then work again. The seed chooses the
 //! cluster's shape, a few workloads and a few kinds of faults. With all of them at once, none would get far.
 
+use rookery_base::level::Level;
 use rookery_check::RECOVERY;
-use rookery_cluster::level::Level;
 
 use crate::judge::Summary;
 use crate::machine::host::Sizes;

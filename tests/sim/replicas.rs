@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use rookery_base::consensus::{Replicated, UnknownCommand};
+use rookery_base::ids::{GroupId, LogIndex};
 use rookery_check::history::Node;
-use rookery_cluster::consensus::{Replicated, UnknownCommand};
-use rookery_cluster::ids::{GroupId, LogIndex};
-use rookery_cluster::log::{Durable, GroupLog, LogState};
 use rookery_raft::GroupConfig;
+use rookery_storage::log::{Durable, GroupLog, LogState};
 
 use crate::rng::hash;
 

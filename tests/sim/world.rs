@@ -6,8 +6,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_base::level::Level;
 use rookery_check::history::{Entry, Event, Node, Setup};
-use rookery_cluster::level::Level;
 
 use crate::client::Clients;
 use crate::machine::calls::LostCalls;

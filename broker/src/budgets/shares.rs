@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::quota::{Holder, Ledger, Limits};
+use rookery_base::ids::BrokerId;
+use rookery_base::quota::{Holder, Ledger, Limits};
 
 use super::Payer;
 

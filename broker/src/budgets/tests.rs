@@ -1,6 +1,6 @@
 use std::task::{Context, Waker};
 
-use rookery_cluster::ids::NamespaceId;
+use rookery_base::ids::NamespaceId;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 
 use super::Budgets;
 use crate::core::MemoryBudget;

@@ -1,9 +1,9 @@
 //! Copies sessions for a backup, in parts: first those of connected clients, then those without a connection. If a
 //! client connects or disconnects during the backup, its session may be missing or copied twice.
 
-use rookery_cluster::handle::{SavedSession, ends_with_its_state};
-use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::limits::MAX_MOVED_SESSION_BYTES;
+use rookery_base::ids::{BrokerId, ClientId};
+use rookery_base::limits::MAX_MOVED_SESSION_BYTES;
+use rookery_shard::worker_api::{SavedSession, ends_with_its_state};
 use serde::{Deserialize, Serialize};
 
 use super::clients::{Client, Durable};

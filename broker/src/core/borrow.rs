@@ -4,11 +4,11 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{BorrowOrder, BorrowTerms, Borrower, Holder, Loan};
-use rookery_cluster::ids::{BrokerId, Nonce};
-use rookery_cluster::sessions::{Addressed, QueuedMessage, Receivers};
-use rookery_cluster::topics::{Partition, ReplayFrom, name_hash};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Nonce};
+use rookery_base::topics::{Partition, ReplayFrom, name_hash};
+use rookery_shard::worker_api::{BorrowOrder, BorrowTerms, Borrower, Holder, Loan};
+use rookery_shard::{Addressed, QueuedMessage, Receivers};
 
 use super::clients::Client;
 use super::routes::Waiter;

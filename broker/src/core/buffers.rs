@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
 
 use super::clients::{Buffered, Holding};
 use super::tenants::{MemoryBudget, MemoryLimit, Usage};

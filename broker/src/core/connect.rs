@@ -1,9 +1,9 @@
 //! From CONNECT to CONNACK: the token is checked, the claim on the client ID is granted, and the session is fetched (see
 //! `moving`). Then the client is served.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
-use rookery_cluster::ids::{Epoch, Nonce};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Epoch, Nonce};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, ClaimWill, Leave, QueueState, SessionGrant};
 
 use super::clients::{Client, Clients, Credentials, Durable, Importing};
 use super::home::CUT_OFF;
@@ -14,8 +14,7 @@ use super::tenants::{of_session, of_will};
 use super::view::Principal;
 use super::{Admitted, ConnKey, Core, Effect, View};
 use crate::mqtt::codec::{Connect, Packet, PacketType, ReasonCode, Sender, decode};
-use crate::mqtt::session::allow;
-use crate::mqtt::session::{Ending, Session, connect};
+use crate::mqtt::session::{Ending, Session, allow, connect};
 
 const NOT_SERVING: Ending =
     Ending::with(ReasonCode::SERVER_UNAVAILABLE, "this node is not serving clients at the moment");

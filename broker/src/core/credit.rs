@@ -1,8 +1,8 @@
 //! Credit on the routes to other workers, nodes and the store: batches are sent as long as there is credit. Without
 //! credit, publishers wait.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Holder;
+use rookery_base::clock::Moment;
+use rookery_shard::worker_api::Holder;
 
 use super::keys::RouteIndex;
 use super::{Batch, Core, Effect};

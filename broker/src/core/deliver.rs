@@ -1,7 +1,7 @@
 //! Delivers messages to this worker's clients.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, ClientId, Incarnation, SessionName, WorkerId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Incarnation, SessionName, WorkerId};
 
 use super::clients::Skipped;
 use super::keys::TenantIndex;

@@ -4,18 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::clients::Client;
 use super::keys::TenantIndex;
 use super::tenants::DROPPED;
 use super::{ConnKey, Core, DropReason};
 use crate::mqtt::codec::{MessageProperties, QoS};
-use crate::mqtt::session::Message;
 use crate::mqtt::session::allow::is_below;
-use crate::mqtt::session::stamp;
+use crate::mqtt::session::{Message, stamp};
 
 /// Most reports that a worker makes for one broker in [`WINDOW`]. A message that a thousand subscribers drop would
 /// otherwise become a thousand messages, just when there are too many already.

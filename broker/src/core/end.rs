@@ -6,7 +6,7 @@ mod redirect;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_cluster::handle::{Keep, Leave, Need};
+use rookery_shard::worker_api::{Keep, Leave, Need};
 
 pub(super) use self::claims::HeldClaims;
 use self::claims::Releasing;

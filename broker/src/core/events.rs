@@ -6,9 +6,9 @@ mod message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{EventBatch, EventsPublished};
-use rookery_cluster::ids::{BrokerId, GroupId, WillName};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId, WillName};
+use rookery_shard::worker_api::{EventBatch, EventsPublished};
 
 use super::routes::Waiter;
 use super::{Core, Effect, View};

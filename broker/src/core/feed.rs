@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding};
-use rookery_cluster::ids::{BrokerId, ClientId, GroupId, SessionName};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
-use rookery_cluster::sessions::{Addressed, Progress, Receivers};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, ClientId, GroupId, SessionName};
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_shard::worker_api::{FeedOrder, Holder, QueueState, Reader, Refusals, Sharding};
+use rookery_shard::{Addressed, Progress, Receivers};
 
 use super::clients::Client;
 use super::keys::RouteIndex;

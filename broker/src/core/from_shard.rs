@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
-use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
-use rookery_cluster::limits::FORWARD_BATCH_BYTES;
-use rookery_cluster::sessions::{Delivery, QueuedMessage};
-use rookery_cluster::topics::Partition;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId, Nonce};
+use rookery_base::limits::FORWARD_BATCH_BYTES;
+use rookery_base::topics::Partition;
+use rookery_shard::worker_api::{Borrower, Fate, Loan, QueueReport, QueueReports, ReportedMessages, Stretch};
+use rookery_shard::{Delivery, QueuedMessage};
 
 use super::dropped::Missed;
 use super::keys::TenantIndex;

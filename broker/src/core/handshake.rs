@@ -1,7 +1,7 @@
 //! Delivers the QoS 2 messages of publishers with sessions once, see `mqtt::session::Handshakes`.
 
-use rookery_cluster::handle::Holder;
-use rookery_cluster::sessions::Handshake;
+use rookery_shard::Handshake;
+use rookery_shard::worker_api::Holder;
 
 use super::keys::RouteIndex;
 use super::routes::Waiter;

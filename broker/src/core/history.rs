@@ -6,9 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{ClientKey, EndedConnection};
-use rookery_cluster::ids::NodeId;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::NodeId;
+use rookery_shard::worker_api::{ClientKey, EndedConnection};
 
 use crate::mqtt::codec::ReasonCode;
 use crate::mqtt::session::Ending;
@@ -170,7 +170,7 @@ impl Past {
 
 #[cfg(test)]
 mod tests {
-    use rookery_cluster::ids::BrokerId;
+    use rookery_base::ids::BrokerId;
 
     use super::*;
 

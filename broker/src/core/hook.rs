@@ -12,10 +12,10 @@ mod release;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::FiringWill;
-use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, ClientId};
+use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_shard::worker_api::FiringWill;
 
 pub(super) use self::held::{Asked, Author, Held, HeldMessages};
 use super::dropped::Missed;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use rookery_cluster::ids::IngestId;
+use rookery_base::ids::IngestId;
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{PublishRef, ReasonCode};

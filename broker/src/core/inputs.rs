@@ -2,19 +2,18 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::handle::{
+use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
+use rookery_shard::Progress;
+use rookery_shard::worker_api::{
     BorrowOrder, Borrower, ClaimEvent, ClaimRequest, ClientKey, EventBatch, EventsPublished, FeedEvent, FeedOrder,
     FiringWill, Holder, Home, InterestChange, KeptSession, Kicked, Leave, Need, QueueReport, Reader, Report, Run,
     SessionAsked, SessionOffer, Sharding, SubscriptionChanges,
 };
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, GroupId, IngestId, Nonce, WorkerId};
-use rookery_cluster::retained::{Cursor, Page, Pages, Time};
-use rookery_cluster::sessions::Progress;
+use rookery_storage::retained::{Cursor, Page, Pages, Time};
 
-use super::Addressees;
 use super::{
-    Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged, ProgramPublish,
-    Settings, Verdict,
+    Addressees, Admitted, AuthRequest, Batch, ConnKey, Entrusted, Fetched, HookMessage, IngestBatch, Logged,
+    ProgramPublish, Settings, Verdict,
 };
 use crate::mqtt::codec::ReasonCode;
 

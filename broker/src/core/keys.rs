@@ -18,7 +18,7 @@ pub const TO_SHARD: RouteIndex = 1 << 15;
 /// Marks the routes that stand for a shard's full queues. Nothing is sent on them.
 pub const TO_FULL_QUEUES: RouteIndex = 1 << 14;
 
-/// Marks the routes that stand for a shard's [fan-out](rookery_cluster::handle::Holder::Fanout). Nothing is sent on them.
+/// Marks the routes that stand for a shard's [fan-out](rookery_shard::worker_api::Holder::Fanout). Nothing is sent on them.
 pub const TO_FANOUT: RouteIndex = TO_SHARD | TO_FULL_QUEUES;
 
 /// In place of a route: what publishers wait for while they cannot know which shards need their messages.

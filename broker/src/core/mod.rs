@@ -63,16 +63,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{FeedEvent, Holder};
-use rookery_cluster::ids::{Incarnation, WorkerId};
-use rookery_cluster::mutants::Mutant;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Incarnation, WorkerId};
+use rookery_base::mutants::Mutant;
+use rookery_shard::worker_api::{FeedEvent, Holder};
 
 pub use self::backup::CopyCursor;
 use self::clients::Clients;
 pub use self::clients::{Holding, Watch};
-pub use self::deliver::Addressees;
-pub use self::deliver::origin;
+pub use self::deliver::{Addressees, origin};
 use self::dropped::Notices;
 use self::end::{Evictions, HeldClaims, Redirection};
 use self::events::Events;

@@ -1,9 +1,9 @@
 //! Sessions without a connection. This worker is their home and queues their messages until the client connects again,
 //! here or elsewhere (see `moving`), or until the session expires (MQTT 5 §4.1).
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Home;
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, SessionId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, SessionId};
+use rookery_shard::worker_api::Home;
 
 use super::clients::Client;
 use super::resume::handover::Pending;

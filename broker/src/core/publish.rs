@@ -7,7 +7,7 @@ mod own;
 mod pipeline;
 mod receive;
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 pub(super) use self::ask::encoded;
 pub(super) use self::pipeline::{Obstacle, Origin, Published, STUCK, Source};
@@ -20,8 +20,7 @@ use crate::mqtt::codec::{
     Forwardable, MAX_PACKET, PacketId, PublishRef, QoS, ReasonCode, Sender, Version, decode_publish, split,
 };
 use crate::mqtt::session::hub::Forwarded;
-use crate::mqtt::session::stamp;
-use crate::mqtt::session::{Ending, Incoming, Message, allow};
+use crate::mqtt::session::{Ending, Incoming, Message, allow, stamp};
 
 /// Refuses a repeated QoS 2 publish that may have been delivered before.
 const DOUBTFUL: Ending =

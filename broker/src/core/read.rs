@@ -1,8 +1,8 @@
 //! Splits a client's bytes into packets, and calls the handler of each packet.
 
 use bytes::{Buf, BytesMut};
-use rookery_cluster::clock::Moment;
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
+use rookery_base::clock::Moment;
+use rookery_base::limits::USUAL_PACKET_BYTES;
 
 use super::{ConnKey, Core, Effect};
 use crate::mqtt::codec::{

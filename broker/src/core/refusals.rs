@@ -1,7 +1,7 @@
 //! Collects what clients are refused. The driver takes it in each turn, for the log and for administrators.
 
-use rookery_cluster::handle::cut;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::cut;
 
 use super::{Applicant, ConnKey, Core};
 use crate::mqtt::codec::ReasonCode;

@@ -3,8 +3,8 @@
 
 pub(super) mod handover;
 
-use rookery_cluster::handle::{QueueState, Subscription};
-use rookery_cluster::ids::Nonce;
+use rookery_base::ids::Nonce;
+use rookery_shard::worker_api::{QueueState, Subscription};
 
 use super::clients::{Importing, Stage};
 use super::subscribe::BarrierWaiter;

@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{Holder, Replicas, Retained};
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::retained::{Record, Time};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{Holder, Replicas, Retained};
+use rookery_storage::retained::{Record, Time};
 
 use self::confirm::Unconfirmed;
 pub(super) use self::publisher::Publisher;

@@ -1,6 +1,6 @@
 //! Lists and describes this worker's clients for administrators.
 
-use rookery_cluster::handle::{
+use rookery_shard::worker_api::{
     CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, SeenClient, SeenConnection, shown_subscriptions,
 };
 

@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, NodeId};
+use rookery_base::topics::matches;
+use rookery_shard::worker_api::{
     Counters, Flow, SAMPLED_ROWS, SAMPLERS_OF_BROKER, Sample, SampleWanted, TRACE_ABANDONED, TRACED_TEXT, cut,
 };
-use rookery_cluster::ids::{BrokerId, NodeId};
-use rookery_cluster::topics::matches;
 
 use super::{ConnKey, Core, Figures};
 use crate::mqtt::session::Message;

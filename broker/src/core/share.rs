@@ -9,10 +9,10 @@ mod reroute;
 
 use std::borrow::Cow;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Holder;
-use rookery_cluster::ids::WorkerId;
-use rookery_cluster::topics::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};
+use rookery_base::clock::Moment;
+use rookery_base::ids::WorkerId;
+use rookery_base::topics::{Candidate, Choice, Locality, Readiness, ShareStrategy, choose, mix, name_hash};
+use rookery_shard::worker_api::Holder;
 
 use super::dropped::Missed;
 use super::keys::{RouteIndex, TenantIndex};

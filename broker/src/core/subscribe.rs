@@ -8,10 +8,10 @@ mod persist;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rookery_cluster::handle::Need;
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::mutants::Mutant;
-use rookery_cluster::topics::{name_hash, validate_filter};
+use rookery_base::ids::BrokerId;
+use rookery_base::mutants::Mutant;
+use rookery_base::topics::{name_hash, validate_filter};
+use rookery_shard::worker_api::Need;
 
 use super::clients::{Answer, Client};
 use super::keys::TenantIndex;

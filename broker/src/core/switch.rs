@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rookery_cluster::handle::{ClaimRequest, ClientKey, SavedSession, Sharding};
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{ClaimRequest, ClientKey, SavedSession, Sharding};
 
 use super::keys::FOR_SHARDS;
 use super::routes::Waiter;

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, NodeId, WorkerId};
-use rookery_cluster::topics::matches;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, NodeId, WorkerId};
+use rookery_base::topics::matches;
 
 use super::clients::{Answer, Client};
 use super::keys::TenantIndex;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Need, Run};
-use rookery_cluster::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
-use rookery_cluster::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
-use rookery_cluster::topics::Acl;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Epoch, IncarnationNumber, NodeId, Nonce, SessionId};
+use rookery_base::limits::{CONNECT_DEADLINE, LEASE, PUBLISH_TIMEOUT};
+use rookery_base::topics::Acl;
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, FiringWill, InterestChange, Keep, Leave, Need, Run};
 
 use super::*;
 use crate::mqtt::codec::{

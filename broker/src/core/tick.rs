@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
 
 use super::clients::Client;
 use super::keys::FOR_SHARDS;

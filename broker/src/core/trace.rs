@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{
     ClientsFound, Holder, TRACE_ABANDONED, TRACED_TEXT, TRACES_OF_BROKER, TraceWanted, TracedStep, cut, readiness,
 };
-use rookery_cluster::ids::BrokerId;
 
 use super::keys::TenantIndex;
 use super::tenants::Matches;

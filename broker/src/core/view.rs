@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::Ownership;
-use rookery_cluster::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
-use rookery_cluster::retained::RetainedFull;
-use rookery_cluster::topics::Acl;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, ClientId, IngestId, LogIndex, NodeId, TokenId};
+use rookery_base::topics::Acl;
+use rookery_shard::worker_api::Ownership;
+use rookery_storage::retained::RetainedFull;
 use serde::{Deserialize, Serialize};
 
 use super::stats::DropReason;

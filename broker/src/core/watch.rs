@@ -2,7 +2,7 @@
 //! connection's beginning and end. Each part is a JSON object, and `events` joins the parts.
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Report, cut};
+use rookery_shard::worker_api::{Report, cut};
 use serde_json::{Value, json};
 
 use super::clients::Client;

@@ -6,15 +6,14 @@ mod seen;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::FiringWill;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::FiringWill;
 
 use self::seen::SeenWills;
 use super::clients::Clients;
 use super::hook::Asked;
-use super::publish::encoded;
-use super::publish::{Origin, Source, publish_in};
+use super::publish::{Origin, Source, encoded, publish_in};
 use super::retain::Publisher;
 use super::tenants::Receiver;
 use super::view::View;

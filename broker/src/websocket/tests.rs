@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use futures_util::FutureExt as _;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Answers questions of administrators about this worker's clients.
 
-use rookery_cluster::handle::{ClientKey, ClientsAsked, ClientsFound, Kicked, SeenTraffic, TrafficAsked};
+use rookery_shard::worker_api::{ClientKey, ClientsAsked, ClientsFound, Kicked, SeenTraffic, TrafficAsked};
 
 use super::super::core::{Core, Input};
 use super::super::mailbox::ClientsAnswer;

@@ -1,6 +1,6 @@
 //! Performs the effects that concern the queues in shards.
 
-use rookery_cluster::handle::Holder;
+use rookery_shard::worker_api::Holder;
 
 use super::Shared;
 use crate::core::Effect;

@@ -1,7 +1,7 @@
 //! Passes requests and answers about moving sessions between this worker's core and the rest of the node.
 
-use rookery_cluster::handle::{Holder, Home, SessionAsked, SessionOffer};
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::{Holder, Home, SessionAsked, SessionOffer};
 
 use super::super::core::{ConnKey, Entrusted, Input};
 use super::super::mailbox::{Answer, Drained, Mail};

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClusterEvent, FeedEvent, Holder};
-use rookery_cluster::ids::WorkerId;
-use rookery_cluster::small_map::SmallMap;
+use rookery_base::clock::Moment;
+use rookery_base::ids::WorkerId;
+use rookery_base::small_map::SmallMap;
+use rookery_shard::worker_api::{ClusterEvent, FeedEvent, Holder};
 
 use super::Shared;
 use super::turns::{SAVE_BYTES, Turns};

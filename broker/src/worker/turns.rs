@@ -12,9 +12,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::InterestChange;
-use rookery_cluster::ids::WorkerId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::WorkerId;
+use rookery_shard::worker_api::InterestChange;
 use tokio::runtime::Handle;
 use tokio::task::{coop, yield_now};
 use tokio::time::{Sleep, sleep, timeout};

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::consensus::ProposeError;
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
-use rookery_cluster::limits::{
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{GroupId, LogIndex, NodeId};
+use rookery_base::limits::{
     MAX_COMMAND_BYTES, MAX_ENTRY_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSAL_QUEUE, PROPOSE_TIMEOUT,
 };
-use rookery_cluster::net::Purpose;
+use rookery_net::Purpose;
 use rookery_proto::raft::CallKind;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{sleep, timeout};

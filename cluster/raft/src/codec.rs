@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
-use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
+use rookery_base::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
 
 use crate::types::{Batch, Entry, LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
@@ -281,8 +281,9 @@ value!(meta_to_bytes, meta_from_bytes, SnapshotMeta, meta);
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     fn log_id(term: u64, node: u64, index: u64) -> LogId {
         LogId::new(LeaderId::new(term, node), index)

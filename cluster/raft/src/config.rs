@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy, StepDownPolicy};
-use rookery_cluster::clock::SharedClock;
-use rookery_cluster::consensus::{Replicated, SnapshotFiles};
-use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
-use rookery_cluster::limits;
-use rookery_cluster::log::GroupLog;
-use rookery_cluster::net::SharedPeers;
-use rookery_cluster::rng::SharedRng;
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::{Replicated, SnapshotFiles};
+use rookery_base::disk::SharedDisk;
+use rookery_base::ids::{GroupId, LogIndex, NodeId};
+use rookery_base::limits;
+use rookery_base::rng::SharedRng;
+use rookery_net::SharedPeers;
+use rookery_storage::log::GroupLog;
 use tokio::runtime::Handle;
 
 use crate::pulse::{IDLE_HEARTBEAT, Times};

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use openraft::EntryPayload;
 use openraft::vote::{RaftLeaderId, RaftVote};
-use rookery_cluster::ids::GroupId;
+use rookery_base::ids::GroupId;
 
 use crate::net::wire;
 use crate::types::{AppendRequest, AppendResponse, Batch, Entry, LeaderId, LogId, SnapshotMeta, Vote, VoteRequest};

@@ -1,8 +1,8 @@
 //! Rookery's Raft groups: group 0 is the metadata group, the others are session shards. Only this crate uses openraft.
 //!
-//! [`Groups`] is the entry point. It implements [`Consensus`](rookery_cluster::consensus::Consensus). Its users bring
-//! their state machines ([`Replicated`](rookery_cluster::consensus::Replicated)) and logs
-//! ([`GroupLog`](rookery_cluster::log::GroupLog)).
+//! [`Groups`] is the entry point. It implements [`Consensus`](rookery_base::consensus::Consensus). Its users bring
+//! their state machines ([`Replicated`](rookery_base::consensus::Replicated)) and logs
+//! ([`GroupLog`](rookery_storage::log::GroupLog)).
 //!
 //! Inside: `codec` (bytes of entries and votes), `store` (openraft's log over a `GroupLog`), `machine` and
 //! `snapshot` (openraft's state machine over a `Replicated`, in memory, with a snapshot file), `replica` (one

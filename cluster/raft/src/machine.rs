@@ -10,9 +10,9 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
-use rookery_cluster::blocking::{blocking_io, run_blocking};
-use rookery_cluster::consensus::{Replicated, SnapshotFiles, UnknownCommand};
-use rookery_cluster::ids::{GroupId, LogIndex};
+use rookery_base::blocking::{blocking_io, run_blocking};
+use rookery_base::consensus::{Replicated, SnapshotFiles, UnknownCommand};
+use rookery_base::ids::{GroupId, LogIndex};
 use tokio::sync::Notify;
 
 use crate::log_sizes::{LogSizes, Purge};
@@ -169,7 +169,7 @@ async fn make_room(group: GroupId, files: Arc<dyn SnapshotFiles>, signals: &Sign
 
 /// A panic in one group's state machine stops that replica, as an unknown command does.
 fn guard<T>(f: impl FnOnce() -> Result<T, UnknownCommand>) -> Result<T, UnknownCommand> {
-    rookery_cluster::panics::catch(f).unwrap_or_else(|panic| {
+    rookery_base::panics::catch(f).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
         let text = text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_default();
         Err(UnknownCommand(format!("the state machine panicked: {text}")))

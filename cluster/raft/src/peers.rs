@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::net::{Purpose, SharedPeers};
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_net::{Purpose, SharedPeers};
 use tokio::runtime::Handle;
 
 use crate::net::link::Link;

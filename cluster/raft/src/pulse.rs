@@ -13,9 +13,9 @@ mod times;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::limits::{META_ELECTION_MAX, META_NODE_HEARTBEAT, ROUND_TRIP_MOST, SHARD_NODE_HEARTBEAT};
 
 use self::flapping::Gaps;
 pub(crate) use self::times::Times;

@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use openraft::EntryPayload;
-use rookery_cluster::consensus::{Replicated, UnknownCommand};
-use rookery_cluster::disk::SystemDisk;
-use rookery_cluster::ids::{GroupId, LogIndex};
-use rookery_cluster::log::GroupLog;
+use rookery_base::consensus::{Replicated, UnknownCommand};
+use rookery_base::disk::SystemDisk;
+use rookery_base::ids::{GroupId, LogIndex};
+use rookery_storage::log::GroupLog;
 
 use crate::codec;
 use crate::snapshot::SnapshotFile;
@@ -55,7 +55,7 @@ pub fn replay(dir: &Path, group: GroupId, log: &dyn GroupLog, machine: &mut dyn 
 mod tests {
     use bytes::Bytes;
     use openraft::vote::RaftLeaderId;
-    use rookery_cluster::log::MemLog;
+    use rookery_storage::log::MemLog;
 
     use super::*;
     use crate::types::{Batch, Entry, LeaderId, LogId, SnapshotMeta};

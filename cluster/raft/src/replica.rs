@@ -1,4 +1,4 @@
-//! One group's replica on this node: what openraft is asked, in the words of [`rookery_cluster::consensus`].
+//! One group's replica on this node: what openraft is asked, in the words of [`rookery_base::consensus`].
 
 mod members;
 mod recovery;
@@ -19,10 +19,10 @@ use openraft::impls::ProgressResponder;
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::ClientWriteResult;
 use openraft::{LinearizerOption, RaftMetrics, ReadPolicy, ServerState};
-use rookery_cluster::blocking::blocking_io;
-use rookery_cluster::consensus::{GroupStatus, ProposeError, SnapshotFiles};
-use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_base::blocking::blocking_io;
+use rookery_base::consensus::{GroupStatus, ProposeError, SnapshotFiles};
+use rookery_base::disk::SharedDisk;
+use rookery_base::ids::{GroupId, LogIndex, NodeId};
 use tokio::sync::oneshot;
 
 use crate::config::{GroupConfig, InitError, StartError};

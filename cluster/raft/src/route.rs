@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-use rookery_cluster::ids::NodeId;
+use rookery_base::ids::NodeId;
 
 /// The replicas of a group, as the placement says, and who led last.
 #[derive(Default)]

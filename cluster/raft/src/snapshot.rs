@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use parking_lot::Mutex;
-use rookery_cluster::consensus::SnapshotFiles;
-use rookery_cluster::disk::{SharedDisk, read_all, replace};
-use rookery_cluster::ids::GroupId;
+use rookery_base::consensus::SnapshotFiles;
+use rookery_base::disk::{SharedDisk, read_all, replace};
+use rookery_base::ids::GroupId;
 
 use crate::codec;
 use crate::types::{LogId, Snapshot, SnapshotMeta};
@@ -153,11 +153,11 @@ pub(crate) fn decode(group: GroupId, mut bytes: Bytes) -> Result<Snapshot, Strin
 mod tests {
     use std::fs;
 
-    use rookery_cluster::disk::SystemDisk;
+    use openraft::vote::RaftLeaderId;
+    use rookery_base::disk::SystemDisk;
 
     use super::*;
     use crate::types::LeaderId;
-    use openraft::vote::RaftLeaderId;
 
     fn meta(index: u64) -> SnapshotMeta {
         SnapshotMeta { last_log_id: Some(LogId::new(LeaderId::new(1, 2), index)), ..SnapshotMeta::default() }

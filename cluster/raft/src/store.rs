@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
-use rookery_cluster::ids::LogIndex;
-use rookery_cluster::log::{Durable, GroupLog};
+use rookery_base::ids::LogIndex;
+use rookery_storage::log::{Durable, GroupLog};
 use tokio::sync::{oneshot, watch};
 
 use crate::codec;
@@ -215,7 +215,7 @@ mod tests {
     use futures_util::FutureExt;
     use openraft::EntryPayload;
     use openraft::vote::RaftLeaderId;
-    use rookery_cluster::log::MemLog;
+    use rookery_storage::log::MemLog;
 
     use super::*;
     use crate::types::{Batch, LeaderId};

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
-use rookery_cluster::consensus::{Replicated, UnknownCommand};
-use rookery_cluster::disk::SystemDisk;
-use rookery_cluster::ids::{GroupId, LogIndex};
-use rookery_cluster::log::{GroupLog, MemLog, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
+use rookery_base::consensus::{Replicated, UnknownCommand};
+use rookery_base::disk::SystemDisk;
+use rookery_base::ids::{GroupId, LogIndex};
+use rookery_storage::log::{GroupLog, MemLog, SegmentLog, SegmentLogConfig, SledLog, SledLogConfig};
 
 use crate::log_sizes::LogSizes;
 use crate::machine::{Machine, Signals};

@@ -13,15 +13,14 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, ClusterId, NodeId};
+use rookery_base::limits::{MAX_COMMAND_BYTES, MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
+use rookery_metadata::{Entry, RELEASED_RECORD, decode_record, encode_record};
+use rookery_shard::BackupEntry;
+use rookery_shard::worker_api::SavedSession;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-
-use crate::clock::UnixMillis;
-use crate::handle::SavedSession;
-use crate::ids::{BrokerId, ClusterId, NodeId};
-use crate::limits::{MAX_COMMAND_BYTES, MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
-use crate::metadata::{Entry, RELEASED_RECORD, decode_record, encode_record};
-use crate::sessions::BackupEntry;
 
 const MAGIC: [u8; 8] = *b"RKBACKUP";
 const VERSION: u32 = 1;
@@ -349,6 +348,12 @@ mod tests {
     }
 
     #[test]
+    fn metadata_without_new_fields_has_the_bytes_of_0_1_0() {
+        let entry = rookery_metadata::Entry::Revoked { broker: BrokerId(7), jtis: Vec::new() };
+        assert_eq!(Item::Metadata(entry).encode(), [0, 3, 7, 0][..]);
+    }
+
+    #[test]
     fn what_was_written_is_read() {
         for items in [0, 1, 3] {
             assert_eq!(read(&file(items)).expect("reads"), (0..items).map(item).collect::<Vec<_>>());
@@ -386,8 +391,8 @@ mod tests {
 
     #[test]
     fn an_entry_keeps_a_field_that_0_1_0_did_not_have() {
-        use crate::metadata::{ApiToken, Scope};
-        let (id, hash, name, created_on) = (crate::ids::TokenId(1), [2; 32], "t".into(), UnixMillis(3));
+        use rookery_metadata::{ApiToken, Scope};
+        let (id, hash, name, created_on) = (rookery_base::ids::TokenId(1), [2; 32], "t".into(), UnixMillis(3));
         let (expires, grant, last_used) = (None, None, Some(UnixMillis(4)));
         let token = ApiToken { id, hash, name, scope: Scope::All, created_on, expires, grant, last_used };
         let item = Item::Metadata(Entry::Token(token));

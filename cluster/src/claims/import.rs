@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
+use rookery_base::ids::{GroupId, Incarnation, Nonce};
+use rookery_shard::{Claimant, Command, Import, ImportPart, Outcome, Proposal};
 
 use super::Claims;
-use crate::ids::{GroupId, Incarnation, Nonce};
-use crate::sessions::{Claimant, Command, Import, ImportPart, Outcome, Proposal};
 
 /// Pause before a shard is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(50);

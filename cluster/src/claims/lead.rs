@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
+use rookery_base::ids::{BrokerId, GroupId, Incarnation, NodeId, Nonce, WorkerId};
+use rookery_base::level::Level;
+use rookery_shard::worker_api::{ClusterEvent, EventsPublished};
+use rookery_shard::{Claimant, Command, ShardView};
+use rookery_storage::retained::Time;
 use tracing::debug;
 
 use super::Claims;
 use super::protocol::leader::{Action, Leader, LedShards, Metadata};
 use crate::control::{ClaimsPort, ControlError, MetaPort, Notice};
-use crate::handle::{ClusterEvent, EventsPublished};
-use crate::ids::{BrokerId, GroupId, Incarnation, NodeId, Nonce, WorkerId};
-use crate::level::Level;
-use crate::retained::Time;
-use crate::sessions::{Claimant, Command, ShardView};
 
 struct AppliedMetadata<'a>(&'a dyn MetaPort);
 

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_base::ids::{Epoch, GroupId};
+use rookery_shard::{Homeless, ShardView};
+use rookery_storage::messages::MessageStore;
 use tokio::sync::Notify;
 
 use super::protocol::views::{ShardUpdate, ShardViews};
 use crate::feeds::{Replica, Sources};
-use crate::ids::{Epoch, GroupId};
-use crate::queues::MessageStore;
-use crate::sessions::{Homeless, ShardView};
 
 /// The shards of which this node has a replica. Cheap to clone. Created before Raft starts, because the replicas report
 /// to it.

@@ -28,6 +28,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, GroupId, NodeId, Nonce, SessionId, WorkerId};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, Report, SharedWorkerPort};
+use rookery_shard::{ClaimKey, Progress};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -38,14 +43,9 @@ use self::protocol::leader::{self, Leader};
 use self::protocol::notices::NoticeQueues;
 use self::protocol::registry::{self, Action, Bounds, Purpose, Registry, Request};
 use self::streams::Streams;
-use crate::clock::{Moment, SharedClock};
-use crate::consensus::SharedConsensus;
 use crate::control::{ClaimsPort, Notice, SharedControl, SharedMeta};
 use crate::feeds::Feeds;
-use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Leave, Report, SharedWorkerPort};
-use crate::ids::{BrokerId, ClientId, Epoch, GroupId, NodeId, Nonce, SessionId, WorkerId};
 use crate::leases::driver::Lease;
-use crate::sessions::{ClaimKey, Progress};
 
 /// The bounds on this node's claims.
 const BOUNDS: Bounds = Bounds { pending: 131_072, releasing: 1 << 20, resting: 65_536 };

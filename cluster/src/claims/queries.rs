@@ -3,13 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{BrokerId, ClientId, Nonce};
+use rookery_base::limits::CLAIM_TIMEOUT;
+use rookery_shard::worker_api::{ClaimEvent, SubscriptionChanges};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal};
+
 use super::Claims;
 use super::protocol::query::{Query, Step};
-use crate::consensus::ProposeError;
-use crate::handle::{ClaimEvent, SubscriptionChanges};
-use crate::ids::{BrokerId, ClientId, Nonce};
-use crate::limits::CLAIM_TIMEOUT;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal};
 
 /// How long a proposal may take.
 const ANSWER_WITHIN: Duration = CLAIM_TIMEOUT;

@@ -8,6 +8,11 @@ use bytes::Bytes;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::{BoxFuture, ProposeError, SharedConsensus};
+use rookery_base::ids::{Epoch, GroupId, Incarnation, Sequence};
+use rookery_base::limits::PROPOSAL_QUEUE;
+use rookery_shard::{Proposal, Round, Ticket};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -16,12 +21,7 @@ use tracing::error;
 use super::protocol::flush::Flushes;
 use super::protocol::stream::{Answer, Batch, Next, Stream, Urgency, Wake};
 use super::{BOUNDS, LocalShards, sleep};
-use crate::clock::SharedClock;
-use crate::consensus::{BoxFuture, ProposeError, SharedConsensus};
 use crate::control::SharedMeta;
-use crate::ids::{Epoch, GroupId, Incarnation, Sequence};
-use crate::limits::PROPOSAL_QUEUE;
-use crate::sessions::{Proposal, Round, Ticket};
 
 /// Proposals of one stream that may be in flight. The others wait in its queue.
 const WINDOW: usize = 1024;

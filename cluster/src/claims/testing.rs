@@ -9,22 +9,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use rookery_base::clock::{Clock, Moment, SharedClock, UnixMillis};
+use rookery_base::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::{
+    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
+};
+use rookery_base::level::Level;
+use rookery_shard::ShardLimits;
+use rookery_shard::worker_api::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
+use rookery_storage::messages::{Budget, MessageStore};
 use tokio::sync::{mpsc, watch};
 
 use super::{Claims, LocalShards};
-use crate::clock::{Clock, Moment, SharedClock, UnixMillis};
-use crate::consensus::{Applied, BoxFuture, Consensus, GroupStatus, ProposeError, Replicated};
 use crate::control::{AppliedPort, ClaimsPort, ControlClient, ControlError, MetaPort, Notice, SharedMeta};
-use crate::disk::MemDisk;
-use crate::handle::{ClaimEvent, ClaimRequest, ClusterEvent, Home, Leave, WorkerPort};
-use crate::ids::{
-    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
-};
 use crate::leases::driver::Lease;
 use crate::leases::{Renewal, Verdict};
-use crate::level::Level;
-use crate::queues::{Budget, MessageStore};
-use crate::sessions::ShardLimits;
 
 /// How long a call takes.
 const HOP: Duration = Duration::from_millis(1);

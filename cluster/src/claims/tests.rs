@@ -1,13 +1,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rookery_base::ids::{Epoch, GroupId, NodeId, Nonce, WorkerId};
+use rookery_base::limits::{CLAIM_RESEND, LEASE};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, Keep, Leave, SubscriptionChanges};
+
 use super::protocol::registry::REST;
 use super::protocol::stream::LINGER;
 use super::testing::{BROKER, ImmediateWorkers, Node, SHARDS, World};
 use crate::control::await_everywhere;
-use crate::handle::{ClaimEvent, ClaimRefusal, Keep, Leave, SubscriptionChanges};
-use crate::ids::{Epoch, GroupId, NodeId, Nonce, WorkerId};
-use crate::limits::{CLAIM_RESEND, LEASE};
 
 fn revoked(client: &str, nonce: u64, epoch: Epoch) -> ClaimEvent {
     ClaimEvent::Revoked { broker: BROKER, client: client.into(), nonce: Nonce(nonce), epoch }
@@ -368,8 +369,12 @@ async fn a_node_with_a_stuck_worker_loses_its_lease() {
 async fn a_node_whose_lease_has_ended_is_not_told_that_a_session_has_ended() {
     let world = World::new();
     let (_one, two) = (Node::start(&world, 1).await, Node::start(&world, 2).await);
-    let session = crate::handle::KeptSession { broker: BROKER, client: "c".into(), session: crate::ids::SessionId(1) };
-    let home = crate::handle::Home { incarnation: two.lease.incarnation().unwrap(), worker: WorkerId(0) };
+    let session = rookery_shard::worker_api::KeptSession {
+        broker: BROKER,
+        client: "c".into(),
+        session: rookery_base::ids::SessionId(1),
+    };
+    let home = rookery_shard::worker_api::Home { incarnation: two.lease.incarnation().unwrap(), worker: WorkerId(0) };
     two.lease.stop();
     assert_eq!(two.sessions.rehome(&session, None, home).await, super::Rehomed::NotKept);
     tokio::time::sleep(4 * LEASE).await;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_base::ids::{Epoch, GroupId, Nonce};
+use rookery_base::limits::CLAIM_RESEND;
+use rookery_shard::worker_api::{ClaimEvent, Leave};
+
 use super::protocol::registry::REST;
 use super::protocol::stream::LINGER;
 use super::testing::{BROKER, Node, SHARDS, World};
-use crate::handle::{ClaimEvent, Leave};
-use crate::ids::{Epoch, GroupId, Nonce};
-use crate::limits::CLAIM_RESEND;
 
 fn proposed(world: &World) -> Vec<usize> {
     world.batches.lock().iter().map(|(_, commands)| *commands).collect()

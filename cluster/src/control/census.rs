@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_base::backoff::Backoff;
+use rookery_base::ids::{BrokerId, Incarnation};
+use rookery_base::limits::SUBACK_BARRIER;
 
 use super::ports::until;
 use super::{SharedControl, SharedMeta};
-use crate::backoff::Backoff;
-use crate::ids::{BrokerId, Incarnation};
-use crate::limits::SUBACK_BARRIER;
 
 /// Pauses after attempts that failed at once.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(800));
@@ -58,9 +58,10 @@ pub(super) async fn knows(meta: &SharedMeta, by: Incarnation) {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{GroupId, NodeId};
+
     use super::*;
     use crate::claims::testing::{BROKER, Node, World};
-    use crate::ids::{GroupId, NodeId};
 
     #[tokio::test(start_paused = true)]
     async fn every_live_node_is_counted_or_nothing_is_known() {

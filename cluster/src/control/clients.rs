@@ -3,21 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{Epoch, NodeId, PushId};
+use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
+use rookery_net::Purpose;
 use rookery_proto::control as wire;
 use rookery_proto::control::clients_request::Asked;
 use rookery_proto::control::control_client::ControlClient as Client;
+use rookery_shard::worker_api::{
+    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, PushProgress,
+    SeenClient, SeenConnection, SeenPush, TraceWanted, TracedStep,
+};
 use tonic::{Request, Status};
 
 use super::grpc::broker_from_wire;
 use super::{ControlError, Handover};
-use crate::clock::UnixMillis;
-use crate::handle::{
-    ClientKey, ClientsAsked, ClientsFound, ClientsWanted, EndedConnection, Kicked, KickedSession, PushProgress,
-    SeenClient, SeenConnection, SeenPush, TraceWanted, TracedStep,
-};
-use crate::ids::{Epoch, NodeId, PushId};
-use crate::limits::MAX_GRPC_MESSAGE_BYTES;
-use crate::net::Purpose;
 
 impl Handover {
     /// Asks `node` about its clients.
@@ -281,8 +281,9 @@ fn address(text: &str) -> Result<std::net::SocketAddr, Status> {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::BrokerId;
+
     use super::*;
-    use crate::ids::BrokerId;
 
     #[test]
     fn questions_and_answers_survive_the_wire() {
@@ -308,7 +309,7 @@ mod tests {
             ClientsAsked::Pushes(client.0),
             ClientsAsked::Partitions(client.0),
             ClientsAsked::Links(client.0),
-            ClientsAsked::Traffic(crate::handle::TrafficAsked::Counters(Some(vec![client.0]))),
+            ClientsAsked::Traffic(rookery_shard::worker_api::TrafficAsked::Counters(Some(vec![client.0]))),
         ] {
             assert_eq!(asked_from_wire(asked_to_wire(&asked)).ok(), Some(asked));
         }
@@ -358,13 +359,13 @@ mod tests {
                 detail: "more".into(),
             }],
             missed: 4,
-            traffic: crate::handle::SeenTraffic { retained: Some(<_>::default()), ..<_>::default() },
-            links: vec![crate::handle::SeenLink {
-                id: crate::ids::LinkId(8),
+            traffic: rookery_shard::worker_api::SeenTraffic { retained: Some(<_>::default()), ..<_>::default() },
+            links: vec![rookery_shard::worker_api::SeenLink {
+                id: rookery_base::ids::LinkId(8),
                 node: NodeId(3),
                 progress: <_>::default(),
             }],
-            partitions: vec![crate::handle::SeenPartition { number: 3, next: 9, ..<_>::default() }],
+            partitions: vec![rookery_shard::worker_api::SeenPartition { number: 3, next: 9, ..<_>::default() }],
             pushes: vec![SeenPush {
                 id: PushId(u128::MAX - 2),
                 node: NodeId(3),

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
+use rookery_base::ids::NodeId;
+use rookery_base::limits::{MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
+use rookery_net::Purpose;
 use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
+use rookery_shard::worker_api::SavedSession;
 use serde::{Deserialize, Serialize};
 use tonic::{Request, Status};
 
 use super::{ControlError, Handover};
-use crate::handle::SavedSession;
-use crate::ids::NodeId;
-use crate::limits::{MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES};
-use crate::net::Purpose;
 
 /// Size of a piece, bytes. Much less than `limits::MAX_GRPC_MESSAGE_BYTES`.
 const PIECE_BYTES: usize = 1 << 20;
@@ -84,9 +84,9 @@ async fn gather(
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use rookery_base::ids::{BrokerId, SessionId, WorkerId};
 
     use super::*;
-    use crate::ids::{BrokerId, SessionId, WorkerId};
 
     #[test]
     fn sessions_of_any_size_survive_the_wire() {

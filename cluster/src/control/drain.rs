@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
+use rookery_base::ids::{BrokerId, Incarnation, NodeId};
+use rookery_base::limits::SESSION_DRAIN_TIMEOUT;
+use rookery_shard::worker_api::Home;
 
 use super::{KeptSessions, SharedControl, SharedMeta};
-use crate::handle::Home;
-use crate::ids::{BrokerId, Incarnation, NodeId};
-use crate::limits::SESSION_DRAIN_TIMEOUT;
 
 /// Pause after an attempt that failed at once.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -66,12 +66,13 @@ async fn one(meta: &SharedMeta, control: &SharedControl, incarnation: Incarnatio
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::consensus::BoxFuture;
+    use rookery_base::ids::WorkerId;
+    use rookery_shard::worker_api::SessionAsked;
+
     use super::*;
     use crate::claims::testing::{Node, World};
-    use crate::consensus::BoxFuture;
     use crate::control::SessionReply;
-    use crate::handle::SessionAsked;
-    use crate::ids::WorkerId;
 
     struct Kept(bool);
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_base::ids::{Incarnation, LogIndex, NodeId};
+use rookery_base::limits::{LEASE, LEASE_DRIFT_MARGIN};
 
 use super::ports::until;
 use super::{AppliedPort, SharedControl, SharedMeta, service};
-use crate::ids::{Incarnation, LogIndex, NodeId};
-use crate::limits::{LEASE, LEASE_DRIFT_MARGIN};
 
 /// A node that does not answer has ended after this time: its lease, both clock margins, and time to commit its end,
 /// which may need a new leader first.

@@ -3,21 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_base::consensus::BoxFuture;
+use rookery_base::ids::{
+    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
+};
+use rookery_base::limits::{LEASE_ANSWER, MAX_GRPC_MESSAGE_BYTES};
+use rookery_net::{Purpose, SharedPeers, answer_of};
 use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
+use rookery_shard::worker_api::{Home, SessionGrant};
+use rookery_shard::{ClaimKey, Claimant, Refusal};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
 use super::{ControlClient, ControlError, Notice, NoticeKind, handover};
-use crate::consensus::BoxFuture;
-use crate::handle::{Home, SessionGrant};
-use crate::ids::{
-    BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId, Nonce, SessionId, WorkerId,
-};
 use crate::leases::{Renewal, Verdict};
-use crate::limits::{LEASE_ANSWER, MAX_GRPC_MESSAGE_BYTES};
-use crate::net::{Purpose, SharedPeers, answer_of};
-use crate::sessions::{ClaimKey, Claimant, Refusal};
 
 /// Time limit for a short call: the same as for a lease renewal.
 const CALL_TIMEOUT: Duration = LEASE_ANSWER;

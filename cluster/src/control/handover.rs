@@ -7,17 +7,19 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
+use rookery_base::ids::{BrokerId, Epoch, SessionId, WorkerId};
+use rookery_base::limits::{
+    MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES, SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT,
+};
+use rookery_net::{Purpose, SharedPeers};
 use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
 use rookery_proto::control::fetch_session_response::Kind;
+use rookery_shard::worker_api::{Home, SessionAsked, Subscription};
 use tonic::{Request, Status};
 
 use super::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
 use super::{ControlError, SessionReply};
-use crate::handle::{Home, SessionAsked, Subscription};
-use crate::ids::{BrokerId, Epoch, SessionId, WorkerId};
-use crate::limits::{MAX_GRPC_MESSAGE_BYTES, MAX_MOVED_SESSION_BYTES, SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
-use crate::net::{Purpose, SharedPeers};
 
 /// Size of a piece, bytes. Much less than `limits::MAX_GRPC_MESSAGE_BYTES`.
 const PIECE_BYTES: usize = 1 << 20;

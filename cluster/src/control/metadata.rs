@@ -1,19 +1,22 @@
 //! The metadata, as the port that leases and claims use.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::consensus::{BoxFuture, ProposeError};
+use rookery_base::ids::{BrokerId, CellId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
+use rookery_base::level::Level;
+use rookery_metadata::{CommandBody, HomeChange, Metadata, NodeCard, Outcome, State};
+use rookery_shard::ShardLimits;
 use tokio::sync::watch;
 
 use super::MetaPort;
-use crate::blocking::spawn_blocking;
-use crate::consensus::{BoxFuture, ProposeError};
-use crate::ids::{BrokerId, CellId, GroupId, Incarnation, IncarnationNumber, LogIndex, NodeId};
-use crate::level::Level;
-use crate::metadata::{CommandBody, HomeChange, Metadata, NodeCard, Outcome, State};
-use crate::sessions::ShardLimits;
 
 /// Implements [`MetaPort`] with the real metadata, for one node.
 pub struct NodeMetadata {

@@ -4,7 +4,7 @@
 mod census;
 mod clients;
 mod copies;
-mod drain;
+pub mod drain;
 mod everywhere;
 pub mod fuzz;
 mod grpc;
@@ -29,4 +29,4 @@ pub use service::ControlService;
 
 /// Bytes of notices in one message. Much less than `limits::MAX_GRPC_MESSAGE_BYTES`.
 pub const NOTIFY_BYTES: usize = 1 << 20;
-const _: () = assert!(2 * NOTIFY_BYTES < crate::limits::MAX_GRPC_MESSAGE_BYTES);
+const _: () = assert!(2 * NOTIFY_BYTES < rookery_base::limits::MAX_GRPC_MESSAGE_BYTES);

@@ -4,14 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::consensus::{BoxFuture, ProposeError};
+use rookery_base::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
+use rookery_base::level::Level;
+use rookery_shard::worker_api::{
+    ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription,
+};
+use rookery_shard::{ClaimKey, Claimant, Refusal, ShardLimits};
 
 use super::SessionCopies;
-use crate::consensus::{BoxFuture, ProposeError};
-use crate::handle::{ClientsAsked, ClientsFound, Home, SessionAsked, SessionGrant, SessionOffer, Subscription};
-use crate::ids::{BrokerId, CellId, Epoch, GroupId, Incarnation, LogIndex, NodeId, SessionId, WorkerId};
 use crate::leases::{Renewal, Verdict};
-use crate::level::Level;
-use crate::sessions::{ClaimKey, Claimant, Refusal, ShardLimits};
 
 /// What leases, claims and placement need of the metadata. Except for `deleted`, reads use the state that this node has
 /// applied. In the cell of a home, "group 0" stands for its lease group.

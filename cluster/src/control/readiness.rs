@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use rookery_base::ids::Incarnation;
+use rookery_base::level::Level;
+use rookery_net::Purpose;
 use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
 
 use super::Handover;
 use super::grpc::incarnation_to_wire;
-use crate::ids::Incarnation;
-use crate::level::Level;
-use crate::net::Purpose;
 
 /// Time limit for an answer.
 const WITHIN: Duration = Duration::from_secs(2);

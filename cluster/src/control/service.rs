@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use rookery_base::ids::{GroupId, LogIndex, NodeId, SessionId};
+use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
+use rookery_net::PeerIdentity;
 use rookery_proto::control as wire;
 use rookery_proto::control::control_server::{Control, ControlServer};
 use tonic::service::RoutesBuilder;
@@ -12,11 +15,8 @@ use super::ports::until;
 use super::{
     AppliedPort, ClaimsPort, KeptSessions, SessionReply, SharedMeta, SubscribersPort, census, clients, copies, handover,
 };
-use crate::ids::{GroupId, LogIndex, NodeId, SessionId};
 use crate::leases::Renewal;
 use crate::leases::driver::Lease;
-use crate::limits::MAX_GRPC_MESSAGE_BYTES;
-use crate::net::PeerIdentity;
 
 /// Answers other nodes' control calls. Every request must carry a [`PeerIdentity`].
 pub struct ControlService {
@@ -212,14 +212,14 @@ pub(crate) async fn applied(meta: &SharedMeta, workers: &dyn AppliedPort, index:
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::consensus::BoxFuture;
+    use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, SessionId, WorkerId};
+    use rookery_shard::worker_api::{Home, SessionAsked};
     use tonic::Code;
+    use wire::renew_lease_response::Verdict;
 
     use super::*;
     use crate::claims::testing::{ImmediateWorkers, Node, World};
-    use crate::consensus::BoxFuture;
-    use crate::handle::{Home, SessionAsked};
-    use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, SessionId, WorkerId};
-    use wire::renew_lease_response::Verdict;
 
     /// Keeps session 5 at worker 2.
     struct Nothing;

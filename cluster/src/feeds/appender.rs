@@ -6,6 +6,10 @@ use std::sync::Arc;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use rookery_base::consensus::BoxFuture;
+use rookery_base::ids::{GroupId, Incarnation, WorkerId};
+use rookery_shard::Outcome;
+use rookery_shard::worker_api::{FeedEvent, Run};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -13,10 +17,6 @@ use super::FeedsConfig;
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::pressure::Pressure;
 use crate::claims::protocol::flush::Flushes;
-use crate::consensus::BoxFuture;
-use crate::handle::{FeedEvent, Run};
-use crate::ids::{GroupId, Incarnation, WorkerId};
-use crate::sessions::Outcome;
 
 type StreamKey = (WorkerId, GroupId);
 type Waiting = FuturesUnordered<BoxFuture<'static, Event>>;

@@ -7,13 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-
-use crate::backoff::Backoff;
-use crate::clock::UnixMillis;
-use crate::handle::Run;
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
-use crate::limits::FORWARD_BATCH_BYTES;
-use crate::sessions::{Append, AppendHead, BrokerFill, Outcome, QueueLimits};
+use rookery_base::backoff::Backoff;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::limits::FORWARD_BATCH_BYTES;
+use rookery_shard::worker_api::Run;
+use rookery_shard::{Append, AppendHead, BrokerFill, Outcome, QueueLimits};
 
 /// Commands of one round that may be unanswered. Further batches wait, and share a command.
 const IN_FLIGHT: usize = 48;

@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::consensus::BoxFuture;
+use rookery_base::ids::{GroupId, QueueId, SessionId, SessionName};
+use rookery_shard::{ClaimKey, Command, Queue, Trim};
+use rookery_storage::messages::{Amount, Key, MessageStore};
 use tokio::time::sleep;
 
 use super::replica::Replica;
 use super::{DiskFill, Feeds, FeedsConfig, named};
-use crate::blocking::spawn_blocking;
-use crate::clock::{Moment, UnixMillis};
-use crate::consensus::BoxFuture;
-use crate::ids::{GroupId, QueueId, SessionId, SessionName};
-use crate::queues::{Amount, Key, MessageStore};
-use crate::sessions::{ClaimKey, Command, Queue, Trim};
 
 /// Time between two rounds while queues change, and otherwise.
 const BUSY_EVERY: Duration = Duration::from_millis(250);

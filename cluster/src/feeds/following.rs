@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::pressure::DiskFill;
-use super::wire::{Cursor, FRAME_BYTES, Request};
-use crate::handle::{
+use rookery_base::ids::{GroupId, Incarnation, Nonce, WorkerId};
+use rookery_base::topics::ReplayFrom;
+use rookery_shard::worker_api::{
     BorrowOrder, BorrowTerms, Borrower, FeedOrder, Holder, InterestChange, Lent, Loan, LoanCredit, Need, Reader,
     Stretch,
 };
-use crate::ids::{GroupId, Incarnation, Nonce, WorkerId};
-use crate::sessions::{Demand, FilterChange};
-use crate::topics::ReplayFrom;
+use rookery_shard::{Demand, FilterChange};
+
+use super::pressure::DiskFill;
+use super::wire::{Cursor, FRAME_BYTES, Request};
 
 /// So many requests to close a feed may wait for another request.
 const WAITING_CLOSES: usize = 64;

@@ -2,19 +2,19 @@
 
 use std::sync::Arc;
 
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::ids::{BrokerId, GroupId, WorkerId};
+use rookery_base::topics::Partition;
+use rookery_shard::worker_api::{
+    CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, FeedEvent, Kicked, KickedSession, QueueReport, QueueReports,
+    ReportedMessages, TracedStep, cut, readiness,
+};
+use rookery_shard::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, StoredMessage};
+use rookery_storage::messages::{Amount, Key, MessageStore};
 use serde::{Deserialize, Serialize};
 
 use super::replica::Replica;
 use super::{Feeds, named, service};
-use crate::blocking::spawn_blocking;
-use crate::handle::{
-    CLIENTS_PER_PAGE, ClientsAsked, ClientsFound, FeedEvent, Kicked, KickedSession, QueueReport, QueueReports,
-    ReportedMessages, TracedStep, cut, readiness,
-};
-use crate::ids::{BrokerId, GroupId, WorkerId};
-use crate::queues::{Amount, Key, MessageStore};
-use crate::sessions::{BackupEntry, ClaimKey, Delivery, Queue, QueueSpan, StoredMessage};
-use crate::topics::Partition;
 
 /// What one part of a backup holds. The last message may exceed it.
 const PART_BYTES: usize = 1 << 20;
@@ -34,7 +34,7 @@ pub struct MessagesCursor {
 /// Entries of a backup, and where the next ones begin. `None` after the last.
 pub type MessagesPart = (Vec<BackupEntry>, Option<MessagesCursor>);
 
-/// Copies the messages from `cursor` on. `next_span` is [`ShardState::next_span`](crate::sessions::ShardState::next_span).
+/// Copies the messages from `cursor` on. `next_span` is [`ShardState::next_span`](rookery_shard::ShardState::next_span).
 /// Blocks.
 ///
 /// # Errors
@@ -165,7 +165,12 @@ impl Feeds {
     }
 
     /// Reads dropped messages from a shard's store, as far as it still has them. Answered by [`FeedEvent::Reports`].
-    pub fn read_dropped(&self, worker: WorkerId, (shard, broker): (GroupId, BrokerId), wanted: Vec<QueueReport>) {
+    pub(super) fn report_dropped(
+        &self,
+        worker: WorkerId,
+        (shard, broker): (GroupId, BrokerId),
+        wanted: Vec<QueueReport>,
+    ) {
         let (config, permit) = (self.0.config.clone(), self.0.readers_of_dropped.clone().try_acquire_owned().ok());
         let store = config.sources.replica(shard).filter(|_| permit.is_some()).map(|it| it.source.store.clone());
         let read = move || {

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use crate::sessions::FilterChange;
+use rookery_shard::FilterChange;
 
 /// Older changes are forgotten. A node that has missed them gets all filters.
 const MOST_BYTES: usize = 512 << 10;

@@ -7,13 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use rookery_base::ids::QueueId;
+use rookery_base::topics::mix;
+use rookery_shard::worker_api::{BorrowTerms, Borrower, Lent, Loan, LoanCredit};
+use rookery_shard::{Assignment, Delivery, Queue, QueuedMessage, Settlement, SharedQueue};
+use rookery_storage::messages::{Amount, Key, Message, Positions};
 
 use super::wire::LinkId;
-use crate::handle::{BorrowTerms, Borrower, Lent, Loan, LoanCredit};
-use crate::ids::QueueId;
-use crate::queues::{Amount, Key, Message, Positions};
-use crate::sessions::{Assignment, Delivery, Queue, QueuedMessage, Settlement, SharedQueue};
-use crate::topics::mix;
 
 /// Most messages and bytes that one turn reads.
 pub(super) const TURN: Amount = Amount { messages: 256, bytes: 64 << 10 };

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_base::ids::QueueId;
+use rookery_shard::worker_api::{BorrowOrder, Loan, LoanCredit};
+use rookery_shard::{ClaimKey, Queue, Settlement, ShardState};
+use rookery_storage::messages::{Amount, Key, Message};
+
 use super::lending::{Lending, MemberKey};
 use super::replays::Replays;
 use super::wire::LinkId;
-use crate::handle::{BorrowOrder, Loan, LoanCredit};
-use crate::ids::QueueId;
-use crate::queues::{Amount, Key, Message};
-use crate::sessions::{ClaimKey, Queue, Settlement, ShardState};
 
 /// A command takes no further settlement once it has so many items.
 const ITEMS: usize = 16_000;

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
+use rookery_base::backoff::Backoff;
+use rookery_base::ids::{GroupId, NodeId, Nonce, WorkerId};
+use rookery_shard::worker_api::{BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Receipt};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
@@ -14,9 +17,6 @@ use super::pressure::Pressure;
 use super::source::until_leader;
 use super::wire::{Reply, Request};
 use super::{DiskFill, FeedsConfig, service};
-use crate::backoff::Backoff;
-use crate::handle::{BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Receipt};
-use crate::ids::{GroupId, NodeId, Nonce, WorkerId};
 
 /// Pauses between links. They grow while links bring nothing. The longest is far shorter than the timeout of a barrier.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(400));

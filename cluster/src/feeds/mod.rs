@@ -30,6 +30,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_base::clock::{SharedClock, UnixMillis};
+use rookery_base::consensus::{BoxFuture, SharedConsensus};
+use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, SessionId, WorkerId};
+use rookery_base::limits::SUBACK_BARRIER;
+use rookery_base::topics::NamedQueue;
+use rookery_net::SharedPeers;
+use rookery_shard::worker_api::{
+    BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, FeedPort, QueueReport, Reader, Run, Sharding,
+    SharedWorkerPort,
+};
+use rookery_shard::{Command, QueueSize};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -41,18 +52,8 @@ use self::pressure::Pressure;
 pub use self::pressure::{BrokerQueueLimits, DiskFill};
 pub use self::replica::{OnApplied, Replica, Sources};
 pub use self::service::add_service_to;
-use crate::clock::{SharedClock, UnixMillis};
-use crate::consensus::{BoxFuture, SharedConsensus};
 use crate::control::SharedMeta;
 use crate::filter_table::FilterTable;
-use crate::handle::{
-    BorrowOrder, Borrower, ClusterEvent, FeedEvent, FeedOrder, Reader, Run, Sharding, SharedWorkerPort,
-};
-use crate::ids::{BrokerId, GroupId, Incarnation, LogIndex, Nonce, SessionId, WorkerId};
-use crate::limits::SUBACK_BARRIER;
-use crate::net::SharedPeers;
-use crate::sessions::{Command, QueueSize};
-use crate::topics::NamedQueue;
 
 /// Reads of dropped messages at one time. The messages of further ones are not reported.
 const READERS_OF_DROPPED: usize = 64;
@@ -162,26 +163,6 @@ impl Feeds {
         }
     }
 
-    /// Sends batch `seq` of a worker to a shard. The bodies of `runs` are encoded `sessions::Item`s.
-    /// [`FeedEvent::Appended`] follows, however long that takes. The worker's credit bounds what waits.
-    pub fn append(&self, worker: WorkerId, shard: GroupId, seq: u64, runs: Vec<Run>) {
-        self.0.appender.push((worker, shard), seq, runs);
-    }
-
-    /// Passes on an order of the connection `nonce`. Its messages come as [`FeedEvent::Messages`].
-    pub fn order(&self, shard: GroupId, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
-        if let Some(link) = self.0.links.get(&shard) {
-            link.order(to, reader, order);
-        }
-    }
-
-    /// Passes on an order of a member of a shared subscription. Its messages come as [`FeedEvent::Loans`].
-    pub fn borrow(&self, shard: GroupId, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
-        if let Some(link) = self.0.links.get(&shard) {
-            link.borrow(worker, borrower, order);
-        }
-    }
-
     /// A session resumes at this node, and its earlier connections may have been at these incarnations, which have ended.
     /// Each shard learns that with this node's next publish, so it takes no late publish of theirs afterwards.
     pub fn note_ended(&self, ended: &[Incarnation]) {
@@ -219,6 +200,28 @@ impl Feeds {
     pub async fn await_filters(&self, shard: GroupId, version: u64) -> bool {
         let Some(link) = self.0.links.get(&shard) else { return false };
         tokio::time::timeout(SUBACK_BARRIER, link.await_filters(version)).await.is_ok()
+    }
+}
+
+impl FeedPort for Feeds {
+    fn append(&self, worker: WorkerId, shard: GroupId, seq: u64, runs: Vec<Run>) {
+        self.0.appender.push((worker, shard), seq, runs);
+    }
+
+    fn order(&self, shard: GroupId, to: (WorkerId, Nonce), reader: Reader, order: FeedOrder) {
+        if let Some(link) = self.0.links.get(&shard) {
+            link.order(to, reader, order);
+        }
+    }
+
+    fn borrow(&self, shard: GroupId, worker: WorkerId, borrower: Borrower, order: BorrowOrder) {
+        if let Some(link) = self.0.links.get(&shard) {
+            link.borrow(worker, borrower, order);
+        }
+    }
+
+    fn read_dropped(&self, worker: WorkerId, of: (GroupId, BrokerId), wanted: Vec<QueueReport>) {
+        self.report_dropped(worker, of, wanted);
     }
 }
 

@@ -6,14 +6,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_base::ids::{BrokerId, GroupId, LogIndex};
+use rookery_base::topics::{NamedQueue, Partition};
+use rookery_shard::worker_api::SeenPartition;
+use rookery_shard::{ClaimKey, Command, Outcome, PartitionTerms, QueuedMessage, ShardState};
+use rookery_storage::messages::{Amount, Key};
 
 use super::replica::Replica;
 use super::{Feeds, FeedsConfig};
-use crate::handle::SeenPartition;
-use crate::ids::{BrokerId, GroupId, LogIndex};
-use crate::queues::{Amount, Key};
-use crate::sessions::{ClaimKey, Command, Outcome, PartitionTerms, QueuedMessage, ShardState};
-use crate::topics::{NamedQueue, Partition};
 
 /// Commands that a leader proposes at one time.
 const AT_ONCE: usize = 64;

@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_base::limits::{SMALL_QUEUES_BYTES, disk_reserve};
+use rookery_shard::worker_api::Refusals;
+use rookery_shard::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 use serde::{Deserialize, Serialize};
-
-use crate::handle::Refusals;
-use crate::ids::{BrokerId, GroupId};
-use crate::limits::{SMALL_QUEUES_BYTES, disk_reserve};
-use crate::sessions::{BrokerFill, QueueLimits, QueueSize, WhenFull};
 
 /// What a broker's queues may hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::QueueId;
+use rookery_base::topics::ReplayFrom;
+use rookery_shard::worker_api::{Loan, LoanCredit};
+use rookery_shard::{ClaimKey, QueuedMessage, ShardState};
+use rookery_storage::messages::{Amount, Key, Message, Positions};
+
 use super::lending::{MemberKey, TURN, loan_of};
-use crate::clock::UnixMillis;
-use crate::handle::{Loan, LoanCredit};
-use crate::ids::QueueId;
-use crate::queues::{Amount, Key, Message, Positions};
-use crate::sessions::{ClaimKey, QueuedMessage, ShardState};
-use crate::topics::ReplayFrom;
 
 /// The times in a queue come from all nodes, and are only nearly in order. So a search ends this much too early, and the
 /// replay skips what is too old.

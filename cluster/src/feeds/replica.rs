@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rookery_base::consensus::{Replicated, UnknownCommand};
+use rookery_base::ids::{GroupId, LogIndex};
+use rookery_shard::{Effect, Machine, News, Observer, Queued, ShardState, ShardView};
+use rookery_storage::messages::MessageStore;
 use tokio::sync::Notify;
 
 use super::source::Source;
-use crate::consensus::{Replicated, UnknownCommand};
-use crate::ids::{GroupId, LogIndex};
-use crate::queues::MessageStore;
-use crate::sessions::{Effect, Machine, News, Observer, Queued, ShardState, ShardView};
 
 /// Is told what a replica has applied, see [`Observer::applied`].
 pub type OnApplied = Box<dyn FnMut(ShardView, Vec<Effect>) + Send>;

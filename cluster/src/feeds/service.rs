@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::{GroupId, Incarnation, IncarnationNumber, NodeId};
+use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
+use rookery_net::{PeerIdentity, Purpose, SharedPeers};
 use rookery_proto::queues::feeds_client::FeedsClient;
 use rookery_proto::queues::feeds_server::{Feeds, FeedsServer};
 use rookery_proto::queues::{BackUpReply, BackUpRequest, FollowReply, FollowRequest};
@@ -18,10 +22,6 @@ use tonic::{Response, Status, Streaming};
 use super::Sources;
 use super::inspect::{MessagesCursor, MessagesPart};
 use super::wire::{Reply, Request};
-use crate::consensus::SharedConsensus;
-use crate::ids::{GroupId, Incarnation, IncarnationNumber, NodeId};
-use crate::limits::MAX_GRPC_MESSAGE_BYTES;
-use crate::net::{PeerIdentity, Purpose, SharedPeers};
 
 /// How long a leader may take to accept a link.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);

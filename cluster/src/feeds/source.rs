@@ -8,6 +8,17 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::Mutex;
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::consensus::{BoxFuture, GroupStatus, SharedConsensus};
+use rookery_base::ids::{BrokerId, GroupId, Incarnation, QueueId};
+use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_shard::worker_api::{
+    Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
+    TraceWanted,
+};
+use rookery_shard::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
+use rookery_storage::messages::{Amount, Key, Message, MessageStore};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep};
 
@@ -16,17 +27,6 @@ use super::lending::MemberKey;
 use super::lendings::Lendings;
 use super::readers::{NextFilters, Readers, Turn, message_replies};
 use super::wire::{FRAME_BYTES, LinkId, Reply, Request};
-use crate::blocking::spawn_blocking;
-use crate::clock::{Moment, UnixMillis};
-use crate::consensus::{BoxFuture, GroupStatus, SharedConsensus};
-use crate::handle::{
-    Fate, Loan, QueueReport, QueueReports, Reader, ReportedMessages, Stretch, TRACE_ABANDONED, TRACES_OF_BROKER,
-    TraceWanted,
-};
-use crate::ids::{BrokerId, GroupId, Incarnation, QueueId};
-use crate::limits::USUAL_PACKET_BYTES;
-use crate::queues::{Amount, Key, Message, MessageStore};
-use crate::sessions::{ClaimKey, News, Queue, QueueUsage, Queued, QueuedFilters, QueuedMessage, ShardState};
 
 /// Readers whose messages one call of the blocking threads reads.
 const DISK_TURNS: usize = 16;

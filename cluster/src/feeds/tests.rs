@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
+use rookery_shard::worker_api::{FeedOrder, InterestChange, Reader, Run, Stretch};
+use rookery_shard::{
+    Append, BrokerFill, Demand, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, QueuedFilters, Receivers,
+    WhenFull,
+};
 
 use super::appends::{Answered, AppendStream, Ended, Proposed};
 use super::following::{Following, OutOfOrder};
 use super::readers::{Readers, message_replies};
 use super::wire::{Reply, Request};
-use crate::clock::UnixMillis;
-use crate::handle::{FeedOrder, InterestChange, Reader, Run, Stretch};
-use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, WorkerId};
-use crate::sessions::{
-    Append, BrokerFill, Demand, Item, Matching, Outcome, Publish, QueueLimits, QueueSize, QueuedFilters, Receivers,
-    WhenFull,
-};
 
 const A: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 const B: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(7) };

@@ -1,12 +1,12 @@
 //! PURE. What travels on a link, and the position of a reader, which both ends track.
 
+use rookery_base::ids::{BrokerId, Incarnation};
+use rookery_shard::worker_api::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
+use rookery_shard::{FilterChange, QueueSize};
+use rookery_storage::messages::Positions;
 use serde::{Deserialize, Serialize};
 
 use super::pressure::DiskFill;
-use crate::handle::{BorrowOrder, Borrower, FeedOrder, Loan, Reader, Stretch};
-use crate::ids::{BrokerId, Incarnation};
-use crate::queues::Positions;
-use crate::sessions::{FilterChange, QueueSize};
 
 /// A message on a link is closed once it has so many bytes.
 pub(super) const FRAME_BYTES: usize = 256 << 10;

@@ -11,11 +11,10 @@ use bytes::BufMut as _;
 use bytes::buf::{Limit, Writer};
 use futures_util::stream::{self, BoxStream, SelectAll, Stream, StreamExt as _};
 use prost::Message as _;
+use rookery_base::limits::{FORWARD_WINDOW_BYTES, MAX_GRPC_MESSAGE_BYTES};
 use rookery_proto::forward::{Bundle, Frame, Frames};
 use tokio::sync::mpsc::Receiver;
 use zstd::stream::write::{Decoder, Encoder};
-
-use crate::limits::{FORWARD_WINDOW_BYTES, MAX_GRPC_MESSAGE_BYTES};
 
 /// How long a frame waits for further ones. The headers of a packet take more bytes than a small message.
 const LINGER: Duration = Duration::from_millis(2);
@@ -120,11 +119,11 @@ impl Unpacker {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::topics::mix;
     use rookery_proto::forward::data_request::Kind;
     use rookery_proto::forward::{Batch, DataRequest, Run};
 
     use super::*;
-    use crate::topics::mix;
 
     fn frame(call: u64, body: Vec<u8>) -> Frame {
         let batch = Batch { seq: call, runs: vec![Run { body: body.into(), ..Run::default() }] };

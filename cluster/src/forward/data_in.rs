@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
+use rookery_base::ids::{Incarnation, WorkerId};
 use rookery_proto::forward::data_request::Kind;
 use rookery_proto::forward::{Batch, DataReply, DataRequest, Hello};
+use rookery_shard::worker_api::{ClusterEvent, ForwardedBatch, Receipt, Run};
 use tokio::sync::Notify;
 use tonic::{Extensions, Status};
 
@@ -14,8 +16,6 @@ use super::inbox::{Arrival, Inbox};
 use super::outbox::cost;
 use super::tunnel::Replies;
 use super::wire;
-use crate::handle::{ClusterEvent, ForwardedBatch, Receipt, Run};
-use crate::ids::{Incarnation, WorkerId};
 
 /// While batches keep arriving, an acknowledgement is sent after this many.
 const BATCHES_PER_REPLY: u32 = 16;

@@ -6,8 +6,12 @@ use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
+use rookery_base::backoff::Backoff;
+use rookery_base::ids::{Incarnation, NodeId, WorkerId};
+use rookery_net::Purpose;
 use rookery_proto::forward::data_request::Kind;
 use rookery_proto::forward::{DataRequest, Hello};
+use rookery_shard::worker_api::{ClusterEvent, Run, SendError, SharedWorkerPort};
 use tokio::sync::Notify;
 use tonic::Status;
 
@@ -16,10 +20,6 @@ use super::outbox::{Outbox, Progress};
 use super::stats::Counters;
 use super::tunnel::{self, Requests};
 use super::wire;
-use crate::backoff::Backoff;
-use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
-use crate::ids::{Incarnation, NodeId, WorkerId};
-use crate::net::Purpose;
 
 /// For how long a stream goes the direct way after its gateway has failed.
 const DETOURS: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(160));

@@ -8,8 +8,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLock};
+use rookery_base::backoff::Backoff;
+use rookery_base::clock::SharedClock;
+use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::limits;
+use rookery_net::{PeerIdentity, Purpose, SharedPeers};
 use rookery_proto::forward::Hello;
 use rookery_proto::forward::forward_client::ForwardClient;
+use rookery_shard::worker_api::{ClusterEvent, Run, SendError, SharedWorkerPort};
 use tokio::task::AbortHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Extensions, Status};
@@ -21,14 +27,8 @@ use super::retained::{self, Retained};
 use super::stats::Counters;
 use super::tunnel::{Replies, Requests, Tunnels};
 use super::{ForwardConfig, ForwardStats, interest_out, wire};
-use crate::backoff::Backoff;
-use crate::clock::SharedClock;
 use crate::filter_table::FilterTable;
-use crate::handle::{ClusterEvent, Run, SendError, SharedWorkerPort};
-use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::Input;
-use crate::limits;
-use crate::net::{PeerIdentity, Purpose, SharedPeers};
 
 /// Pauses before a stream is opened again. A process needs about the first one to start listening. The longest is far
 /// shorter than the timeouts of barriers and publishes.

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_base::limits::FORWARD_WINDOW_BYTES;
 use rookery_proto::forward as proto;
 use rookery_proto::forward::{data_request, interest_request};
+use rookery_shard::worker_api::{Need, Run};
+use rookery_storage::retained::store::{Store, Write};
+use rookery_storage::retained::{Ask, Comparison, Next};
 
 use super::inbox::{Arrival, Inbox};
 use super::outbox::{Outbox, cost};
 use super::{retained, wire};
-use crate::clock::Moment;
-use crate::handle::{Need, Run};
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Content, Exchange, Input, Interest, Message, Output};
-use crate::limits::FORWARD_WINDOW_BYTES;
-use crate::retained::store::{Store, Write};
-use crate::retained::{Ask, Comparison, Next};
 
 const PEER: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
 const WORKERS: u16 = 2;

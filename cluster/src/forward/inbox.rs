@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use rookery_base::limits;
+
 use super::outbox::Reply;
-use crate::limits;
 
 /// What to do with a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Incarnation, NodeId, WorkerId};
+use rookery_shard::worker_api::{ClusterEvent, Run};
 use tokio::sync::Notify;
 
 use super::driver::Inner;
 use super::interest_in::FromPeer;
 use super::interest_out::ToPeer;
-use crate::clock::Moment;
-use crate::handle::{ClusterEvent, Run};
-use crate::ids::{BrokerId, Incarnation, NodeId, WorkerId};
 use crate::interest::{Exchange, Input, Link, Output, Stats};
 
 /// The exchange, and the links that its outputs refer to.

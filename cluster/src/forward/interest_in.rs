@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::stream::{self, Stream};
+use rookery_base::ids::Incarnation;
 use rookery_proto::forward::interest_request::Kind;
 use rookery_proto::forward::{InterestPart, InterestReply, InterestRequest};
 use tonic::{Request, Response, Status, Streaming};
@@ -10,7 +11,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::driver::{Inner, answer};
 use super::interest_driver::Latest;
 use super::wire::{Assembler, BadPart, RESUMES};
-use crate::ids::Incarnation;
 use crate::interest::{Input, Link};
 
 /// Instructions of the exchange to the link: the last message that all workers have applied, or to close.

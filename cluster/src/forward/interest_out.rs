@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 use futures_util::stream;
 use parking_lot::Mutex;
+use rookery_base::ids::Incarnation;
+use rookery_net::Purpose;
 use rookery_proto::forward::InterestRequest;
 use rookery_proto::forward::interest_request::Kind;
 use tokio::sync::Notify;
@@ -13,9 +15,7 @@ use tonic::Status;
 
 use super::driver::{Ended, Inner, answer, ended};
 use super::wire::{self, Parts};
-use crate::ids::Incarnation;
 use crate::interest::{Input, Link, Message};
-use crate::net::Purpose;
 
 /// Messages that wait for the link: at most a snapshot and `interest::IN_FLIGHT` others, because the exchange waits for
 /// acknowledgements.

@@ -15,7 +15,7 @@
 //! stores, and a starting node copies missing messages.
 //!
 //! **Locks** are taken in this order: `live`, `interest`, `links`, one stream. Events for workers are posted while
-//! these locks are held, which keeps them in order. A [`WorkerPort`](crate::handle::WorkerPort) must therefore not call
+//! these locks are held, which keeps them in order. A [`WorkerPort`](rookery_shard::worker_api::WorkerPort) must therefore not call
 //! [`Forward`] from `post`.
 
 pub mod fuzz;
@@ -38,17 +38,17 @@ mod wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use driver::Inner;
+use rookery_base::clock::SharedClock;
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_net::SharedPeers;
+use rookery_shard::worker_api::{Need, Replicas, Run, SendError, SharedWorkerPort};
+use rookery_storage::retained::store::Store;
 pub use service::{ForwardService, Service};
 pub use stats::ForwardStats;
 
-use crate::clock::SharedClock;
 use crate::filter_table::FilterTable;
-use crate::handle::{Need, Replicas, Run, SendError, SharedWorkerPort};
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use crate::interest::{Input, Interest};
-use crate::net::SharedPeers;
-use crate::retained::store::Store;
-use driver::Inner;
 
 /// The parameters of [`Forward::start`].
 pub struct ForwardConfig {
@@ -57,7 +57,7 @@ pub struct ForwardConfig {
     /// The mailboxes of workers 0, 1, 2, ...
     pub workers: Vec<SharedWorkerPort>,
     /// Channels to the peers. Those of `Purpose::Data` should be configured with
-    /// [`tune_endpoint`](crate::net::tune_endpoint).
+    /// [`tune_endpoint`](rookery_net::tune_endpoint).
     pub peers: SharedPeers,
     /// The clock.
     pub clock: SharedClock,
@@ -79,8 +79,8 @@ pub struct Forward {
 
 impl Forward {
     /// Starts forwarding with an empty live set. Also returns the service, to be added to the peer server. That server
-    /// should be configured with [`tune_server`](crate::net::tune_server), and its requests must carry
-    /// [`PeerIdentity`](crate::net::PeerIdentity). Workers get no `InterestComplete` before the first
+    /// should be configured with [`tune_server`](rookery_net::tune_server), and its requests must carry
+    /// [`PeerIdentity`](rookery_net::PeerIdentity). Workers get no `InterestComplete` before the first
     /// [`Forward::set_live`].
     pub fn start(config: ForwardConfig) -> (Forward, Service) {
         let forwarding = ForwardService::default();

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::handle::Run;
-use crate::limits;
+use rookery_base::limits;
+use rookery_shard::worker_api::Run;
 
 /// Credit that a run costs besides its body: about its memory. So runs with empty bodies are not free.
 const RUN_OVERHEAD: usize = 64;

@@ -12,20 +12,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rookery_base::blocking::{blocking_io, run_blocking};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
+use rookery_base::limits;
+use rookery_net::Purpose;
 use rookery_proto::forward as proto;
+use rookery_shard::worker_api::{ClusterEvent, ForwardedBatch, Replicas, Run};
+use rookery_storage::retained::store::{Durable, Meeting, PeerTime, Store, Write};
+use rookery_storage::retained::{
+    Ask, BUCKETS, Comparison, Copied, Digests, Next, Pages, Part, Range, Replication, Source, Time,
+};
 use tokio::sync::{Notify, oneshot};
 use tonic::{Request, Status};
 
 use super::driver::{ANSWER_TIMEOUT, Inner};
 use super::wire;
-use crate::blocking::{blocking_io, run_blocking};
-use crate::clock::{Moment, UnixMillis};
-use crate::handle::{ClusterEvent, ForwardedBatch, Replicas, Run};
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
-use crate::limits;
-use crate::net::Purpose;
-use crate::retained::store::{Durable, Meeting, PeerTime, Store, Write};
-use crate::retained::{Ask, BUCKETS, Comparison, Copied, Digests, Next, Pages, Part, Range, Replication, Source, Time};
 
 /// Brokers in one answer with digests. Each takes half a KiB.
 const BROKERS_AT_ONCE: usize = 256;

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::Stream;
+use rookery_base::limits;
 use rookery_proto::forward::forward_server::{Forward, ForwardServer};
 use rookery_proto::forward::{
     Bundle, DataReply, DataRequest, InterestReply, InterestRequest, RetainedDigestsReply, RetainedDigestsRequest,
@@ -14,7 +15,6 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::driver::Inner;
 use super::{data_in, interest_in, retained, tunnel};
-use crate::limits;
 
 /// The service, to be added to the peer server.
 pub type Service = ForwardServer<ForwardService>;

@@ -4,12 +4,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES};
+use rookery_shard::worker_api::Run;
 
 use super::inbox::{Arrival, Inbox, Violation};
 use super::outbox::{Batch, Impossible, Outbox, Progress, Reply};
-use crate::handle::Run;
-use crate::ids::BrokerId;
-use crate::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES};
 
 fn runs(bytes: usize) -> Vec<Run> {
     vec![Run { broker: BrokerId(1), count: 1, body: Bytes::from(vec![0; bytes]), retained: Vec::new() }]

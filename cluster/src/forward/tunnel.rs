@@ -9,6 +9,8 @@ use std::sync::{Arc, Weak};
 
 use futures_util::stream::{self, AbortHandle, BoxStream, Stream, StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
+use rookery_base::ids::NodeId;
+use rookery_net::{PeerIdentity, Purpose};
 use rookery_proto::forward::data_request::Kind;
 use rookery_proto::forward::{Bundle, DataReply, DataRequest, Frame, Hello};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
@@ -18,8 +20,6 @@ use tonic::{Extensions, Request, Status, Streaming};
 use super::bundles::{CallFrames, Packer, Unpacker};
 use super::data_in;
 use super::driver::{Inner, answer};
-use crate::ids::NodeId;
-use crate::net::{PeerIdentity, Purpose};
 
 /// Most items in each channel here. The credit of a stream allows fewer batches, and bounds their bytes.
 const MOST_WAITING: usize = 1 << 17;

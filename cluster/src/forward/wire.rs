@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
+use rookery_base::limits::{INTEREST_MESSAGE_BYTES, INTEREST_MESSAGE_PARTS};
 use rookery_proto::forward as proto;
+use rookery_shard::worker_api::{Need, Retained, Run};
+use rookery_storage::retained::store::Write;
+use rookery_storage::retained::{Record, Stamp, Time};
 use tonic::Status;
 
 use super::outbox::{Batch, Reply};
-use crate::clock::UnixMillis;
-use crate::handle::{Need, Retained, Run};
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 use crate::interest::{Changes, Content, Interest, Interests, Message};
-use crate::limits::{INTEREST_MESSAGE_BYTES, INTEREST_MESSAGE_PARTS};
-use crate::retained::store::Write;
-use crate::retained::{Record, Stamp, Time};
 
 /// The version of the messages that this binary uses. Since version 2, publishes of one topic travel in groups.
 pub(super) const VERSION: u32 = 2;

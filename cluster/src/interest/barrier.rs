@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{NodeId, WorkerId};
+use rookery_base::limits;
+
 use super::Output;
-use crate::clock::Moment;
-use crate::ids::{NodeId, WorkerId};
-use crate::limits;
 
 /// Barriers in the order in which they began. They also end in this order (see the module's documentation).
 #[derive(Default)]

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_shard::worker_api::{Holder, Need};
+
 use super::barrier::Barriers;
 use super::inbound::Inbound;
 use super::sender::Sender;
 use super::workers::Workers;
 use super::{Input, Interest, Interests, Output, Stats};
-use crate::clock::Moment;
-use crate::handle::{Holder, Need};
-use crate::ids::{Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// The longest wait of an [`Input::UnsubscribeSoon`]. Meanwhile, messages come to its worker in vain.
 pub(super) const REMOVAL_DELAY: Duration = Duration::from_millis(100);

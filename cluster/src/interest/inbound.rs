@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
+use rookery_base::ids::NodeId;
+use rookery_shard::worker_api::Holder;
+
 use super::workers::Workers;
 use super::{Content, Link, Message};
-use crate::handle::Holder;
-use crate::ids::NodeId;
 
 #[derive(Default)]
 pub(super) struct Inbound {

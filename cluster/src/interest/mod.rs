@@ -8,7 +8,7 @@
 //! - To each **peer**: messages with this node's filters. The first is a snapshot, and changes follow. The peer
 //!   acknowledges a message when all its workers have applied it. A new link repeats what was not acknowledged.
 //!
-//! The exchange keeps only this node's filters. Those of peers pass through it into the [`Table`].
+//! The exchange keeps only this node's filters. Those of peers pass through it into the `InterestTable`.
 //!
 //! While a few messages are unacknowledged, further changes are collected, and only the last change of each filter is
 //! kept. So the backlog is bounded by the number of filters, and many SUBSCRIBEs cost few messages.
@@ -21,7 +21,6 @@ mod exchange;
 mod inbound;
 mod own;
 mod sender;
-mod table;
 mod workers;
 
 use std::collections::BTreeMap;
@@ -29,11 +28,9 @@ use std::sync::Arc;
 
 pub use exchange::Exchange;
 pub use own::Interests;
-pub use table::Table;
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
+use rookery_shard::worker_api::Need;
 pub use workers::List;
-
-use crate::handle::Need;
-use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 
 /// Messages that may be unacknowledged on one link, and lists that a worker may not have applied. More would not be
 /// faster, because further changes are collected into one message.
@@ -105,7 +102,7 @@ pub enum Input {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the text of a variant names its fields")]
 pub enum Output {
-    /// Apply `list` to the [`Table`], and post the result to `workers` as `ClusterEvent::Interest`.
+    /// Apply `list` to the `InterestTable`, and post the result to `workers` as `ClusterEvent::Interest`.
     Interest { workers: Vec<WorkerId>, token: u64, list: List },
     /// Post `ClusterEvent::Barrier` to `worker`.
     Barrier { worker: WorkerId, token: u64, seen: bool },

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdSet;
+use rookery_base::ids::{BrokerId, WorkerId};
+use rookery_shard::worker_api::Need;
 
 use super::Interest;
-use crate::handle::Need;
-use crate::ids::{BrokerId, WorkerId};
 
 /// The filters of a node, by broker and worker. Cloning copies no filters, so that a snapshot is taken under a lock and
 /// encoded outside of it. Two of them are equal if they have the same filters, at whichever workers.

@@ -2,8 +2,9 @@
 
 use std::collections::VecDeque;
 
+use rookery_shard::worker_api::Need;
+
 use super::{Changes, Content, IN_FLIGHT, Interest, Interests, Link, Message};
-use crate::handle::Need;
 
 /// Most bytes of changes that are kept for a peer that acknowledges nothing, while there is no link. After more, the next
 /// link begins with a snapshot.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::limits;
+use rookery_shard::worker_api::{Holder, InterestChange};
+
 use super::*;
-use crate::clock::Moment;
-use crate::handle::{Holder, InterestChange};
-use crate::limits;
 
 mod sim;
 

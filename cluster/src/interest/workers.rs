@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use rookery_base::ids::WorkerId;
+use rookery_shard::worker_api::{Holder, InterestChange, Need};
+
 use super::{Changes, IN_FLIGHT, Interest, Interests, Output};
-use crate::handle::{Holder, InterestChange, Need};
-use crate::ids::WorkerId;
 
 pub(super) struct Workers {
     /// Tokens that each worker has not seen yet, oldest first.

@@ -6,6 +6,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_base::ids::NodeId;
+use rookery_net::pki::NodeTls;
+use rookery_net::{PeerGate, SharedNet, TlsPeerChannels};
 use rookery_proto::join::addresses_client::AddressesClient;
 use rookery_proto::join::addresses_server::{Addresses, AddressesServer};
 use rookery_proto::join::{NodeAddress, NodeAddresses};
@@ -14,9 +17,6 @@ use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
 use super::client::member_at;
-use crate::ids::NodeId;
-use crate::net::{PeerGate, SharedNet, TlsPeerChannels};
-use crate::pki::NodeTls;
 
 /// Nodes that are asked at a time.
 const ASKED: usize = 8;
@@ -125,13 +125,13 @@ impl Addresses for Answers {
 #[cfg(test)]
 #[expect(clippy::disallowed_methods, reason = "tasks of a test end with its runtime")]
 mod tests {
+    use rookery_base::consensus::BoxFuture;
+    use rookery_net::pki::ClusterCa;
+    use rookery_net::pki::testing::{CLUSTER, ca, clock, tls};
+    use rookery_net::{Gate, Net, PeerServer, TokioNet, serve_peers};
     use tonic::service::Routes;
 
     use super::*;
-    use crate::consensus::BoxFuture;
-    use crate::net::{Gate, Net, PeerServer, TokioNet, serve_peers};
-    use crate::pki::ClusterCa;
-    use crate::pki::tests::{CLUSTER, ca, clock, tls};
 
     const REMOVED: u64 = 9;
 
@@ -148,7 +148,7 @@ mod tests {
     }
 
     async fn node(ca: &ClusterCa, id: u64) -> Arc<AddressExchange> {
-        let threads = crate::net::PeerThreads::of_caller();
+        let threads = rookery_net::PeerThreads::of_caller();
         let (net, tls, gate) = (Arc::new(TokioNet), tls(ca, CLUSTER, id), Arc::new(Members));
         let listener = net.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let exchange = Arc::new(AddressExchange {

@@ -6,6 +6,12 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use rookery_base::clock::SharedClock;
+use rookery_base::ids::{ClusterId, IncarnationNumber, NodeId};
+use rookery_net::pki::{
+    ALPN_JOIN, CaHash, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, join_client_config, node_of,
+};
+use rookery_net::{BoxStream, Net, plain};
 use rookery_proto::join as proto;
 use rookery_proto::join::join_client::JoinClient;
 use rookery_proto::join::standing_reply::Standing as Wire;
@@ -18,10 +24,6 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Status};
 
 use super::{JoinError, JoinToken, NodeFiles, Standing};
-use crate::clock::SharedClock;
-use crate::ids::{ClusterId, IncarnationNumber, NodeId};
-use crate::net::{BoxStream, Net, plain};
-use crate::pki::{ALPN_JOIN, CaHash, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, join_client_config, node_of};
 
 /// Time limit for connecting and verifying the other side.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,19 +11,18 @@
 //! Files have mode 0600, directories 0700. Each file is replaced atomically.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, io};
 
+use rookery_base::clock::{SharedClock, UnixMillis};
+use rookery_base::disk::write_atomic;
+use rookery_base::ids::{ClusterId, NodeId};
+use rookery_base::rng::Rng;
+use rookery_net::pki::{ClusterCa, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, PkiError};
 use serde::{Deserialize, Serialize};
 
 use super::JoinError;
-use crate::clock::{SharedClock, UnixMillis};
-use crate::disk::write_atomic;
-use crate::ids::{ClusterId, NodeId};
-use crate::pki::{ClusterCa, ClusterSecrets, KeyAndRequest, NodeName, NodeTls, PkiError};
-use crate::rng::Rng;
 
 const FORMAT: u32 = 1;
 const NODE: &str = "node.json";
@@ -270,11 +269,11 @@ fn named(name: &str, error: io::Error) -> io::Error {
 }
 
 fn hex(bytes: &[u8; 32]) -> String {
-    crate::pki::CaHash(*bytes).to_string()
+    rookery_net::pki::CaHash(*bytes).to_string()
 }
 
 fn unhex(text: &str) -> io::Result<[u8; 32]> {
-    text.parse::<crate::pki::CaHash>()
+    text.parse::<rookery_net::pki::CaHash>()
         .map(|hash| hash.0)
         .map_err(|_| invalid(SECRETS, "a key is 64 hexadecimal digits"))
 }

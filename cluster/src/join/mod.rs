@@ -21,12 +21,11 @@ pub use addresses::{AddressExchange, address_service};
 pub use client::{Joining, join, standing};
 pub use files::NodeFiles;
 pub use renew::{AskForCertificate, keep_renewed};
+use rookery_base::consensus::BoxFuture;
+use rookery_base::ids::{ClusterId, IncarnationNumber, NodeId};
+use rookery_net::pki::{ClusterSecrets, PkiError};
 pub use server::join_service;
 pub use token::{BadToken, JoinToken, secret_hash};
-
-use crate::consensus::BoxFuture;
-use crate::ids::{ClusterId, IncarnationNumber, NodeId};
-use crate::pki::{ClusterSecrets, PkiError};
 
 /// The entry of a node's peer port in `addresses`.
 pub const PEER_ADDRESS: &str = "peer";

@@ -9,6 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use rookery_base::ids::{GroupId, IngestId, NodeId};
+use rookery_metadata::Undelivered;
+use rookery_net::pki::NodeTls;
+use rookery_net::{Datagrams, Listener, Net, PeerChannels, PeerIdentity, Purpose, SharedNet, plain};
 use rookery_proto::join as proto;
 use rookery_proto::join::reach_client::ReachClient;
 use rookery_proto::join::reach_server::{Reach, ReachServer};
@@ -17,10 +21,6 @@ use tokio_rustls::TlsAcceptor;
 use tonic::{Code, Request, Response, Status};
 
 use super::client::member_at;
-use crate::ids::{GroupId, IngestId, NodeId};
-use crate::metadata::Undelivered;
-use crate::net::{Datagrams, Listener, Net, PeerChannels, PeerIdentity, Purpose, SharedNet, plain};
-use crate::pki::NodeTls;
 
 /// Time limit for the connection back to the caller.
 const CALL_BACK: Duration = Duration::from_secs(3);

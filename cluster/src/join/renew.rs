@@ -4,11 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rookery_base::blocking::spawn_blocking;
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::BoxFuture;
+use rookery_net::pki::{KeyAndRequest, NodeTls};
+
 use super::{JoinError, NodeFiles};
-use crate::blocking::spawn_blocking;
-use crate::clock::SharedClock;
-use crate::consensus::BoxFuture;
-use crate::pki::{KeyAndRequest, NodeTls};
 
 /// The certificate is checked this often. When a renewal is due, the old one is valid for another month.
 const CHECK_EVERY: Duration = Duration::from_secs(3600);

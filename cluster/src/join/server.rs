@@ -3,6 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rookery_base::ids::NodeId;
+use rookery_net::JoinSource;
+use rookery_net::pki::request_key_hash;
 use rookery_proto::join as proto;
 use rookery_proto::join::join_server::{Join, JoinServer};
 use rookery_proto::join::standing_reply::Standing as Wire;
@@ -10,9 +13,6 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
 use super::{JoinAuthority, JoinRefusal, JoinReply, JoinRequest, Standing, secret_hash};
-use crate::ids::NodeId;
-use crate::net::JoinSource;
-use crate::pki::request_key_hash;
 
 /// Join requests that are handled at a time. Each costs a commit and a signature, and its sender is not authenticated
 /// yet.

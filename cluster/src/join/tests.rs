@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::ClusterId;
+use rookery_base::rng::SystemRng;
+use rookery_net::pki::testing::{CLUSTER, ca, clock, now, tls};
+use rookery_net::pki::{CaHash, ClusterCa, KeyAndRequest, NODE_CERT_LIFETIME, NodeTls};
+use rookery_net::{Net, PeerChannels, PeerServer, Purpose, TlsPeerChannels, TokioNet, serve_peers};
 use rookery_proto::join::NodeAddresses;
 use rookery_proto::join::addresses_client::AddressesClient;
 use tokio::sync::oneshot;
 use tonic::service::Routes;
 
 use super::*;
-use crate::clock::UnixMillis;
-use crate::ids::ClusterId;
-use crate::net::{Net, PeerChannels, PeerServer, Purpose, TlsPeerChannels, TokioNet, serve_peers};
-use crate::pki::tests::{CLUSTER, ca, clock, now, tls};
-use crate::pki::{CaHash, ClusterCa, KeyAndRequest, NODE_CERT_LIFETIME, NodeTls};
-use crate::rng::SystemRng;
 
 /// Admits one node, as number 2.
 struct Authority {
@@ -63,7 +63,7 @@ impl JoinAuthority for Authority {
 #[tokio::test]
 async fn anybody_may_ask_whether_a_node_was_removed() {
     let cluster = cluster().await;
-    let name = |node, cluster| crate::pki::NodeName { node: NodeId(node), cluster };
+    let name = |node, cluster| rookery_net::pki::NodeName { node: NodeId(node), cluster };
     let ask = async |node| standing(&TokioNet, clock(), &cluster.at, cluster.token.ca, name(node, CLUSTER)).await;
     let member = Standing::Member { incarnation: IncarnationNumber(4), live: true, address: "one:1".to_owned() };
     assert_eq!(ask(1).await.unwrap(), member);
@@ -84,7 +84,7 @@ impl Authority {
 
 struct Open;
 
-impl crate::net::Gate for Open {
+impl rookery_net::Gate for Open {
     fn admits(&self, _: NodeId) -> bool {
         true
     }
@@ -107,7 +107,7 @@ async fn cluster() -> Cluster {
     let (stop, stopped) = oneshot::channel::<()>();
     let listener = TokioNet.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
     let at: SocketAddr = listener.local_addr().unwrap();
-    let (tls, gate, threads) = (tls(&ca, CLUSTER, 1), Arc::new(Open), crate::net::PeerThreads::of_caller());
+    let (tls, gate, threads) = (tls(&ca, CLUSTER, 1), Arc::new(Open), rookery_net::PeerThreads::of_caller());
     let exchange = AddressExchange {
         own_address: at.to_string(),
         net: Arc::new(TokioNet),
@@ -151,7 +151,7 @@ struct Directory(PathBuf);
 
 impl Directory {
     fn new(name: &str) -> Self {
-        let unique = crate::rng::Rng::u64(&SystemRng);
+        let unique = rookery_base::rng::Rng::u64(&SystemRng);
         Directory(std::env::temp_dir().join(format!("rookery-join-{name}-{unique:016x}")))
     }
 }
@@ -170,7 +170,7 @@ async fn a_node_joins_keeps_its_files_and_is_then_a_peer() {
     assert_eq!(files.secrets, cluster.authority.secrets);
     let asked = cluster.authority.asked.lock()[0].clone();
     assert_eq!(asked.hosts, ["two.example"]);
-    assert_eq!(asked.key_hash, crate::pki::public_key_hash(&der(&files.cert_pem)).unwrap());
+    assert_eq!(asked.key_hash, rookery_net::pki::public_key_hash(&der(&files.cert_pem)).unwrap());
 
     let data = Directory::new("files");
     NodeFiles::rehearse(&data.0).unwrap();
@@ -191,7 +191,7 @@ async fn a_node_joins_keeps_its_files_and_is_then_a_peer() {
         Arc::new(TokioNet),
         files.tls(clock()).unwrap(),
         clock(),
-        crate::net::PeerThreads::of_caller(),
+        rookery_net::PeerThreads::of_caller(),
     );
     channels.set_address(NodeId(1), cluster.at.clone());
     let channel = channels.channel(NodeId(1), Purpose::Control).unwrap();

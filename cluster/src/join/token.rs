@@ -6,10 +6,9 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
-use crate::clock::UnixMillis;
-use crate::pki::CaHash;
-use crate::rng::Rng;
+use rookery_base::clock::UnixMillis;
+use rookery_base::rng::Rng;
+use rookery_net::pki::CaHash;
 
 const PREFIX: &str = "rkj_";
 const VERSION: u8 = 1;

@@ -9,16 +9,16 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::{GroupId, Incarnation, NodeId, WorkerId};
+use rookery_base::limits::DISK_HANGS;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::warn;
 
 use super::LeaseTable;
-use crate::clock::{Moment, SharedClock};
-use crate::consensus::SharedConsensus;
 use crate::control::{SharedControl, SharedMeta};
-use crate::ids::{GroupId, Incarnation, NodeId, WorkerId};
-use crate::limits::DISK_HANGS;
 
 /// The state of this node's lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

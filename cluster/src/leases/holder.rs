@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::clock::Moment;
-use crate::ids::{Incarnation, WorkerId};
-use crate::limits::{LEASE, LEASE_ASKS, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Incarnation, WorkerId};
+use rookery_base::limits::{LEASE, LEASE_ASKS, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
 
 /// A node that is at least this far from the metadata leader renews twice as often. When the leader is lost, the
 /// election and the next renewal take five round trips, and the lease must last until then.
@@ -124,8 +124,9 @@ impl Holder {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{IncarnationNumber, NodeId};
+
     use super::*;
-    use crate::ids::{IncarnationNumber, NodeId};
 
     fn at(millis: u64) -> Moment {
         Moment(Duration::from_millis(millis))

@@ -6,7 +6,7 @@
 //! - The leader counts it from the arrival of the request, plus a margin.
 //! - A new leader starts to count when it has applied everything that earlier leaders committed.
 //!
-//! [`limits::LEASE`]: crate::limits::LEASE
+//! [`limits::LEASE`]: rookery_base::limits::LEASE
 
 pub mod driver;
 mod holder;

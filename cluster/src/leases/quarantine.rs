@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::clock::Moment;
-use crate::consensus::Flapped;
-use crate::ids::{Incarnation, NodeId};
-use crate::limits::LEASE_RENEW_EVERY;
+use rookery_base::clock::Moment;
+use rookery_base::consensus::Flapped;
+use rookery_base::ids::{Incarnation, NodeId};
+use rookery_base::limits::LEASE_RENEW_EVERY;
 
 /// A longer time between two requests of a node is a gap.
 const GAP: Duration = Duration::from_millis(1700);
@@ -121,8 +121,9 @@ impl Quarantine {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::IncarnationNumber;
+
     use super::*;
-    use crate::ids::IncarnationNumber;
 
     /// Three nodes ask each second for 30 seconds, under the incarnation that `asks` gives for node and second. Returns
     /// the seconds in which node 3 is quarantined.

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::consensus::Flapped;
+use rookery_base::ids::{Incarnation, NodeId};
+use rookery_base::limits::{LEASE, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
+
 use super::quarantine::Quarantine;
-use crate::clock::Moment;
-use crate::consensus::Flapped;
-use crate::ids::{Incarnation, NodeId};
-use crate::limits::{LEASE, LEASE_DRIFT_MARGIN, LEASE_RENEW_EVERY};
 
 /// A lease that was not renewed for this long has expired, however the two clocks drift.
 const EXPIRES_AFTER: Duration = LEASE.saturating_add(LEASE_DRIFT_MARGIN);

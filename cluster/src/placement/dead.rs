@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::{GroupId, Incarnation};
+use rookery_base::names::named;
+use rookery_metadata::{CommandBody, Lease, Level, Maintenance, Metadata, Outcome, State};
 use tracing::{info, warn};
 
 use super::plan::{self, Absences, Candidate};
-use crate::clock::Moment;
-use crate::consensus::SharedConsensus;
-use crate::ids::{GroupId, Incarnation};
-use crate::metadata::{CommandBody, Lease, Level, Maintenance, Metadata, Outcome, State};
-use crate::names::named;
 
 /// The ended incarnations whose grace time is over. Every node counts, so a new metadata leader does not begin anew.
 pub(super) fn overdue(absences: &mut Absences, now: Moment, view: &State, all: &[Candidate]) -> Vec<Incarnation> {

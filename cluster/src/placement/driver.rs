@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_base::backoff::Backoff;
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::consensus::{GroupStatus, ProposeError, SharedConsensus};
+use rookery_base::ids::{CellId, GroupId, NodeId};
+use rookery_base::limits::PROPOSE_TIMEOUT;
+use rookery_metadata::{CommandBody, Lease, Metadata, Outcome, State};
 use tokio::task::{AbortHandle, Id, JoinSet};
 use tracing::{info, warn};
 
 use super::plan::{self, Absences, Candidate, Members};
 use super::{dead, leaving, level};
-use crate::backoff::Backoff;
-use crate::clock::{Moment, SharedClock};
-use crate::consensus::{GroupStatus, ProposeError, SharedConsensus};
-use crate::ids::{CellId, GroupId, NodeId};
-use crate::limits::PROPOSE_TIMEOUT;
-use crate::metadata::{CommandBody, Lease, Metadata, Outcome, State};
 
 /// The placement is checked this often, and at each change of the metadata.
 const LOOK_EVERY: Duration = Duration::from_millis(1000);

@@ -1,10 +1,9 @@
 //! Driver. What leaders do about nodes that are being removed, apart from moving their groups.
 
+use rookery_base::consensus::{GroupStatus, SharedConsensus};
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_metadata::{CommandBody, Lease, Metadata, Outcome, State};
 use tracing::{info, warn};
-
-use crate::consensus::{GroupStatus, SharedConsensus};
-use crate::ids::{GroupId, NodeId};
-use crate::metadata::{CommandBody, Lease, Metadata, Outcome, State};
 
 /// On the leaders of groups: reports to the metadata which groups no longer need a leaving node.
 pub(super) async fn report(consensus: &SharedConsensus, metadata: &Metadata, view: &State) {
@@ -56,8 +55,9 @@ async fn propose(metadata: &Metadata, body: CommandBody) {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::LogIndex;
+
     use super::*;
-    use crate::ids::LogIndex;
 
     #[test]
     fn only_committed_members_count() {

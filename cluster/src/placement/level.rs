@@ -1,10 +1,9 @@
 //! Driver. Raises the cluster's level once every node's binary supports the next one (R17).
 
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::GroupId;
+use rookery_metadata::{CommandBody, Lease, Level, Metadata, Outcome, State};
 use tracing::{info, warn};
-
-use crate::consensus::SharedConsensus;
-use crate::ids::GroupId;
-use crate::metadata::{CommandBody, Lease, Level, Metadata, Outcome, State};
 
 /// On the metadata leader: proposes the highest level that this binary and every registered node support.
 pub(super) async fn raise(consensus: &SharedConsensus, metadata: &Metadata, view: &State) {

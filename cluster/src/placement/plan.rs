@@ -5,14 +5,15 @@ mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_base::ids::{CellId, GroupId, NodeId};
+use rookery_base::limits::SHARD_REPLICAS;
+
 pub use self::absence::{Absences, Cut, suspected_cut};
 use self::spread::Spread;
-use crate::ids::{CellId, GroupId, NodeId};
-use crate::limits::SHARD_REPLICAS;
 
 /// Most voters of the metadata group. Five survive two failures, and each further voter makes every write slower.
 pub const META_VOTERS: usize = 5;
-const _: () = assert!(META_VOTERS <= crate::limits::MAX_VOTERS && META_VOTERS % 2 == 1);
+const _: () = assert!(META_VOTERS <= rookery_base::limits::MAX_VOTERS && META_VOTERS % 2 == 1);
 
 /// A node that has registered at least once, and may hold replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

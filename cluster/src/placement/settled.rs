@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use rookery_base::consensus::GroupStatus;
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_metadata::{Lease, State};
+
 use super::driver::{candidates, members, next_members, replicas};
 use super::plan::{self, Candidate};
-use crate::consensus::GroupStatus;
-use crate::ids::{GroupId, NodeId};
-use crate::metadata::{Lease, State};
 
 /// Says what is still missing, if anything. `None` means: every node has a live lease, every group has its planned
 /// nodes, and each group on `node` has all its replicas and a leader. If every node reports `None`, this holds for all
@@ -66,10 +67,11 @@ fn missing(group: GroupId, view: &State, status: &GroupStatus, candidates: &[Can
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::clock::UnixMillis;
+    use rookery_base::ids::{IncarnationNumber, LogIndex, RequestId};
+    use rookery_metadata::{Command, CommandBody as Body, NodeCard, apply};
+
     use super::*;
-    use crate::clock::UnixMillis;
-    use crate::ids::{IncarnationNumber, LogIndex, RequestId};
-    use crate::metadata::{Command, CommandBody as Body, NodeCard, apply};
 
     struct World(State, u64);
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_base::consensus::Consensus;
+use rookery_base::ids::{CellId, GroupId, NodeId};
+use rookery_metadata::Metadata;
 use tracing::info;
 
 use super::driver::{candidates, live_in};
 use super::plan::{self, Candidate};
-use crate::consensus::Consensus;
-use crate::ids::{CellId, GroupId, NodeId};
-use crate::metadata::Metadata;
 
 /// How long a stopping node tries. A transfer takes two round trips, unless the other nodes stop as well.
 const WITHIN: Duration = Duration::from_secs(2);

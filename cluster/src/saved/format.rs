@@ -7,10 +7,9 @@
 //! ```
 
 use bytes::{Buf, BufMut};
-
-use crate::clock::UnixMillis;
-use crate::handle::SavedSession;
-use crate::ids::{Incarnation, IncarnationNumber, NodeId};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId};
+use rookery_shard::worker_api::SavedSession;
 
 const MAGIC: [u8; 8] = *b"RKSAVED\n";
 const VERSION: u32 = 1;

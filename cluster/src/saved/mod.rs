@@ -12,11 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rookery_base::disk;
+use rookery_base::disk::{DiskFile, SharedDisk};
+use rookery_shard::worker_api::SavedSession;
 
 pub use self::format::SavedBy;
 use self::format::{COUNT, HEADER, Next, PREFIX, header, put, put_end, read, read_count, read_header, read_prefix};
-use crate::disk::{self, DiskFile, SharedDisk};
-use crate::handle::SavedSession;
 
 const NAME: &str = "saved-sessions";
 
@@ -175,10 +176,11 @@ fn fresh(data: &Path) -> PathBuf {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::clock::UnixMillis;
+    use rookery_base::disk::MemDisk;
+    use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
+
     use super::*;
-    use crate::clock::UnixMillis;
-    use crate::disk::MemDisk;
-    use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
 
     const BY: SavedBy =
         SavedBy { incarnation: Incarnation { node: NodeId(3), number: IncarnationNumber(7) }, at: UnixMillis(1234) };

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Holder, Need, Run, SendError};
-use rookery_cluster::ids::{NodeId, WorkerId};
-use rookery_cluster::limits;
+use rookery_base::ids::{NodeId, WorkerId};
+use rookery_base::limits;
 use rookery_proto::forward::forward_client::ForwardClient;
 use rookery_proto::forward::{DataRequest, Hello, data_request};
+use rookery_shard::worker_api::{Holder, Need, Run, SendError};
 use tonic::Code;
 use world::{B, Heard, Node, Wire};
 

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::{Clock, Moment, SharedClock, SystemClock, UnixMillis};
-use rookery_cluster::disk::MemDisk;
-use rookery_cluster::handle::{Retained, Run};
-use rookery_cluster::ids::{NodeId, WorkerId};
-use rookery_cluster::retained::store::{Store, StoreConfig, Write};
-use rookery_cluster::retained::{Pages, Record, Source, Stamp, Time};
-use rookery_cluster::rng::SystemRng;
+use rookery_base::clock::{Clock, Moment, SharedClock, SystemClock, UnixMillis};
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::{NodeId, WorkerId};
+use rookery_base::rng::SystemRng;
+use rookery_shard::worker_api::{Retained, Run};
+use rookery_storage::retained::store::{Store, StoreConfig, Write};
+use rookery_storage::retained::{Pages, Record, Source, Stamp, Time};
 
 use crate::world::{B, Node, Wire};
 

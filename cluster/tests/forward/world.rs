@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_cluster::clock::{SharedClock, SystemClock};
+use rookery_base::clock::{SharedClock, SystemClock};
+use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
 use rookery_cluster::forward::{Forward, ForwardConfig, Service};
-use rookery_cluster::handle::{ClusterEvent, ForwardedBatch, Holder, InterestChange, Need, WorkerPort};
-use rookery_cluster::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId, WorkerId};
-use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_endpoint, tune_server};
-use rookery_cluster::retained::store::Store;
+use rookery_net::{PeerChannels, PeerIdentity, Purpose, tune_endpoint, tune_server};
+use rookery_shard::worker_api::{ClusterEvent, ForwardedBatch, Holder, InterestChange, Need, WorkerPort};
+use rookery_storage::retained::store::Store;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::task::AbortHandle;

@@ -6,11 +6,11 @@ use std::sync::OnceLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost::Message;
-use rookery::auth::Sealer;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{ClusterId, NodeId};
-use rookery_cluster::pki::{ClusterCa, public_key_hash, request_key_hash};
-use rookery_cluster::rng::{Rng, SystemRng};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{ClusterId, NodeId};
+use rookery_base::rng::{Rng, SystemRng};
+use rookery_edge::auth::Sealer;
+use rookery_net::pki::{ClusterCa, public_key_hash, request_key_hash};
 use rookery_proto::join::JoinRequest;
 
 use super::{ensure, head};

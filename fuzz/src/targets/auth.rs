@@ -2,11 +2,11 @@
 
 use std::cell::LazyCell;
 
-use rookery::auth::{Clients, Order, Sealer, TopicAcl, Verifier, generate_key, issue};
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId};
-use rookery_cluster::metadata::{BrokerSettings, Command, CommandBody, Name, Outcome, State, apply};
-use rookery_cluster::topics::{Acl, ParsedFilter, validate_filter, validate_topic};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{AccountId, BrokerId, LogIndex, NamespaceId, RequestId};
+use rookery_base::topics::{Acl, ParsedFilter, validate_filter, validate_topic};
+use rookery_edge::auth::{Clients, Order, Sealer, TopicAcl, Verifier, generate_key, issue};
+use rookery_metadata::{BrokerSettings, Command, CommandBody, Name, Outcome, State, apply};
 
 use super::{ensure, parts, texts};
 
@@ -99,7 +99,7 @@ fn issuer() -> (State, Vec<String>) {
 #[derive(Default)]
 struct Counting(std::sync::atomic::AtomicU64);
 
-impl rookery_cluster::rng::Rng for Counting {
+impl rookery_base::rng::Rng for Counting {
     fn fill(&self, out: &mut [u8]) {
         let mut rng = crate::rng::Rng::new(self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
         out.iter_mut().for_each(|byte| *byte = rng.byte());

@@ -3,13 +3,13 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, LogIndex, NodeId, RequestId, WorkerId};
+use rookery_base::level::Level;
 use rookery_cluster::backup::{About, BackupError, Item, Reader, Writer};
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::Home;
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, LogIndex, NodeId, RequestId, WorkerId};
-use rookery_cluster::level::Level;
-use rookery_cluster::metadata::{Command, CommandBody, Cursor, Entry, Outcome, State, apply};
-use rookery_cluster::sessions::{self, BackupEntry, ClaimKey, ShardState};
+use rookery_metadata::{Command, CommandBody, Cursor, Entry, Outcome, State, apply};
+use rookery_shard::worker_api::Home;
+use rookery_shard::{BackupEntry, ClaimKey, ShardState};
 
 use super::{Accepted, ensure, head};
 use crate::corpus::from_hex;
@@ -111,7 +111,7 @@ impl Cluster {
             Item::Session(entry) => {
                 let incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(0) };
                 let home = Home { incarnation, worker: WorkerId(0) };
-                self.shard.apply(sessions::Command::Restore { home, entries: vec![entry] }, &mut Vec::new());
+                self.shard.apply(rookery_shard::Command::Restore { home, entries: vec![entry] }, &mut Vec::new());
             }
             Item::Retained(_) | Item::Queue(_) | Item::Authority { .. } => {}
         }
@@ -138,7 +138,7 @@ impl Cluster {
             (part, next) = self.metadata.entries(from);
             entries.extend(part);
         }
-        let parts = std::iter::successors(Some(self.shard.copy(sessions::Cursor::START)), |part| {
+        let parts = std::iter::successors(Some(self.shard.copy(rookery_shard::Cursor::START)), |part| {
             Some(self.shard.copy(part.next.clone()?))
         });
         (entries, parts.flat_map(|part| part.entries).collect())

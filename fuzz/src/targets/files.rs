@@ -3,10 +3,10 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use rookery::lifecycle::founding::Founding;
-use rookery_cluster::clock::{Clock, Moment, UnixMillis};
+use rookery_base::clock::{Clock, Moment, UnixMillis};
 use rookery_cluster::join::NodeFiles;
-use rookery_cluster::log::fuzz;
+use rookery_node::lifecycle::founding::Founding;
+use rookery_storage::log::fuzz;
 
 use super::{ensure, head, parts};
 use crate::corpus::from_hex;

@@ -4,9 +4,9 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
-use rookery::listeners::websocket::websocket;
 use rookery_broker::core::OutBuffer;
 use rookery_broker::transport::{Incoming, Read};
+use rookery_edge::listeners::websocket::websocket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{ensure, head};

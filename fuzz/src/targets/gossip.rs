@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use rookery_cluster::ids::{Incarnation, IncarnationNumber, NodeId};
+use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId};
 use rookery_cluster::join::JoinToken;
-use rookery_cluster::membership::{Input, MAX_DATAGRAM_BYTES, Membership, NodeCard, Output};
+use rookery_net::membership::{Input, MAX_DATAGRAM_BYTES, Membership, NodeCard, Output};
 
 use super::ensure;
 

@@ -1,7 +1,7 @@
 //! What a client sends before MQTT: a WebSocket request or a PROXY header.
 
-use rookery::listeners::proxy::{Header, parse};
-use rookery::listeners::upgrade::{MAX_REQUEST_BYTES, Upgrade};
+use rookery_edge::listeners::proxy::{Header, parse};
+use rookery_edge::listeners::upgrade::{MAX_REQUEST_BYTES, Upgrade};
 
 use super::{ensure, head};
 

@@ -2,10 +2,10 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rookery::features::hooks::{Decision, body, decisions};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
 use rookery_broker::core::HookMessage;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::BrokerId;
+use rookery_delivery::hooks::{Decision, body, decisions};
 use serde_json::Value;
 
 use super::{Accepted, ensure, texts};

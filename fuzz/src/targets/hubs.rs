@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
-use rookery_cluster::topics::validate_topic;
+use rookery_base::topics::validate_topic;
 use rookery_webpubsub::data::{Checked, Data, MAX_TTL, Metadata};
 use rookery_webpubsub::events::{Event, Source, Verdict};
 use rookery_webpubsub::filter::{Filter, Subject};

@@ -1,6 +1,6 @@
 //! What an ingest reads: definitions of views, the JSON of records, and segments.
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 use rookery_ingest::frame::{self, Frames, HEADER_BYTES, HTTP, MQTT};
 use rookery_ingest::record::{Form, Segment};
 use rookery_ingest::render::{KeyParts, Marker, partition};

@@ -6,14 +6,14 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
-use rookery::auth::{Denied, LoginRequest, Verified, algorithm_name, check_token, login_keys, read_answer};
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{BrokerId, LogIndex};
-use rookery_cluster::metadata::{
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, LogIndex};
+use rookery_edge::auth::{Denied, LoginRequest, Verified, algorithm_name, check_token, login_keys, read_answer};
+use rookery_jwt::Token;
+use rookery_metadata::{
     Login, LoginAlgorithm, LoginFrom, LoginKey, LoginRules, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, MAX_LOGIN_KEYS,
     TokenRules,
 };
-use rookery_jwt::Token;
 use serde_json::{Value, json};
 
 use super::{Accepted, ensure, fields, texts};

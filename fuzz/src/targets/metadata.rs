@@ -1,11 +1,9 @@
 //! The metadata group: commands, outcomes and snapshots.
 
 use bytes::Bytes;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::ids::{AccountId, BrokerId, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId};
-use rookery_cluster::metadata::{
-    BrokerSettings, Command, CommandBody, Kid, Name, NewKey, NodeCard, Outcome, State, apply,
-};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{AccountId, BrokerId, IncarnationNumber, LogIndex, NamespaceId, NodeId, RequestId};
+use rookery_metadata::{BrokerSettings, Command, CommandBody, Kid, Name, NewKey, NodeCard, Outcome, State, apply};
 
 use super::replicas::{self, Machine};
 use super::{backup, ensure};

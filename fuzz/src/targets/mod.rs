@@ -30,8 +30,8 @@ mod world;
 
 use std::borrow::Cow;
 
-use rookery_cluster::metadata::State;
-use rookery_cluster::sessions::ShardState;
+use rookery_metadata::State;
+use rookery_shard::ShardState;
 
 use self::Run::{Parser, Plain};
 

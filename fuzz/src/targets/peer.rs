@@ -1,11 +1,11 @@
 //! What other nodes and workers send to a worker: batches of publishes, wills, moved sessions, retained messages.
 
 use bytes::Bytes;
+use rookery_base::ids::{Incarnation, IncarnationNumber, NodeId, SessionId, WillName, WorkerId};
 use rookery_broker::core::{Fetched, Input, Via};
 use rookery_broker::mqtt::codec::{Packet, Publish, QoS, Version};
-use rookery_cluster::handle::{FiringWill, Home, Run, SessionGrant};
-use rookery_cluster::ids::{Incarnation, IncarnationNumber, NodeId, SessionId, WillName, WorkerId};
-use rookery_cluster::retained::Time;
+use rookery_shard::worker_api::{FiringWill, Home, Run, SessionGrant};
+use rookery_storage::retained::Time;
 
 use super::head;
 use super::world::{BROKER, World, bytes_of, connect_bytes};

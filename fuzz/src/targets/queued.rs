@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crc32c::{crc32c, crc32c_append};
-use rookery_cluster::disk::{Disk, MemDisk};
-use rookery_cluster::ids::{GroupId, QueueId};
-use rookery_cluster::queues::{Amount, Budget, CopyCursor, Key, Keys, Message, MessageStore};
+use rookery_base::disk::{Disk, MemDisk};
+use rookery_base::ids::{GroupId, QueueId};
+use rookery_storage::messages::{Amount, Budget, CopyCursor, Key, Keys, Message, MessageStore};
 
 use super::{Accepted, ensure, head};
 

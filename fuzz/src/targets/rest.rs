@@ -2,8 +2,9 @@
 
 use std::sync::LazyLock;
 
-use rookery::api::Catalog;
-use rookery::features::{catalog, fuzz};
+use rookery_admin::api::Catalog;
+use rookery_admin::fuzz;
+use rookery_admin::resources::catalog;
 use rookery_webpubsub::url::{Query, encoded};
 use serde_json::{Map, Value, json};
 

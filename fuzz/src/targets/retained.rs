@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::{Clock, Moment, UnixMillis};
-use rookery_cluster::disk::{Disk, MemDisk};
-use rookery_cluster::ids::{BrokerId, NodeId};
-use rookery_cluster::retained::store::{Store, StoreConfig, Write};
-use rookery_cluster::retained::{Pages, Record, Source, Stamp, Time};
+use rookery_base::clock::{Clock, Moment, UnixMillis};
+use rookery_base::disk::{Disk, MemDisk};
+use rookery_base::ids::{BrokerId, NodeId};
+use rookery_storage::retained::store::{Store, StoreConfig, Write};
+use rookery_storage::retained::{Pages, Record, Source, Stamp, Time};
 
 use super::{ensure, head};
 
@@ -32,7 +32,7 @@ impl Clock for Fixed {
 
 struct Zero;
 
-impl rookery_cluster::rng::Rng for Zero {
+impl rookery_base::rng::Rng for Zero {
     fn fill(&self, out: &mut [u8]) {
         out.fill(0);
     }

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use rookery_cluster::disk::{Disk, MemDisk, read_all};
-use rookery_cluster::ids::{GroupId, LogIndex};
-use rookery_cluster::log::{LogState, SegmentLog, SegmentLogConfig};
+use rookery_base::disk::{Disk, MemDisk, read_all};
+use rookery_base::ids::{GroupId, LogIndex};
+use rookery_storage::log::{LogState, SegmentLog, SegmentLogConfig};
 
 use super::{ensure, head};
 
@@ -33,7 +33,7 @@ struct Written {
 
 struct Zero;
 
-impl rookery_cluster::rng::Rng for Zero {
+impl rookery_base::rng::Rng for Zero {
     fn fill(&self, out: &mut [u8]) {
         out.fill(0);
     }

@@ -1,9 +1,9 @@
 //! A session shard: commands, outcomes and snapshots.
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Keep, Leave};
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
-use rookery_cluster::sessions::{ClaimKey, Claimant, Command, Effect, Numbered, Outcome, Proposal, ShardState, Will};
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, Sequence};
+use rookery_shard::worker_api::{Keep, Leave};
+use rookery_shard::{ClaimKey, Claimant, Command, Effect, Numbered, Outcome, Proposal, ShardState, Will};
 
 use super::ensure;
 use super::replicas::Machine;

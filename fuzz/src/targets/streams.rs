@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use prost::Message;
-use rookery_cluster::disk::MemDisk;
+use rookery_base::disk::MemDisk;
 use rookery_cluster::forward::fuzz;
-use rookery_cluster::retained::Source;
 use rookery_proto::forward::{
     Batch, BrokerDigests, BrokerName, Change, DataReply, DataRequest, Hello, InterestPart, InterestReply,
     InterestRequest, Retained, RetainedDigestsReply, RetainedPart, RetainedParts, RetainedRangesReply, RetainedRecord,
     RetainedRecordsReply, Run, data_request, interest_request,
 };
+use rookery_storage::retained::Source;
 
 use super::retained::{TURNS, open};
 use super::{ensure, head, piece, pieces};
@@ -46,9 +46,9 @@ fn read<M: Message + Default>(bytes: &[u8]) -> Vec<M> {
 }
 
 /// Gives messages to a store. After reopening its file, the store must have the same messages.
-fn kept(give: impl FnOnce(&rookery_cluster::retained::store::Store)) -> Result<(), String> {
+fn kept(give: impl FnOnce(&rookery_storage::retained::store::Store)) -> Result<(), String> {
     let disk = MemDisk::new(1);
-    rookery_cluster::disk::Disk::create_dir_all(&disk, Path::new("/retained"))
+    rookery_base::disk::Disk::create_dir_all(&disk, Path::new("/retained"))
         .map_err(|why| format!("the model of a disk: {why}"))?;
     let store = open(&disk)?;
     give(&store);

@@ -1,6 +1,6 @@
 //! Topic filters and topic names. The index, the plain definition of a match, and the order of filters must agree.
 
-use rookery_cluster::topics::{Index, ParsedFilter, covers, matches, validate_filter, validate_topic};
+use rookery_base::topics::{Index, ParsedFilter, covers, matches, validate_filter, validate_topic};
 
 use super::{ensure, parts};
 

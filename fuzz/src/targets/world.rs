@@ -4,6 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
+use rookery_base::topics::Acl;
 use rookery_broker::core::{
     Admitted, ConnKey, Core, Effect, Fetched, Input, Principal, Retaining, Settings, Transport, Unkept, View,
 };
@@ -11,11 +14,8 @@ use rookery_broker::mqtt::codec::{
     Connect, Packet, PacketId, Publish, QoS, ReasonCode, Sender, Subscribe, SubscribeFilter, Version, decode, encode,
     split,
 };
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{ClaimEvent, Replicas, SessionAsked, SessionGrant, SubscriptionChanges};
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, SessionId, WorkerId};
-use rookery_cluster::retained::{Record, Source, Stamp, Table, Time};
-use rookery_cluster::topics::Acl;
+use rookery_shard::worker_api::{ClaimEvent, Replicas, SessionAsked, SessionGrant, SubscriptionChanges};
+use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
 
 use super::ensure;
 

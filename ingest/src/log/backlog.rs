@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 
-use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::Undelivered;
+use rookery_base::disk::SharedDisk;
+use rookery_base::ids::NodeId;
+use rookery_metadata::Undelivered;
 
 use super::files::{Files, SegmentId, Stage};
 use super::{Log, Logs, Shared};

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use rookery_cluster::ids::NodeId;
+use rookery_base::ids::NodeId;
 use rookery_proto::ingest::SegmentName;
 
 use super::Log;

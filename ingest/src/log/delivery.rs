@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures_util::future::{self, BoxFuture, join, join_all};
 use futures_util::{StreamExt as _, stream};
-use rookery_cluster::backoff::Backoff;
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::{Destination, Ingest};
-use rookery_cluster::panics::{catch, catch_in};
-use rookery_cluster::quota::Permit;
+use rookery_base::backoff::Backoff;
+use rookery_base::ids::NodeId;
+use rookery_base::panics::{catch, catch_in};
+use rookery_base::quota::Permit;
+use rookery_metadata::{Destination, Ingest};
 use rookery_proto::ingest::CopyRequest;
 
 use super::files::{SegmentId, Stage};

@@ -17,10 +17,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::disk::{self, DiskFile, SharedDisk, read_all};
-use rookery_cluster::ids::{IngestId, NodeId};
-use rookery_cluster::metadata::{Ingest, decode_record, encode_record};
+use rookery_base::clock::UnixMillis;
+use rookery_base::disk;
+use rookery_base::disk::{DiskFile, SharedDisk, read_all};
+use rookery_base::ids::{IngestId, NodeId};
+use rookery_metadata::{Ingest, decode_record, encode_record};
 use rookery_proto::ingest::SegmentName;
 
 use crate::frame;

@@ -26,13 +26,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_cluster::clock::SharedClock;
-use rookery_cluster::disk::SharedDisk;
-use rookery_cluster::ids::{Incarnation, IngestId, NodeId};
-use rookery_cluster::metadata::{Ingest, Undelivered};
-use rookery_cluster::quota::Holder;
-use rookery_cluster::rng::SharedRng;
-use rookery_cluster::threads::LazyHandle;
+use rookery_base::clock::SharedClock;
+use rookery_base::disk::SharedDisk;
+use rookery_base::ids::{Incarnation, IngestId, NodeId};
+use rookery_base::quota::Holder;
+use rookery_base::rng::SharedRng;
+use rookery_base::threads::LazyHandle;
+use rookery_metadata::{Ingest, Undelivered};
 use rookery_proto::ingest::{CopyRequest, Progress, SegmentName};
 
 pub use self::backlog::has_frames;

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Condvar, Mutex};
-use rookery_cluster::ids::IngestId;
-use rookery_cluster::metadata::Ingest;
-use rookery_cluster::quota::{Holder, Permit};
+use rookery_base::ids::IngestId;
+use rookery_base::quota::{Holder, Permit};
+use rookery_metadata::Ingest;
 use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, oneshot};
 

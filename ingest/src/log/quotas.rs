@@ -1,7 +1,7 @@
 //! What the logs of a node compete for. Costly views, slow destinations and backlogs of one namespace take neither the
 //! turns, the memory nor the disk of another.
 
-use rookery_cluster::quota::{Holder, Limits, Permit, Quota};
+use rookery_base::quota::{Holder, Limits, Permit, Quota};
 
 /// Segments that are converted at a time.
 const CONVERSIONS: Limits = Limits { node: 3, namespace: 1, ..Limits::NONE };

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
-use rookery_cluster::metadata::{Destination, Ingest};
-use rookery_cluster::panics::catch_in;
+use rookery_base::panics::catch_in;
+use rookery_metadata::{Destination, Ingest};
 use rookery_proto::ingest::Rebuild;
 
 use super::Log;

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::Ingest;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::NodeId;
+use rookery_metadata::Ingest;
 use rookery_proto::ingest::Progress;
 
 use super::files::{SegmentId, Stage};

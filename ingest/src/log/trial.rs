@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::metadata::{Destination, Ingest};
-use rookery_cluster::panics::{catch, catch_in};
+use rookery_base::panics::{catch, catch_in};
+use rookery_metadata::{Destination, Ingest};
 use rookery_proto::ingest::Progress;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use rookery_cluster::clock::Moment;
-use rookery_cluster::disk::DiskFile;
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::IngestSettings;
-use rookery_cluster::names::named;
+use rookery_base::clock::Moment;
+use rookery_base::disk::DiskFile;
+use rookery_base::ids::NodeId;
+use rookery_base::names::named;
+use rookery_metadata::IngestSettings;
 use rookery_proto::ingest::CopyRequest;
 
 use super::files::{SegmentId, Stage};

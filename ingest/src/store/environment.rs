@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use object_store::StaticCredentialProvider;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, AwsCredential};
-use rookery_cluster::metadata::Bucket;
+use rookery_metadata::Bucket;
 
 use super::container::Container;
 use super::{Web, endpoint, profile};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use rookery_cluster::disk::{SystemDisk, replace};
+use rookery_base::disk::{SystemDisk, replace};
 
 use super::{Listing, Store};
 use crate::render::Object;

@@ -14,7 +14,7 @@ use object_store::multipart::MultipartStore as _;
 use object_store::path::Path;
 use object_store::{Attributes, Error};
 use ring::digest::{SHA256, digest};
-use rookery_cluster::disk::{Disk as _, SystemDisk};
+use rookery_base::disk::{Disk as _, SystemDisk};
 
 /// A larger object is uploaded in parts of this size, bytes. S3 wants at least 5 MiB.
 pub const PART_BYTES: usize = 8 << 20;

@@ -11,7 +11,7 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::multipart::MultipartStore as _;
 use object_store::path::Path;
 use object_store::{Attribute, Attributes, Error, GetOptions, ObjectStore as _, ObjectStoreExt as _, RetryConfig};
-use rookery_cluster::metadata::Bucket;
+use rookery_metadata::Bucket;
 
 use super::errors::{explain, is_not_implemented, wants_checksum};
 use super::parts::{self, Note, PART_BYTES};

@@ -1,6 +1,6 @@
 //! Finds expressions that are well formed, but work for no record.
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 
 use super::compare::{Operand, equal, order};
 use super::expr::{Expr, Function, Meta};

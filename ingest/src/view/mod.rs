@@ -12,7 +12,7 @@ mod times;
 mod value;
 mod yaml;
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 
 use self::budget::Budget;
 use self::expr::Expr;

@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 
 use jiff::Timestamp;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase};
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 use time::format_description::well_known::{Iso8601, Rfc2822};
 use time::{Date, OffsetDateTime, PrimitiveDateTime};
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use rookery_cluster::metadata::MAX_VIEW_BYTES;
+use rookery_metadata::MAX_VIEW_BYTES;
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
 
 use super::Value;

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 
-use rookery_cluster::disk::{Disk as _, MemDisk};
-use rookery_cluster::ids::NodeId;
+use rookery_base::disk::{Disk as _, MemDisk};
+use rookery_base::ids::NodeId;
 use rookery_ingest::frame::Frames;
 use rookery_ingest::log::{Refused, has_frames};
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::sync::mpsc;
 
-use rookery_cluster::disk::{Disk as _, MemDisk};
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::metadata::{Destination, IngestView, ViewVersion};
+use rookery_base::disk::{Disk as _, MemDisk};
+use rookery_base::ids::NodeId;
 use rookery_ingest::frame::{Frames, MAX_BODY_BYTES};
 use rookery_ingest::log::Refused;
+use rookery_metadata::{Destination, IngestView, ViewVersion};
 
 use crate::views::definition;
 use crate::world::{FOLDER, Run, World, until};

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 use rookery_ingest::frame::{self, Frames};
 use rookery_ingest::record::Segment;
 

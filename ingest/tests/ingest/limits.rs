@@ -2,8 +2,8 @@
 
 use std::sync::mpsc;
 
-use rookery_cluster::disk::MemDisk;
-use rookery_cluster::ids::IngestId;
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::IngestId;
 use rookery_ingest::frame::{Frames, MAX_BODY_BYTES};
 use rookery_ingest::log::Refused;
 

@@ -2,11 +2,11 @@
 
 use std::fs;
 
-use rookery_cluster::disk::MemDisk;
-use rookery_cluster::metadata::{IngestView, ViewVersion};
+use rookery_base::disk::MemDisk;
 use rookery_ingest::log::rebuild::{self, is_running};
 use rookery_ingest::status::status;
 use rookery_ingest::view::View;
+use rookery_metadata::{IngestView, ViewVersion};
 use rookery_proto::ingest::Rebuild;
 use serde_json::{Value, json};
 

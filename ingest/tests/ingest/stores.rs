@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rookery_cluster::metadata::{Bucket, BucketAccess};
 use rookery_ingest::render::Object;
 use rookery_ingest::store::{Credentials, Folder, S3, Store, Web, WebAnswer, WebRequest, endpoint};
+use rookery_metadata::{Bucket, BucketAccess};
 
 const STORE: &str = "http://store.test";
 const KEY: [(&str, &str); 2] = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];

@@ -1,6 +1,6 @@
 //! Times in the units and spellings of devices.
 
-use rookery_cluster::clock::UnixMillis;
+use rookery_base::clock::UnixMillis;
 use rookery_ingest::sample::{self, try_view};
 use rookery_ingest::view::{View, parse_time};
 use serde_json::{Value, json};

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use rookery_cluster::clock::{Clock as _, SystemClock, UnixMillis};
-use rookery_cluster::disk::{Disk as _, MemDisk};
-use rookery_cluster::metadata::Destination;
+use rookery_base::clock::{Clock as _, SystemClock, UnixMillis};
+use rookery_base::disk::{Disk as _, MemDisk};
 use rookery_ingest::frame::Frames;
+use rookery_metadata::Destination;
 
 use crate::world::{FOLDER, World, until};
 

@@ -1,9 +1,9 @@
 //! Explains why a call of the administration API failed.
 
+use rookery_admin::api::RETRY;
 use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
-use crate::api::RETRY;
 use crate::cli::Failure;
 
 /// The endpoint, and why it was not reached.

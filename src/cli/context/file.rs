@@ -7,12 +7,12 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
-use rookery_cluster::disk::{Disk as _, SystemDisk, folder_of, replace};
+use rookery_base::disk::{Disk as _, SystemDisk, folder_of, replace};
+use rookery_telemetry::tell;
 use serde::{Deserialize, Serialize};
 
 use crate::cli::Failure;
 use crate::cli::connect::read_file;
-use crate::telemetry::tell;
 
 /// A command may read the file several times, but warns once.
 static WARNING: Once = Once::new();

@@ -23,7 +23,7 @@ fn nothing_that_was_released_is_gone() {
     let mut program = Cli::command();
     program.build();
     add_command(&mut today, "rookery", &program);
-    let settings = crate::config::reference();
+    let settings = rookery_config::reference();
     let keys = settings.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`'));
     today.extend(keys.map(|key| format!("setting {key}")));
     add_api(&mut today);

@@ -1,7 +1,8 @@
 //! Breaks and changes the running cluster.
 
+use rookery_admin::api::health::DRAINED;
+
 use super::{Nodes, describe_node};
-use crate::api::health::DRAINED;
 use crate::dev::regions::Regions;
 use crate::dev::{DevError, Done, MAX_NODES, Order, PortChoice, Ports, settle, setup};
 

@@ -5,7 +5,7 @@ import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { CONNECT, PUBLISH, SUBSCRIBE, packet, string } from "../../../src/features/console/web/try/packets.js";
+import { CONNECT, PUBLISH, SUBSCRIBE, packet, string } from "../../../server/admin/console/try/packets.js";
 import { apiToken, go, info, open, origin, sees } from "./support.mjs";
 
 const [PAIRS, TOPICS, ROUNDS, ROUND_MS] = [4, 100_000, Number(process.argv[2]), 4000];

@@ -45,7 +45,7 @@ async function loaded(page) {
 }
 
 test("the types of the console are those of the API", async () => {
-  const file = new URL("../../../src/features/console/web/operations.d.ts", import.meta.url);
+  const file = new URL("../../../server/admin/console/operations.d.ts", import.meta.url);
   const wanted = declarations(await (await fetch(`${origin(1)}/client/v4/openapi.json`)).json());
   if (process.env.CONSOLE_BLESS) writeFileSync(file, wanted);
   assert.ok(readFileSync(file, "utf8") === wanted, "run `CONSOLE_BLESS=1 scripts/test console`");

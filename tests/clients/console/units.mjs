@@ -3,10 +3,10 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { laidOut, numbersIn, payloadOf } from "../../../src/features/console/web/format.js";
-import { commandLine } from "../../../src/features/console/web/forms/command.js";
-import { MAX_ENTRIES, Tree } from "../../../src/features/console/web/topics/tree.js";
-import { PINGRESP, PUBLISH, Splitter, packet } from "../../../src/features/console/web/try/packets.js";
+import { laidOut, numbersIn, payloadOf } from "../../../server/admin/console/format.js";
+import { commandLine } from "../../../server/admin/console/forms/command.js";
+import { MAX_ENTRIES, Tree } from "../../../server/admin/console/topics/tree.js";
+import { PINGRESP, PUBLISH, Splitter, packet } from "../../../server/admin/console/try/packets.js";
 
 const payload = (text) => payloadOf(Buffer.from(text));
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use rookery::client::{Event, message};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::{Event, message};
 use serde_json::{Value, json};
 use tokio::process::Command;
 

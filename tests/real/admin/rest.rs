@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use crate::dev::Cluster;
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use crate::dev::Cluster;
 use crate::harness::{ended, output, start, three};
 
 /// The API token that `rookery dev` made.
@@ -30,7 +30,7 @@ pub fn pointed<'a>(command: &'a mut Command, cluster: &Cluster, id: u64) -> &'a 
 #[tokio::test]
 async fn each_request_may_go_to_another_node() {
     let cluster = three().await;
-    rookery_cluster::pki::install_crypto();
+    rookery_net::pki::install_crypto();
     let client = reqwest::Client::new();
     let (token, account) = (api_token(&cluster), cluster.info().account.clone());
     let ask = async |node: u64, method: reqwest::Method, path: &str, body: Value| {

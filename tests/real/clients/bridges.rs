@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use rookery::client::{Client, Options, message};
 use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_edge::client::{Client, Options, message};
 use tokio::process::Command;
 
 use crate::harness::{Talker, connect, credentials, free_address, json_of, listening, next_message, start};

@@ -1,8 +1,8 @@
 //! `rookery sub` and `rookery pub`, and all transports: TCP, TLS, WebSocket, WebSocket over TLS, with MQTT 5.0 and
 //! 3.1.1.
 
-use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::{QoS, Version};
+use rookery_edge::client::{Client, Scheme};
 use tokio::process::Command;
 
 use crate::harness::{PROGRAM, Talker, credentials, next_message, output, three};

@@ -1,7 +1,7 @@
 //! The commands of the guide to three regions, on a cluster of `rookery dev --regions`.
 
-use rookery::client::{Client, ClientError, Options};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, ClientError, Options};
 use serde_json::Value;
 
 use crate::dev::{Cluster, until};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rookery::client::{Client, Options, Scheme};
+use rookery_edge::client::{Client, Options, Scheme};
 use tokio::task::JoinSet;
 
 use crate::harness::three;

@@ -1,7 +1,7 @@
 //! A broker with a home, used through a node of another region, and restored from a backup.
 
-use rookery::client::Scheme;
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::Scheme;
 use serde_json::Value;
 use tokio::process::Command;
 

@@ -3,15 +3,14 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 
-use crate::dev::Cluster;
-use crate::dev::until;
-use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::{Client, Scheme};
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 
+use crate::dev::{Cluster, until};
 use crate::harness::{PROGRAM, connect, credentials, free_address, get, run, start, three};
 
 /// A node that has joined and runs.

@@ -1,13 +1,12 @@
 //! P2: a request whose body arrives after the revocation of its credential is refused, at every entrance.
 
-use crate::dev::Cluster;
-use crate::dev::{DEADLINE, until};
-use rookery_cluster::clock::{Clock as _, SystemClock};
+use rookery_base::clock::{Clock as _, SystemClock};
 use rookery_webpubsub::token::{Identity, Key, issue};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
+use crate::dev::{Cluster, DEADLINE, until};
 use crate::harness::{credentials, start};
 
 /// A request of which the node has read the head, and waits for the body.

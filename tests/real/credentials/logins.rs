@@ -2,20 +2,19 @@
 
 use std::sync::Arc;
 
-use crate::dev::Cluster;
-use crate::dev::until;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
-use rookery::client::{Client, ClientError, Scheme};
 use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_edge::client::{Client, ClientError, Scheme};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use crate::dev::{Cluster, until};
 use crate::harness::{ended, refusal, three};
 
 fn key(seed: u8) -> Ed25519KeyPair {

@@ -11,8 +11,8 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rookery::client::{Client, ClientError, Options, Scheme, ServerUrl, Trust};
 use rookery_broker::mqtt::codec::Connack;
+use rookery_edge::client::{Client, ClientError, Options, Scheme, ServerUrl, Trust};
 use rustix::process::Signal;
 use serde::Deserialize;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
-use rookery_cluster::rng::{Rng as _, SystemRng};
+use rookery_base::rng::{Rng as _, SystemRng};
 use tokio::process::{Child, Command};
 
 use super::ingest::{delivered, ingest, is_delivered, key, nodes_die, post, python, status, try_ingest};

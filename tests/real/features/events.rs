@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::dev::until;
 use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
 use parking_lot::Mutex;
-use rookery::client::{Client, Event, Scheme, message};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, Event, Scheme, message};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use crate::dev::until;
 use crate::harness::{Running, connect, next_message, three};
 use crate::mqtt::sessions::session;
 

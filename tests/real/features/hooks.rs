@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use rookery::client::{Client, ClientError, Event, Scheme, message};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, ClientError, Event, Scheme, message};
 use tokio::process::Command;
 
 use crate::harness::{Running, Talker, connect, credentials, next_message, script, three};

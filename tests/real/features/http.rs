@@ -1,7 +1,7 @@
 //! Messages over HTTP, with the commands of the manual.
 
-use rookery::client::{Client, Event};
 use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_edge::client::{Client, Event};
 use tokio::process::Command;
 
 use crate::admin::rest::examples;

@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::dev::{Cluster, until};
-use rookery::client::{Client, ClientError, Scheme};
+use rookery_base::rng::{Rng as _, SystemRng};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_cluster::rng::{Rng as _, SystemRng};
+use rookery_edge::client::{Client, ClientError, Scheme};
 use serde_json::{Value, json};
 use tokio::process::Command;
 
+use crate::dev::{Cluster, until};
 use crate::harness::{
     Talker, connect, credentials, ended, get, next_message, output, refusal, script, split, start, three, tool,
 };
@@ -46,7 +46,7 @@ pub fn is_delivered(status: &Value) -> bool {
 }
 
 pub fn http() -> reqwest::Client {
-    rookery_cluster::pki::install_crypto();
+    rookery_net::pki::install_crypto();
     reqwest::Client::builder().no_proxy().tls_certs_only([]).build().expect("a client")
 }
 

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use rookery::client::{Client, Event, Options, Scheme};
 use rookery_broker::mqtt::codec::{Publish, QoS};
+use rookery_edge::client::{Client, Event, Options, Scheme};
 use serde_json::Value;
 use tokio::process::Command;
 

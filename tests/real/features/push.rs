@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::dev::until;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::State;
@@ -12,12 +11,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ed25519_dalek::{Signature, VerifyingKey};
 use parking_lot::Mutex;
-use rookery::client::{Client, Event, message};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, Event, message};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+use crate::dev::until;
 use crate::harness::{Running, connect, credentials, get, next_message, refusal, three};
 
 /// A tenant's server. It refuses requests with the payload `poison`.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rookery::client::{Client, ClientError, Event};
+use rookery_base::clock::{Clock, SystemClock};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
-use rookery_cluster::clock::{Clock, SystemClock};
+use rookery_edge::client::{Client, ClientError, Event};
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

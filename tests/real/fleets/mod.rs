@@ -6,8 +6,8 @@ mod servers;
 mod sizes;
 mod users;
 
-use rookery::client::{Client, ClientError, Options, Scheme};
 use rookery_broker::mqtt::codec::{QoS, Will};
+use rookery_edge::client::{Client, ClientError, Options, Scheme};
 use serde_json::Value;
 use tokio::process::Command;
 

@@ -2,8 +2,8 @@
 
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, Uri};
-use rookery::client::{Event, message};
 use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_edge::client::{Event, message};
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

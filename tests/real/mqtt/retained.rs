@@ -1,10 +1,10 @@
 //! Retained messages: published on one node, delivered to subscribers on another, also after nodes were killed.
 
-use crate::dev::DEADLINE;
-use rookery::client::{Client, Event};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::{Client, Event};
 use tokio::time::timeout;
 
+use crate::dev::DEADLINE;
 use crate::harness::{Running, connect, credentials, three};
 
 /// The messages that a new subscriber of `r/#` gets on node `id`, up to that on the last topic.

@@ -1,10 +1,9 @@
 //! Sessions that outlive their connections, on whichever node the client returns. And wills, whichever node dies.
 
-use crate::dev::Cluster;
-use crate::dev::until;
-use rookery::client::{Client, Options, Scheme};
 use rookery_broker::mqtt::codec::{Connack, MessageProperties, QoS, Will};
+use rookery_edge::client::{Client, Options, Scheme};
 
+use crate::dev::{Cluster, until};
 use crate::harness::{connect, credentials, ended, next_message, three};
 
 /// Connects to node `id` with a lasting session. Tries again if the node refuses.

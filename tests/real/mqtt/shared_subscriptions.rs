@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::dev::DEADLINE;
-use rookery::client::{Client, Event};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::{Client, Event};
 
+use crate::dev::DEADLINE;
 use crate::harness::{Running, connect, next_message, three};
 
 const MESSAGES: usize = 300;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rookery::client::{Client, ClientError, Scheme};
 use rookery_broker::mqtt::codec::{QoS, ReasonCode};
+use rookery_edge::client::{Client, ClientError, Scheme};
 
 use crate::harness::{Running, connect, next_message, refusal, three};
 

@@ -5,13 +5,12 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Output, Stdio};
 
-use crate::dev::Cluster;
-use crate::dev::until;
-use rookery::client::{Client, Scheme};
 use rookery_broker::mqtt::codec::QoS;
+use rookery_edge::client::{Client, Scheme};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
+use crate::dev::{Cluster, until};
 use crate::harness::{PROGRAM, connect, credentials, folder, free_address, next_message, output, run, three};
 use crate::mqtt::sessions::{session, settled};
 use crate::operations::bad_start::settings;
@@ -78,7 +77,7 @@ async fn a_new_cluster_goes_on_with_a_backup() {
     let renewed = folder.join("renewed");
     output(restore(&file).args(["--new-authority", "--node-data-dir"]).arg(&renewed)).await;
     assert_ne!(authority(&renewed), old);
-    let at_new = |options: &mut rookery::client::Options| {
+    let at_new = |options: &mut rookery_edge::client::Options| {
         options.url = format!("mqtt://{mqtt}").parse().expect("an address");
     };
     let (mut held, connack) = session(&cluster, 1, who, at_new).await;

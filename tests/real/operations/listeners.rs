@@ -5,12 +5,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::dev::Cluster;
-use crate::dev::{DEADLINE, until};
-use rookery_cluster::clock::{Clock, SystemClock};
-use rookery_cluster::ids::ClusterId;
-use rookery_cluster::pki::ClusterCa;
-use rookery_cluster::rng::SystemRng;
+use rookery_base::clock::{Clock, SystemClock};
+use rookery_base::ids::ClusterId;
+use rookery_base::rng::SystemRng;
+use rookery_net::pki::ClusterCa;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, HandshakeKind, RootCertStore};
@@ -21,6 +19,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::dev::{Cluster, DEADLINE, until};
 use crate::harness::{credentials, free_address, output, reconfigure, start};
 use crate::mqtt::bad_packets::connect;
 

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use rookery_base::clock::Clock;
 use rookery_broker::Services;
 use rookery_check::history::{Conn, Node};
-use rookery_cluster::clock::Clock;
 
 use crate::operator::{BROKER, NAMESPACE};
 use crate::world::World;

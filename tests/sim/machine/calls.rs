@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_base::consensus::BoxFuture;
+use rookery_base::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_check::history::Node;
-use rookery_cluster::consensus::BoxFuture;
 use rookery_cluster::control::{ControlClient, ControlError, Notice, NoticeKind, SharedControl};
-use rookery_cluster::handle::Home;
-use rookery_cluster::ids::{BrokerId, GroupId, Incarnation, LogIndex, NodeId, SessionId};
 use rookery_cluster::leases::{Renewal, Verdict};
+use rookery_shard::worker_api::Home;
 
 /// A kind of call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_cluster::clock::{Clock, Moment, UnixMillis};
+use rookery_base::clock::{Clock, Moment, UnixMillis};
 
 use crate::time::Time;
 

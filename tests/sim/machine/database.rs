@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rookery_cluster::disk::{Disk, DiskFile, folder_of, read_all};
-use rookery_cluster::log::{Database, RowChange, Rows, Tree};
+use rookery_base::disk::{Disk, DiskFile, folder_of, read_all};
+use rookery_storage::log::{Database, RowChange, Rows, Tree};
 
 use crate::rng::hash;
 

@@ -1,8 +1,8 @@
 //! The faults of processes, machines and the network.
 
+use rookery_base::level::Level;
 use rookery_check::family;
 use rookery_check::history::{Effect, Event, Node};
-use rookery_cluster::level::Level;
 use tonic::Code;
 
 use super::Nemesis;

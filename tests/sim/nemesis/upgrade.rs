@@ -1,7 +1,7 @@
 //! Upgrades a cluster node by node, from the level at which homes have the queues.
 
+use rookery_base::level::Level;
 use rookery_check::history::{Effect, Event};
-use rookery_cluster::level::Level;
 
 use super::Nemesis;
 use crate::time::ms;

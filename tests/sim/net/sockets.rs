@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Buf;
+use rookery_base::consensus::BoxFuture;
 use rookery_check::history::Node;
-use rookery_cluster::consensus::BoxFuture;
-use rookery_cluster::net::{BoxStream, Datagrams, Listener, Net};
+use rookery_net::{BoxStream, Datagrams, Listener, Net};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::{Arrival, Network, Port, Segment, address};

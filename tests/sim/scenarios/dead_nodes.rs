@@ -1,7 +1,7 @@
 //! Five replicas, and nodes that do not return.
 
-use rookery_cluster::disk::Disk;
-use rookery_cluster::ids::NodeId;
+use rookery_base::disk::Disk;
+use rookery_base::ids::NodeId;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Publishes for another region cross the distance once.
 
-use rookery_cluster::topics::mix;
+use rookery_base::topics::mix;
 
 use super::*;
 

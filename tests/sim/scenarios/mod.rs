@@ -33,12 +33,12 @@ mod shared;
 
 use std::time::Duration;
 
+use rookery_base::ids::GroupId;
+use rookery_base::level::Level;
 use rookery_broker::mqtt::codec::QoS::{AtLeastOnce, ExactlyOnce};
 use rookery_broker::mqtt::codec::ReasonCode;
 use rookery_check::Promise;
 use rookery_check::history::{Conn, Message, Node};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::level::Level;
 
 use self::scene::{Scene, scene, scene_of, scene_with_homes};
 use crate::client::{Phase, Terms};

@@ -1,6 +1,6 @@
 //! R15: retained messages on several nodes, with wrong clocks and slow disks.
 
-use rookery_cluster::retained::store::Store;
+use rookery_storage::retained::store::Store;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests of the simulator itself. Each breaks something that the nodes rely on, and a check must notice.
 
-use rookery_cluster::disk::Disk;
+use rookery_base::disk::Disk;
 
 use super::r02_renewal::take_over_with_drift;
 use super::*;

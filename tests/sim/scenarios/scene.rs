@@ -3,13 +3,13 @@
 use std::ops::Deref;
 use std::sync::mpsc::sync_channel;
 
-use rookery::telemetry::Page;
+use rookery_base::consensus::Consensus;
+use rookery_base::ids::{BrokerId, NodeId};
 use rookery_broker::Mail;
 use rookery_broker::mqtt::codec::QoS;
-use rookery_cluster::consensus::Consensus;
-use rookery_cluster::ids::{BrokerId, NodeId};
 use rookery_proto::admin::cluster_client::ClusterClient;
 use rookery_proto::admin::{StatusReply, StatusRequest};
+use rookery_telemetry::Page;
 use tonic::Status;
 
 use super::*;

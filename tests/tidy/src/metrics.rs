@@ -7,7 +7,8 @@ use super::{files, is_test, report};
 
 const PAGE: &str = "docs/operations/metrics.md";
 /// The source files that name metrics.
-const SOURCES: &[&str] = &["src/features/", "src/metrics/", "src/node/", "src/telemetry/", "ingest/src/status.rs"];
+const SOURCES: &[&str] =
+    &["server/admin/", "server/delivery/", "server/hubs/", "server/node/", "server/telemetry/", "ingest/src/status.rs"];
 
 /// The words of `text` that begin with `rookery_`, except incomplete ones such as `rookery_listener_*`.
 fn names(text: &str) -> BTreeSet<&str> {
@@ -32,7 +33,7 @@ fn each_metric_is_explained_and_no_other_is_named() {
     for file in all.iter().filter(|f| names_metrics(&f.path)) {
         let unknown = names(&file.text).into_iter().filter(|name| {
             // Modules, in examples of log.level and of log lines.
-            !metrics.contains(name) && !["rookery_cluster", "rookery_raft"].contains(name)
+            !metrics.contains(name) && !["rookery_cluster", "rookery_net", "rookery_raft"].contains(name)
         });
         broken.extend(unknown.map(|name| format!("{}: no metric is called {name}", file.path)));
     }

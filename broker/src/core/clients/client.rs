@@ -5,11 +5,11 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{KeptSession, Retained};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
-use rookery_cluster::small_map::SmallMap;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId, SessionName};
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_base::small_map::SmallMap;
+use rookery_shard::worker_api::{KeptSession, Retained};
 
 use super::answers::{Answer, Counting, Persisting};
 use super::meter::Meter;

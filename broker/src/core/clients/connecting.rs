@@ -4,9 +4,9 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::cut;
-use rookery_cluster::ids::{BrokerId, ClientId, Nonce, WorkerId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Nonce, WorkerId};
+use rookery_shard::worker_api::cut;
 
 use super::connection::{Claiming, Conn, Importing, Phase};
 use super::{Client, Clients};

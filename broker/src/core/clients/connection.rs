@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Home;
-use rookery_cluster::ids::{BrokerId, ClientId, Nonce};
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Nonce};
+use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_shard::worker_api::Home;
 
 use super::client::{Client, PENDING_ANSWERS};
 use crate::core::keys::{ConnKey, RouteIndex};

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::limits::{
-    CHECK_DEADLINE, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM, CONNECT_DEADLINE, PUBLISH_TIMEOUT,
-};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::limits::{CHECK_DEADLINE, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM, CONNECT_DEADLINE, PUBLISH_TIMEOUT};
 
 use super::Clients;
 use super::connection::{Conn, Phase};

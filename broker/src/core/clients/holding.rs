@@ -1,6 +1,6 @@
 //! Measures the memory that is held of what a connection has sent.
 
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 
 use super::Clients;
 use super::connection::Phase;

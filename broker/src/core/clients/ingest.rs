@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use rookery_cluster::ids::IngestId;
+use rookery_base::ids::IngestId;
 
 use super::Clients;
 use super::connection::Phase;

@@ -1,8 +1,8 @@
 //! What a client may send: rates and topics, as its tenant's settings and its token allow.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::limits::MAX_KEPT_FILTER_BYTES;
-use rookery_cluster::topics::validate_filter;
+use rookery_base::clock::Moment;
+use rookery_base::limits::MAX_KEPT_FILTER_BYTES;
+use rookery_base::topics::validate_filter;
 
 use super::client::Client;
 use crate::mqtt::codec::{ReasonCode, Subscribe, SubscribeFilter};

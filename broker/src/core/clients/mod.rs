@@ -21,8 +21,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce, SessionId};
 
 pub use self::answers::{Answer, Counting, Persisting};
 pub use self::client::{Client, Durable, Forwarded};

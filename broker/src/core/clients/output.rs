@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::connection::{Conn, Phase};
 use super::{Client, Clients};

@@ -2,8 +2,8 @@
 
 use std::ops::Bound;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, ClientId, SessionId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, SessionId};
 
 use super::connection::{Conn, Phase};
 use super::{Client, Clients};

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use rookery_cluster::retained::Cursor;
+use rookery_storage::retained::Cursor;
 
 use super::answers::Answer;
 use super::client::Client;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Bound;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{CLIENTS_PER_PAGE, ClientKey, ClientsWanted, Seek};
+use rookery_base::clock::Moment;
+use rookery_shard::worker_api::{CLIENTS_PER_PAGE, ClientKey, ClientsWanted, Seek};
 
 use super::connection::Phase;
 use super::{Client, Clients};

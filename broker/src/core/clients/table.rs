@@ -3,7 +3,7 @@
 //! Most connections of a fleet do nothing between two ticks, and reading each would cost several cache misses. So a tick
 //! marks such a connection as *idle*, and later ticks read only the mark. Every mutable access removes it.
 
-use rookery_cluster::clock::{Moment, UnixMillis};
+use rookery_base::clock::{Moment, UnixMillis};
 use slab::Slab;
 
 use super::connection::Conn;

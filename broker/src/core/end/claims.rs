@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClientKey, Holder};
-use rookery_cluster::ids::{BrokerId, GroupId, Nonce};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId, Nonce};
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_shard::worker_api::{ClientKey, Holder};
 
 use super::{Core, Effect};
 use crate::core::keys::RouteSet;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::handle::{ClaimRequest, ClientKey, Kicked, KickedSession};
-use rookery_cluster::ids::Nonce;
+use rookery_base::ids::Nonce;
+use rookery_shard::worker_api::{ClaimRequest, ClientKey, Kicked, KickedSession};
 
 use super::{Cause, Farewell};
 use crate::core::{Core, Effect};

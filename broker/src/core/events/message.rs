@@ -3,8 +3,8 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{ClientEvent, Happened, Report};
+use rookery_base::clock::UnixMillis;
+use rookery_shard::worker_api::{ClientEvent, Happened, Report};
 use serde::Serialize;
 use serde_json::{Map, Value};
 

@@ -5,12 +5,12 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{ClientKey, FiringWill};
-use rookery_cluster::ids::{BrokerId, ClientId, IngestId};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
-use rookery_cluster::retained::Time;
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, IngestId};
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_base::topics::ShareStrategy;
+use rookery_shard::worker_api::{ClientKey, FiringWill};
+use rookery_storage::retained::Time;
 
 use super::HookMessage;
 use crate::core::routes::Blocked;

@@ -1,6 +1,6 @@
 //! Messages that programs publish without a connection.
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::{FULL, Held, INVALID, ProgramPublish};
 use crate::core::hook::{Asked, Author};

@@ -1,7 +1,7 @@
 //! Publishes messages that need no hook's answer any more, as soon as there is credit.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
 
 use super::{Asked, Author, Held, INVALID};
 use crate::core::publish::{Obstacle, Origin, STUCK, Source, publish_in};

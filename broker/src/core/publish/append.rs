@@ -2,10 +2,10 @@
 
 use std::borrow::Cow;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Holder;
-use rookery_cluster::sessions::{Matching, Once, Receivers};
-use rookery_cluster::topics::name_hash;
+use rookery_base::clock::Moment;
+use rookery_base::topics::name_hash;
+use rookery_shard::worker_api::Holder;
+use rookery_shard::{Matching, Once, Receivers};
 
 use super::Core;
 use super::pipeline::{Obstacle, Origin, Plan, Source};

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::{ConnKey, Core, DropReason};
 use crate::core::dropped::Missed;
 use crate::core::hook::{Asked, Author, FULL, Held, HookMessage};
 use crate::core::read::{Fault, Taken};
 use crate::mqtt::codec::{Forwardable, PayloadFormat, PublishRef, QoS, ReasonCode};
-use crate::mqtt::session::Message;
 use crate::mqtt::session::hub::Forwarded;
-use crate::mqtt::session::{Settings, stamp};
+use crate::mqtt::session::{Message, Settings, stamp};
 
 /// The message as an MQTT 5 PUBLISH with its full topic, without what the broker does not pass on.
 pub(in crate::core) fn encoded(

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, Retained};
+use rookery_base::clock::Moment;
+use rookery_shard::worker_api::{Holder, Retained};
 
 use super::pipeline::Plan;
 use super::{ConnKey, Core, DropReason, Source};

@@ -1,7 +1,7 @@
 //! Publishes messages that the node makes itself: client events, and reports of dropped messages. No hook is asked
 //! about them, and no publisher can be slowed down for them.
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::{Core, Origin};
 use crate::core::dropped::Notice;

@@ -9,11 +9,11 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, Retained};
-use rookery_cluster::ids::ClientId;
-use rookery_cluster::retained::Time;
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::clock::Moment;
+use rookery_base::ids::ClientId;
+use rookery_base::topics::ShareStrategy;
+use rookery_shard::worker_api::{Holder, Retained};
+use rookery_storage::retained::Time;
 
 use super::append::Shards;
 use crate::core::keys::{FOR_SHARDS, RouteIndex, TenantIndex};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Run;
+use rookery_base::clock::Moment;
+use rookery_shard::worker_api::Run;
 
 use super::{ConnKey, Core, DropReason};
 use crate::core::keys::TenantIndex;

@@ -16,8 +16,8 @@ mod lost;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Home, SessionAsked, Subscription};
-use rookery_cluster::ids::{BrokerId, ClientId, Incarnation};
+use rookery_base::ids::{BrokerId, ClientId, Incarnation};
+use rookery_shard::worker_api::{Home, SessionAsked, Subscription};
 
 use self::awaited::Awaited;
 use self::ended::Rounds;
@@ -97,7 +97,7 @@ impl Moves {
 #[cfg(test)]
 impl Moves {
     /// Fills the list of states that were given away.
-    pub fn fill_given(&mut self, now: rookery_cluster::clock::Moment) {
+    pub fn fill_given(&mut self, now: rookery_base::clock::Moment) {
         self.given.fill(now);
     }
 }

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::task::Poll;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, InterestChange, Retained};
-use rookery_cluster::limits::PUBLISH_TIMEOUT;
-use rookery_cluster::retained::Record;
+use rookery_base::clock::Moment;
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_shard::worker_api::{Holder, InterestChange, Retained};
+use rookery_storage::retained::Record;
 
 use super::{Core, Effect, ReplicaRoutes};
 use crate::core::keys::TenantIndex;

@@ -11,7 +11,7 @@
 //! Numbers are big-endian. Readers skip the rest of the frame, because later versions may add fields.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::topics::name_hash;
+use rookery_base::topics::name_hash;
 
 /// The first byte.
 const FIRST: u8 = 0x09;

@@ -1,11 +1,11 @@
 //! Sends retained messages to new subscribers, in pages. The next page is read when the client has taken the last one.
 
 use bytes::BytesMut;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{Holder, SeenRetained};
-use rookery_cluster::limits::RETAINED_CHUNK_BYTES;
-use rookery_cluster::retained::{Found, Page, Pages};
-use rookery_cluster::sessions::{Addressed, Item, Receivers};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::limits::RETAINED_CHUNK_BYTES;
+use rookery_shard::worker_api::{Holder, SeenRetained};
+use rookery_shard::{Addressed, Item, Receivers};
+use rookery_storage::retained::{Found, Page, Pages};
 
 use super::{ConnKey, Core, DropReason, Effect, Publisher};
 use crate::core::routes::Waiter;

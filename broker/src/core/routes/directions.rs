@@ -11,7 +11,7 @@
 //! Numbers are big-endian. Readers skip what follows the filters, because later versions may add fields.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::topics::{Choice, ShareStrategy};
+use rookery_base::topics::{Choice, ShareStrategy};
 
 /// The first byte.
 const FIRST: u8 = 0x08;
@@ -97,7 +97,7 @@ impl<'a> Directions<'a> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_cluster::limits::{FORWARD_BATCH_BYTES, USUAL_PACKET_BYTES};
+    use rookery_base::limits::{FORWARD_BATCH_BYTES, USUAL_PACKET_BYTES};
 
     use super::*;
 

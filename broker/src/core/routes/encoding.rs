@@ -7,7 +7,7 @@
 //! payload (2), above QoS 0 the number of its deduplication key (2), and the payload. Numbers are big-endian.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::sessions::{Handshake, Item as ShardItem, Publish, Receivers};
+use rookery_shard::{Handshake, Item as ShardItem, Publish, Receivers};
 
 use super::directions::Directions;
 use super::{handshake_name, will_name};
@@ -281,8 +281,8 @@ impl<'a> Iterator for Payloads<'a> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rookery_cluster::ids::{Epoch, GroupId, WillName};
-    use rookery_cluster::topics::{Choice, ShareStrategy};
+    use rookery_base::ids::{Epoch, GroupId, WillName};
+    use rookery_base::topics::{Choice, ShareStrategy};
 
     use super::*;
     use crate::mqtt::codec::{Sender, Version, decode_publish};

@@ -7,8 +7,8 @@
 //! ```
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::ids::{GroupId, SessionId, SessionName};
-use rookery_cluster::sessions::Handshake;
+use rookery_base::ids::{GroupId, SessionId, SessionName};
+use rookery_shard::Handshake;
 
 use crate::mqtt::session::HandshakeKey;
 

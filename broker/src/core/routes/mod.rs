@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, Retained};
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::{FANOUT_BYTES, FORWARD_WINDOW_BYTES};
-use rookery_cluster::sessions::Handshake;
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::{FANOUT_BYTES, FORWARD_WINDOW_BYTES};
+use rookery_shard::Handshake;
+use rookery_shard::worker_api::{Holder, Retained};
 
 use self::encoding::Encoder;
 pub use self::queue::Appended;

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rookery_cluster::handle::Retained;
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::{FORWARD_QUANTUM_BYTES, FORWARD_WAITING_BYTES};
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::{FORWARD_QUANTUM_BYTES, FORWARD_WAITING_BYTES};
+use rookery_shard::worker_api::Retained;
 use slab::Slab;
 
 use super::Waiter;

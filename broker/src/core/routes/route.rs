@@ -5,11 +5,11 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, Retained, Run};
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
-use rookery_cluster::sessions::{Handshake, Item};
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::{FORWARD_BATCH_BYTES, FORWARD_WINDOW_BYTES, PUBLISH_TIMEOUT};
+use rookery_shard::worker_api::{Holder, Retained, Run};
+use rookery_shard::{Handshake, Item};
 
 use super::encoding::Encoder;
 use super::queue::{Appended, Queues};

@@ -9,7 +9,7 @@
 //! fields. PURE.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::ids::{Epoch, GroupId, WillName};
+use rookery_base::ids::{Epoch, GroupId, WillName};
 
 use crate::mqtt::session::WillKey;
 

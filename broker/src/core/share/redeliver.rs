@@ -1,7 +1,7 @@
 //! Gives messages that a member left unacknowledged to other members (MQTT 5 §4.8.2).
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::clock::Moment;
+use rookery_base::topics::ShareStrategy;
 
 use super::{ConnKey, Core, DropReason, Offer, Selection};
 use crate::core::Dropped;

@@ -1,7 +1,7 @@
 //! Applies the interest of other workers, nodes and shards.
 
-use rookery_cluster::handle::{Holder, InterestChange};
-use rookery_cluster::ids::GroupId;
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{Holder, InterestChange};
 
 use super::{Core, Effect};
 use crate::core::View;

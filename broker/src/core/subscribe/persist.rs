@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rookery_cluster::handle::{Membership, SubscriptionChanges};
-use rookery_cluster::ids::Nonce;
+use rookery_base::ids::Nonce;
+use rookery_shard::worker_api::{Membership, SubscriptionChanges};
 
 use super::{ConnKey, Core, Effect};
 use crate::core::Attempt;

@@ -1,8 +1,8 @@
 //! Counts the bytes that a tenant buffers on this worker (R19). The worker reports them to the node's accountant, which
 //! adds up all workers and decides which tenants have reached a limit.
 
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::limits::ACCOUNT_STEP_BYTES;
+use rookery_base::ids::BrokerId;
+use rookery_base::limits::ACCOUNT_STEP_BYTES;
 
 use crate::core::stats::DropReason;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem;
 
-use rookery_cluster::limits::DELIVERED_HANDSHAKES;
+use rookery_base::limits::DELIVERED_HANDSHAKES;
 
 use crate::mqtt::session::{Handshake, HandshakeKey};
 
@@ -52,7 +52,7 @@ impl Delivered {
 
 #[cfg(test)]
 mod tests {
-    use rookery_cluster::ids::{GroupId, SessionId, SessionName};
+    use rookery_base::ids::{GroupId, SessionId, SessionName};
 
     use super::*;
 

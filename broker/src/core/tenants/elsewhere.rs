@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::handle::{Holder, Need};
-use rookery_cluster::topics::Fingerprints;
+use rookery_base::topics::Fingerprints;
+use rookery_shard::worker_api::{Holder, Need};
 
 use crate::core::keys::RouteIndex;
 

@@ -6,8 +6,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::topics::{Partition, PartitionTopics};
+use rookery_base::clock::Moment;
+use rookery_base::topics::{Partition, PartitionTopics};
 use slab::Slab;
 
 use super::Options;

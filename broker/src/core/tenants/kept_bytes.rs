@@ -1,6 +1,6 @@
 //! Counts the memory of a tenant's filters, sessions and wills on this worker, for the node's budget (P12).
 
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 
 /// What a subscription takes besides its text, bytes: entries in the client, in the index and in the node's interest.
 const SUBSCRIPTION_BYTES: usize = 160;

@@ -17,8 +17,8 @@ use std::mem;
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::ids::BrokerId;
+use rookery_base::topics::ShareStrategy;
 use slab::Slab;
 
 pub use self::account::{MemoryLimit, Usage};

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
 
 /// Something whose number on a node is limited.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::topics::ShareStrategy;
 
 use crate::mqtt::session::Undelivered;
 

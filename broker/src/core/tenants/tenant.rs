@@ -7,10 +7,10 @@ mod work;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, Need};
-use rookery_cluster::ids::BrokerId;
-use rookery_cluster::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
+use rookery_base::clock::Moment;
+use rookery_base::ids::BrokerId;
+use rookery_base::topics::{Fingerprints, Index, Seeded, ShareStrategy, validate_filter};
+use rookery_shard::worker_api::{Holder, Need};
 
 pub use self::subscriptions::Interest;
 use self::subscriptions::Untold;

@@ -1,6 +1,6 @@
 //! Confirmations of retained messages and of interest.
 
-use rookery_cluster::retained::{Record, Stamp, Time};
+use rookery_storage::retained::{Record, Stamp, Time};
 
 use super::retained::{OTHER, sends, three, world};
 use super::*;
@@ -133,7 +133,7 @@ fn what_is_never_acknowledged_holds_no_interest_back() {
 /// What a worker gets when `holder` has a new filter.
 fn new_filter(holder: Holder, filter: &str) -> Arc<[InterestChange]> {
     let change = InterestChange::Add { holder, broker: B, filter: filter.into(), need: Need::Acceptance };
-    rookery_cluster::interest::Table::new(1).apply([change])
+    rookery_shard::worker_api::InterestTable::new(1).apply([change])
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! same in every run. If a change must raise one, raise its figure here, and say why in the commit.
 
 use allocation_counter::measure;
-use rookery_cluster::interest::Table;
+use rookery_shard::worker_api::InterestTable;
 
 use super::*;
 
@@ -90,7 +90,7 @@ fn a_client_that_connects_and_subscribes() {
 #[test]
 fn a_filter_of_another_node_for_eight_workers_together() {
     const THOUSANDS: u64 = 40;
-    let (mut table, mut workers) = (Table::new(1), Vec::from_iter((0..8).map(|_| World::new())));
+    let (mut table, mut workers) = (InterestTable::new(1), Vec::from_iter((0..8).map(|_| World::new())));
     let add = |n: u64| {
         let filter = format!("cmd/dev-{n}/{}", ["a/b", "#", "+/b"][n as usize % 3]).into();
         InterestChange::Add { holder: PEER, broker: B, filter, need: Need::Acceptance }

@@ -1,7 +1,7 @@
 //! Client events: what a worker reports about its connections, and how it publishes the events of a shard.
 
-use rookery_cluster::handle::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
-use rookery_cluster::ids::GroupId;
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{ClientEvent, EventBatch, EventsPublished, Happened, Report};
 use serde_json::{Value, json};
 
 use super::*;

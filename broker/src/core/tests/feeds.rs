@@ -1,8 +1,8 @@
 //! Publishes for the queues in shards. The simulator has the way back.
 
-use rookery_cluster::handle::{FeedEvent, Receipt, Sharding};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::retained::{Page, Pages};
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{FeedEvent, Receipt, Sharding};
+use rookery_storage::retained::{Page, Pages};
 
 use super::*;
 use crate::mqtt::codec::RetainHandling;
@@ -19,7 +19,7 @@ impl Sharding for TwoShards {
         GroupId(1)
     }
 
-    fn time(&self) -> Option<rookery_cluster::clock::UnixMillis> {
+    fn time(&self) -> Option<rookery_base::clock::UnixMillis> {
         None
     }
 }

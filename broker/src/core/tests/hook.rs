@@ -1,7 +1,7 @@
 //! Messages that a hook sees first, and messages of programs.
 
 use bytes::Bytes;
-use rookery_cluster::handle::SessionGrant;
+use rookery_shard::worker_api::SessionGrant;
 
 use super::wills::{fire, had, will};
 use super::*;

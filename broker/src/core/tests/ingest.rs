@@ -1,6 +1,6 @@
 //! Messages of clients that have the key of an ingest.
 
-use rookery_cluster::ids::IngestId;
+use rookery_base::ids::IngestId;
 
 use super::super::ingest::WINDOW_BYTES;
 use super::*;

@@ -1,7 +1,7 @@
 //! What a broker's clients can make a worker hold and do (P12).
 
-use rookery_cluster::handle::SessionGrant;
-use rookery_cluster::ids::SessionId;
+use rookery_base::ids::SessionId;
+use rookery_shard::worker_api::SessionGrant;
 
 use super::*;
 use crate::budgets::Budgets;

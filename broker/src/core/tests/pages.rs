@@ -1,6 +1,6 @@
 //! Pages of retained messages that come late, because they are read from disk.
 
-use rookery_cluster::retained::{Page, Pages};
+use rookery_storage::retained::{Page, Pages};
 
 use super::retained::{table, three, world};
 use super::*;

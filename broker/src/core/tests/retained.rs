@@ -3,9 +3,9 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::Replicas;
-use rookery_cluster::retained::{Record, Source, Stamp, Table, Time};
+use rookery_base::clock::Moment;
+use rookery_shard::worker_api::Replicas;
+use rookery_storage::retained::{Record, Source, Stamp, Table, Time};
 
 use super::*;
 use crate::mqtt::codec::RetainHandling;
@@ -303,7 +303,7 @@ fn what_is_published_while_it_is_read_comes_once() {
     table.merge(w.now, B, "t", record, Source::Copied);
     w.serve_reads(&table);
     let page =
-        table.page(B, "#", None, w.wall, rookery_cluster::retained::Pages { messages: 9, bytes: 9999, steps: 99 });
+        table.page(B, "#", None, w.wall, rookery_storage::retained::Pages { messages: 9, bytes: 9999, steps: 99 });
     w.step(Input::Retained { conn: s, filter: "#", page });
     let got: Vec<String> = published(w.sent(s, Version::V5)).into_iter().map(|p| p.topic).collect();
     assert_eq!(got, ["other"]);

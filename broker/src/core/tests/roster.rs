@@ -1,6 +1,6 @@
 //! What administrators see of clients, and how they disconnect them.
 
-use rookery_cluster::handle::{
+use rookery_shard::worker_api::{
     ClaimRequest, ClientKey, ClientsWanted, Kicked, KickedSession, SeenClient, SessionGrant,
 };
 
@@ -131,7 +131,7 @@ fn a_session_without_a_connection_ends_when_its_shard_agrees() {
         let [Effect::Claim(ClaimRequest { nonce, clean_start: true, session_expiry: 0, .. })] = effects[..] else {
             panic!("{effects:?}")
         };
-        let client: rookery_cluster::ids::ClientId = "a".into();
+        let client: rookery_base::ids::ClientId = "a".into();
         let (event, session) = if granted {
             let (epoch, session) = (Epoch(5), None);
             (ClaimEvent::Granted { broker: B, client, nonce, epoch, session }, KickedSession::Ended)

@@ -1,7 +1,7 @@
 //! Sessions that outlive their connections: they are kept, resumed here, moved to another worker or node, or ended.
 
-use rookery_cluster::handle::{Home, KeptSession, SessionAsked, SessionGrant, SubscriptionChanges};
-use rookery_cluster::ids::WillName;
+use rookery_base::ids::WillName;
+use rookery_shard::worker_api::{Home, KeptSession, SessionAsked, SessionGrant, SubscriptionChanges};
 
 use super::*;
 
@@ -270,7 +270,7 @@ fn r16_a_will_that_is_published_again_comes_to_a_session_that_moved_here_since_t
 fn a_session_whose_home_is_gone_goes_on_with_its_subscriptions() {
     let mut w = World::new();
     let (conn, nonce) = w.claiming_by(durable(false));
-    let client: rookery_cluster::ids::ClientId = "s".into();
+    let client: rookery_base::ids::ClientId = "s".into();
     w.step(granted(nonce, 2, true, Some(ELSEWHERE)));
     let asks = w.step(Input::Fetched { conn, reply: Fetched::Gone });
     assert_eq!(asks, [Effect::Recall { broker: B, client, nonce }]);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use proptest::prelude::*;
-use rookery_cluster::topics::{Choice, ShareStrategy};
+use rookery_base::topics::{Choice, ShareStrategy};
 
 use super::super::routes::directions::Directions;
 use super::super::share::SHARE_HOPS;

@@ -1,6 +1,6 @@
 //! The steps of messages that administrators see.
 
-use rookery_cluster::handle::{TraceWanted, TracedStep};
+use rookery_shard::worker_api::{TraceWanted, TracedStep};
 
 use super::*;
 

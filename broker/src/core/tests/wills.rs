@@ -1,6 +1,6 @@
 //! Wills: published like a client's message, delivered once by name, and retained with one fixed time.
 
-use rookery_cluster::ids::{GroupId, WillName};
+use rookery_base::ids::{GroupId, WillName};
 
 use super::retained::{three, world};
 use super::*;
@@ -92,7 +92,7 @@ fn r16_a_retained_will_is_written_as_of_the_time_that_was_decided() {
 #[test]
 fn p9_a_retained_will_that_no_majority_has_is_tried_again() {
     let mut w = world(three());
-    let due = FiringWill { time: Some(rookery_cluster::retained::Time(5)), ..will(QoS::AtLeastOnce, true) };
+    let due = FiringWill { time: Some(rookery_storage::retained::Time(5)), ..will(QoS::AtLeastOnce, true) };
     fire(&mut w, 6, &due);
     w.flush();
     w.step(Input::Accepted { from: Holder::Store, through: 1 });

@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::{BrokerId, GroupId, WillName};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId, WillName};
 
 /// Most remembered names, and for how long they are remembered. After this time, the next leader of a shard has long
 /// repeated its wills.
@@ -86,7 +86,7 @@ impl SeenWills {
 
 #[cfg(test)]
 mod tests {
-    use rookery_cluster::ids::Epoch;
+    use rookery_base::ids::Epoch;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use crate::mqtt::codec::{PacketId, QoS, ReasonCode};
 

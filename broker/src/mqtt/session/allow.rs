@@ -1,7 +1,7 @@
 //! Checks of packets against their broker's limits and the client's token.
 
-use rookery_cluster::ids::is_generated_client_id;
-use rookery_cluster::topics::{
+use rookery_base::ids::is_generated_client_id;
+use rookery_base::topics::{
     Acl, NamedQueue, ParsedFilter, Partition, QueueFilter, ReplayFrom, bridge_of_state_topic, validate_topic,
 };
 

@@ -3,8 +3,8 @@
 use std::num::{NonZeroU16, NonZeroU32};
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::limits::MAX_WILL_BYTES;
-use rookery_cluster::topics::Acl;
+use rookery_base::limits::MAX_WILL_BYTES;
+use rookery_base::topics::Acl;
 
 use super::hub::Forwarded;
 use super::{Ending, Settings, WillPolicy, allow};

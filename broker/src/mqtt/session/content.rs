@@ -7,8 +7,8 @@
 //! Numbers are big-endian.
 
 use bytes::{BufMut, BytesMut};
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::sessions::QueuedMessage;
+use rookery_base::clock::UnixMillis;
+use rookery_shard::QueuedMessage;
 
 use super::Message;
 use crate::mqtt::codec::{Forwardable, QoS};

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::topics::name_hash;
+use rookery_base::topics::name_hash;
 
 /// At least so many of the latest topics are remembered, and at most twice as many. A read may take minutes, but only
 /// recent publishes can be newer than a copy.

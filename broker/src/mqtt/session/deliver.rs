@@ -1,7 +1,7 @@
 //! Delivery of a message to one client. QoS 0 goes straight into the outbound buffer. QoS 1 and 2 go through the
 //! client's receive window (MQTT 5 §3.1.2.11.3, §4.9), with a bounded queue behind it.
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::message::Kept;
 use super::{Ending, Feed, Message, OutBuffer, Session};

@@ -1,9 +1,9 @@
 //! Delivers the messages of a session whose queue is in its shard. [`Feed`] has their state.
 
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::{QueueState, Stretch};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::sessions::{Delivery, QueuedMessage};
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{QueueState, Stretch};
+use rookery_shard::{Delivery, QueuedMessage};
 
 use super::feed::{Arrived, Feed};
 use super::message::Kept;

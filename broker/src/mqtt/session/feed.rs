@@ -7,11 +7,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::{FeedOrder, OpenPublishes, QueueState};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::queues::Positions;
-use rookery_cluster::sessions::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{FeedOrder, OpenPublishes, QueueState};
+use rookery_shard::{Progress, SEND_WINDOW, SERVED_SLACK, Stop};
+use rookery_storage::messages::Positions;
 
 use super::message::{Kept, Stored};
 use super::window::Stage;

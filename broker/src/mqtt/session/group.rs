@@ -69,7 +69,7 @@ impl Session {
 mod tests {
     use std::num::NonZeroU32;
 
-    use rookery_cluster::clock::Moment;
+    use rookery_base::clock::Moment;
 
     use super::*;
     use crate::mqtt::codec::{Connect, PublishProperties, PublishRef, QoS, Version};

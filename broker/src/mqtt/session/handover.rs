@@ -48,7 +48,7 @@ pub(super) fn merge(there: Vec<Kept>, here: VecDeque<Kept>, known: &BTreeSet<Ide
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use rookery_cluster::clock::Moment;
+    use rookery_base::clock::Moment;
 
     use super::super::message::Stored;
     use super::*;

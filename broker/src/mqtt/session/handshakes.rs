@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use rookery_cluster::handle::{Holder, OpenPublishes};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::queues::Positions;
+use rookery_base::ids::GroupId;
+use rookery_shard::worker_api::{Holder, OpenPublishes};
+use rookery_storage::messages::Positions;
 
 use super::{PendingAcks, Session};
 use crate::mqtt::codec::PacketId;

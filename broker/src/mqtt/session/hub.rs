@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
-use rookery_cluster::limits::USUAL_PACKET_BYTES;
-use rookery_cluster::topics::matches;
+use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_base::topics::matches;
 
 use crate::mqtt::codec::PublishProperties;
 

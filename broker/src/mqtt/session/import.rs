@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::UnixMillis;
-use rookery_cluster::handle::SavedSession;
-use rookery_cluster::sessions::{
+use rookery_base::clock::UnixMillis;
+use rookery_shard::worker_api::SavedSession;
+use rookery_shard::{
     ClaimKey, Delivery, ImportHead, ImportPart, ImportedMessage, KEPT_IDENTIFIERS, QueuedMessage, UNREAD,
 };
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 /// When a client last sent a packet, and how long it may be silent.
 #[derive(Clone, Copy, Debug)]

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{BorrowOrder, Lent, Loan, LoanCredit};
-use rookery_cluster::ids::GroupId;
-use rookery_cluster::topics::Partition;
+use rookery_base::clock::Moment;
+use rookery_base::ids::GroupId;
+use rookery_base::topics::Partition;
+use rookery_shard::worker_api::{BorrowOrder, Lent, Loan, LoanCredit};
 
 use super::deliver_queued::{POSITION, with_properties};
 use super::message::Kept;

@@ -4,12 +4,11 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::WillName;
-pub use rookery_cluster::sessions::Handshake;
+use rookery_base::clock::Moment;
+use rookery_base::ids::WillName;
+pub use rookery_shard::Handshake;
 
-use super::stamp;
-use super::{OutBuffer, SHARE_FROM};
+use super::{OutBuffer, SHARE_FROM, stamp};
 use crate::mqtt::codec::{
     EncodeError, Forwardable, PacketId, PublishHead, PublishRef, QoS, Version, encode_publish, encode_publish_header,
 };

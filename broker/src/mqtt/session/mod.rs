@@ -36,8 +36,6 @@ mod window;
 
 use std::collections::BTreeSet;
 
-use rookery_cluster::clock::Moment;
-
 pub use ack::{Owed, PendingAcks};
 pub use content::{Dequeued, Marks};
 pub use copies::StoredCopies;
@@ -54,6 +52,7 @@ pub use park::BadSession;
 pub use publish::Incoming;
 pub use rate::Rates;
 pub use reason::Ending;
+use rookery_base::clock::Moment;
 pub use settings::{HookTopics, Settings, UserNameRule, WillPolicy};
 pub use share::Undelivered;
 pub use unsent::Unsent;

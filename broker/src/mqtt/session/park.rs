@@ -6,15 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 use serde::{Deserialize, Serialize};
 
 use super::alias::{InboundAliases, OutboundAliases};
-use super::connect;
 use super::keepalive::KeepAlive;
 use super::message::{Kept, Stored};
 use super::window::Inflight;
-use super::{Delivery, Dropped, Message, Session, Settings, handover};
+use super::{Delivery, Dropped, Message, Session, Settings, connect, handover};
 use crate::mqtt::codec::{Connect, PacketId, QoS};
 use crate::rare::Rare;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{Ending, Session};
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
+use super::{Ending, Session};
 use crate::mqtt::codec::{PacketId, PublishRef, QoS, ReasonCode, Version};
 
 /// What to do with a PUBLISH that the session accepted.

@@ -1,7 +1,7 @@
 //! Rate limits of a client: one token bucket for each limit.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::rate::Bucket;
+use rookery_base::clock::Moment;
+use rookery_base::rate::Bucket;
 
 use super::Ending;
 use crate::mqtt::codec::ReasonCode;

@@ -3,7 +3,7 @@
 //! An answer that does not fit the state of the delivery ends the connection and changes nothing. The session's next
 //! connection continues the delivery from its last valid answer (MQTT-4.4.0-1).
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::window::Stage;
 use super::{Ending, OutBuffer, Session};

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::topics::{NamedQueue, QueueFilter, ShareStrategy, matches};
+use rookery_base::topics::{NamedQueue, QueueFilter, ShareStrategy, matches};
 
 use super::hub;
 use crate::mqtt::codec::QoS;
@@ -159,7 +159,7 @@ pub struct UserNameRule {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            max_packet: rookery_cluster::limits::USUAL_PACKET_BYTES,
+            max_packet: rookery_base::limits::USUAL_PACKET_BYTES,
             receive_maximum: 1024,
             send_maximum: 1024,
             topic_alias_maximum: 64,

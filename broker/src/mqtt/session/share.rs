@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::message::Kept;
 use super::{Message, Session};

@@ -1,7 +1,7 @@
 //! Carries the client ID of a publisher to push subscriptions. The *stamp* is a user property in front of a message's own
 //! properties, so it travels through other nodes and queues. Only the session of a push subscription passes it on.
 
-use rookery_cluster::topics::matches;
+use rookery_base::topics::matches;
 
 use super::Settings;
 use crate::mqtt::codec::Forwardable;

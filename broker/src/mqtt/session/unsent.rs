@@ -1,6 +1,6 @@
 //! Messages that a session has dropped from its queue. The core takes them, to count and report them.
 
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 
 use super::message::Kept;
 use super::{Dropped, Message, Session};

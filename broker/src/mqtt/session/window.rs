@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rookery_cluster::sessions::SEND_WINDOW;
+use rookery_shard::SEND_WINDOW;
 
 use super::feed::{Feed, is_of_feed};
 use super::message::Kept;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::net::Purpose;
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_net::Purpose;
 use rookery_proto::raft::CallKind;
 
 use super::{Group, Groups};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, Fuse, FuturesOrdered, Stream, StreamExt};
 use openraft::errors::RPCError;
-use rookery_cluster::clock::Moment;
+use rookery_base::clock::Moment;
 use tokio::time::timeout;
 
 use super::window::Window;

@@ -10,11 +10,11 @@ use futures_util::stream::{BoxStream, Stream};
 use openraft::errors::{ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::SnapshotResponse;
-use rookery_cluster::clock::{Moment, SharedClock};
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::log::GroupLog;
-use rookery_cluster::net::Purpose;
+use rookery_base::clock::{Moment, SharedClock};
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_net::Purpose;
 use rookery_proto::raft::CallKind;
+use rookery_storage::log::GroupLog;
 
 use crate::codec::BadBytes;
 use crate::machine::Signals;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream;
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::MAX_GRPC_MESSAGE_BYTES;
-use rookery_cluster::net::Purpose;
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::limits::MAX_GRPC_MESSAGE_BYTES;
+use rookery_net::Purpose;
 use rookery_proto::raft::raft_client::RaftClient;
 use rookery_proto::raft::{SnapshotHead, SnapshotPiece};
 use tokio::time::timeout;

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use openraft::raft::TransferLeaderError;
-use rookery_cluster::consensus::GroupStatus;
-use rookery_cluster::ids::{GroupId, LogIndex, NodeId};
+use rookery_base::consensus::GroupStatus;
+use rookery_base::ids::{GroupId, LogIndex, NodeId};
 
 use crate::codec::{BadBytes, Reader, Writer, entry_from_bytes, entry_to_bytes};
 use crate::pulse::Claim;
@@ -254,10 +254,11 @@ pub(crate) fn members_from_bytes(bytes: &Bytes) -> Result<GroupStatus, BadBytes>
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::types::{Entry, LeaderId, LogId, Vote};
     use openraft::EntryPayload;
     use openraft::vote::{RaftLeaderId, RaftVote};
+
+    use super::*;
+    use crate::types::{Entry, LeaderId, LogId, Vote};
 
     fn vote() -> Vote {
         Vote::from_leader_id(LeaderId::new(5, 6), true)

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::consensus::Flapped;
-use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_base::clock::Moment;
+use rookery_base::consensus::Flapped;
+use rookery_base::ids::{GroupId, NodeId};
 
 use super::{Pulse, SILENT};
 

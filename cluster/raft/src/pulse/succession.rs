@@ -1,8 +1,8 @@
 //! Leaders that have handed their group over. openraft cannot take a transfer back: such a leader neither writes nor
 //! sends heartbeats. If only its own log can win an election, it must step down and stand again.
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::ids::GroupId;
+use rookery_base::clock::Moment;
+use rookery_base::ids::GroupId;
 
 use super::{Group, Pulse};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rookery_cluster::limits::{META_NODE_HEARTBEAT, SHARD_NODE_HEARTBEAT};
+use rookery_base::limits::{META_NODE_HEARTBEAT, SHARD_NODE_HEARTBEAT};
 
 /// The times of a group.
 #[derive(Clone, Copy, Debug)]

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
-use rookery_cluster::consensus::ProposeError;
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::limits::PROPOSE_TIMEOUT;
-use rookery_cluster::net::Purpose;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::NodeId;
+use rookery_base::limits::PROPOSE_TIMEOUT;
+use rookery_net::Purpose;
 use rookery_proto::raft::CallKind;
 use tokio::time::timeout;
 

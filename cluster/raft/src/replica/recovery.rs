@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 use openraft::vote::{RaftLeaderId, RaftVote};
-use rookery_cluster::consensus::LogEnd;
-use rookery_cluster::ids::{LogIndex, NodeId};
+use rookery_base::consensus::LogEnd;
+use rookery_base::ids::{LogIndex, NodeId};
 
 use super::Replica;
 use super::votes::NOBODY;

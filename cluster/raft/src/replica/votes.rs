@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::RaftError;
 use openraft::raft::SnapshotResponse;
 use openraft::vote::{RaftLeaderId, RaftVote};
-use rookery_cluster::ids::NodeId;
+use rookery_base::ids::NodeId;
 
 use super::Replica;
 use crate::pulse::{Leader, Standing};

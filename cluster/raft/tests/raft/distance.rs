@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use rookery_cluster::consensus::Consensus;
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::log::{GroupLog, MemLog};
+use rookery_base::consensus::Consensus;
+use rookery_base::ids::NodeId;
+use rookery_storage::log::{GroupLog, MemLog};
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};
 use crate::ledger::command;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::NodeId;
-use rookery_cluster::queues::Amount;
-use rookery_cluster::sessions::QueuedMessage;
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::NodeId;
+use rookery_shard::QueuedMessage;
+use rookery_storage::messages::Amount;
 
 use crate::harness::{Cluster, GROUP, Kept, Node, eventually};
 use crate::shard::{Commands, Storage, key, topic};

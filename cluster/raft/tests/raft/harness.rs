@@ -10,15 +10,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rookery_base::clock::SystemClock;
+use rookery_base::consensus::{Consensus, GroupStatus};
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::rng::{Rng, SystemRng};
 use rookery_cluster::claims::LocalShards;
-use rookery_cluster::clock::SystemClock;
-use rookery_cluster::consensus::{Consensus, GroupStatus};
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::log::{GroupLog, MemLog};
-use rookery_cluster::net::{PeerChannels, PeerIdentity, Purpose, tune_server};
-use rookery_cluster::queues::{MessageStore, MessageStores};
-use rookery_cluster::rng::{Rng, SystemRng};
+use rookery_cluster::message_stores::MessageStores;
+use rookery_net::{PeerChannels, PeerIdentity, Purpose, tune_server};
 use rookery_raft::{GroupConfig, Groups, Settings, StartError};
+use rookery_storage::log::{GroupLog, MemLog};
+use rookery_storage::messages::MessageStore;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 use tonic::service::{InterceptorLayer, Routes};
@@ -128,7 +129,7 @@ impl Node {
                 node: self.id,
                 peers,
                 shard_threads: tokio::runtime::Handle::current(),
-                disk: Arc::new(rookery_cluster::disk::SystemDisk),
+                disk: Arc::new(rookery_base::disk::SystemDisk),
                 snapshots: self.dir.clone(),
                 clock: Arc::new(SystemClock),
                 rng: self.rng.clone(),

@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::NodeId;
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::NodeId;
 use rookery_raft::Groups;
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};

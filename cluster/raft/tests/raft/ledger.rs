@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use imbl::OrdMap;
 use parking_lot::Mutex;
-use rookery_cluster::consensus::{Replicated, UnknownCommand};
-use rookery_cluster::ids::LogIndex;
+use rookery_base::consensus::{Replicated, UnknownCommand};
+use rookery_base::ids::LogIndex;
 
 /// What a reader sees.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::NodeId;
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::NodeId;
 use rookery_raft::{InitError, Leader, StartError};
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};

@@ -1,8 +1,8 @@
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::NodeId;
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::NodeId;
 
 use crate::harness::{Cluster, GROUP, eventually};
 use crate::ledger::command;

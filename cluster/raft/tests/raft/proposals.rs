@@ -1,9 +1,9 @@
 use bytes::Bytes;
-use rookery_cluster::clock::{Clock, SystemClock};
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSE_TOGETHER_BYTES};
-use rookery_cluster::net::PeerIdentity;
+use rookery_base::clock::{Clock, SystemClock};
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::{GroupId, NodeId};
+use rookery_base::limits::{MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, MAX_SHARD_COMMAND_BYTES, PROPOSE_TOGETHER_BYTES};
+use rookery_net::PeerIdentity;
 use rookery_proto::raft::Calls;
 use rookery_proto::raft::raft_client::RaftClient;
 use tokio::task::JoinSet;

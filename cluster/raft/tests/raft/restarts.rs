@@ -1,7 +1,7 @@
 use std::fs;
 
-use rookery_cluster::consensus::Consensus;
-use rookery_cluster::ids::NodeId;
+use rookery_base::consensus::Consensus;
+use rookery_base::ids::NodeId;
 use rookery_raft::StartError;
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::clock::SystemClock;
-use rookery_cluster::disk::SystemDisk;
-use rookery_cluster::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, Sequence};
-use rookery_cluster::level::Level;
-use rookery_cluster::net::SharedPeers;
-use rookery_cluster::queues::{Key, MessageStores, StoresConfig, Upkeep};
-use rookery_cluster::sessions::{
+use rookery_base::clock::SystemClock;
+use rookery_base::disk::SystemDisk;
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, NodeId, Nonce, QueueId, Sequence};
+use rookery_base::level::Level;
+use rookery_cluster::message_stores::{MessageStores, StoresConfig, Upkeep};
+use rookery_net::SharedPeers;
+use rookery_shard::{
     Append, AppendHead, AppendRun, BrokerFill, ClaimKey, Command, Item, Matching, Numbered, Progress, Proposal,
     Publish, QueueLimits, QueueSize, Receivers, retention_of,
 };
+use rookery_storage::messages::Key;
 
 const BROKER: BrokerId = BrokerId(1);
 const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };

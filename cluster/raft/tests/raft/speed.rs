@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rookery_cluster::consensus::Consensus;
-use rookery_cluster::disk::SystemDisk;
-use rookery_cluster::ids::{GroupId, NodeId};
-use rookery_cluster::log::{SledLog, SledLogConfig};
+use rookery_base::consensus::Consensus;
+use rookery_base::disk::SystemDisk;
+use rookery_base::ids::{GroupId, NodeId};
 use rookery_raft::Groups;
+use rookery_storage::log::{SledLog, SledLogConfig};
 
 use crate::harness::{Cluster, GROUP, Kept};
 use crate::ledger::command;

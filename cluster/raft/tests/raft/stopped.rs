@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use rookery_cluster::consensus::{Consensus, ProposeError};
-use rookery_cluster::ids::{GroupId, NodeId};
+use rookery_base::consensus::{Consensus, ProposeError};
+use rookery_base::ids::{GroupId, NodeId};
 
 use crate::harness::{Cluster, GROUP, Kept, eventually};
 use crate::ledger::command;

@@ -7,11 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use rookery_base::ids::{GroupId, SessionId, WorkerId};
+use rookery_shard::worker_api::{ClaimEvent, KeptSession};
 use tracing::debug;
 
 use crate::claims::Claims;
-use crate::handle::{ClaimEvent, KeptSession};
-use crate::ids::{GroupId, SessionId, WorkerId};
 
 impl Claims {
     /// Posts a [`ClaimEvent::Discard`] to `worker` for each of these sessions that has ended. If a shard does not
@@ -65,10 +65,11 @@ impl Claims {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{Epoch, NodeId, Nonce};
+    use rookery_shard::worker_api::{Home, Keep, Leave};
+
     use super::*;
     use crate::claims::testing::{BROKER, Node, World};
-    use crate::handle::{Home, Keep, Leave};
-    use crate::ids::{Epoch, NodeId, Nonce};
 
     /// The notice of the end is lost. The worker asks, on a node with a replica and on one without.
     #[tokio::test(start_paused = true)]

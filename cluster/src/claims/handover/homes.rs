@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{Epoch, GroupId, Nonce};
+use rookery_base::level::Level;
+use rookery_shard::worker_api::{Home, KeptSession, Subscription};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
 
 use crate::claims::Claims;
-use crate::consensus::ProposeError;
-use crate::handle::{Home, KeptSession, Subscription};
-use crate::ids::{Epoch, GroupId, Nonce};
-use crate::level::Level;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal};
 
 /// Pause before a shard that did not answer is asked again.
 const RETRY: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
+use rookery_base::clock::Moment;
 
 /// Shortest time between two flushes.
 pub const FLUSH_EVERY: Duration = Duration::from_millis(4);

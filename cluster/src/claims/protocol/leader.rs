@@ -16,20 +16,21 @@ mod wills;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Nonce, WillName};
+use rookery_base::level::Level;
+use rookery_base::limits::CLAIM_RESEND;
+use rookery_shard::worker_api::{EventBatch, EventsPublished, FiringWill};
+use rookery_shard::{ClaimKey, Claimant, Command, Effect, Proposal, ShardView};
+use rookery_storage::retained::Time;
+
 use self::deleted_brokers::DeletedBrokers;
 use self::events::Events;
 use self::revocations::Revocations;
 use self::shard_time::ShardTime;
 use self::wills::Wills;
 use super::views::ShardUpdate;
-use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
-use crate::handle::{EventBatch, EventsPublished, FiringWill};
-use crate::ids::{BrokerId, Epoch, GroupId, Incarnation, NodeId, Nonce, WillName};
-use crate::level::Level;
-use crate::limits::CLAIM_RESEND;
-use crate::retained::Time;
-use crate::sessions::{ClaimKey, Claimant, Command, Effect, Proposal, ShardView};
 
 /// How often the leader checks its shards while none of them waits for anything.
 const IDLE_CHECK: Duration = Duration::from_secs(1);

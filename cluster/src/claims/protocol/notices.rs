@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use rookery_base::ids::NodeId;
+
 use crate::control::{NOTIFY_BYTES, Notice};
-use crate::ids::NodeId;
 
 /// Notices that may wait for one node. More are dropped: the leader repeats those that matter.
 const MAX_WAITING: usize = 16_384;
@@ -45,10 +46,11 @@ impl NoticeQueues {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, Nonce};
+    use rookery_shard::{ClaimKey, Claimant};
+
     use super::*;
     use crate::control::NoticeKind;
-    use crate::ids::{BrokerId, Epoch, Incarnation, IncarnationNumber, Nonce};
-    use crate::sessions::{ClaimKey, Claimant};
 
     fn notices(count: usize) -> Vec<Notice> {
         let to =

@@ -4,11 +4,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rookery_base::ids::{Epoch, Nonce, WorkerId};
+use rookery_base::limits::MAX_WILL_BYTES;
+use rookery_shard::worker_api::{ClaimEvent, Membership, Subscription, SubscriptionChanges};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Resumption};
+
 use super::sizes::CHANGE_OVERHEAD;
-use crate::handle::{ClaimEvent, Membership, Subscription, SubscriptionChanges};
-use crate::ids::{Epoch, Nonce, WorkerId};
-use crate::limits::MAX_WILL_BYTES;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Resumption};
 
 /// Most bytes of changes in one proposal. A single filter above it is refused.
 const CHANGES_BYTES: usize = MAX_WILL_BYTES;
@@ -153,8 +154,9 @@ fn parts(changes: Changes) -> VecDeque<Changes> {
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
+
     use super::*;
-    use crate::ids::{BrokerId, Incarnation, IncarnationNumber, NodeId};
 
     const BY: Claimant =
         Claimant { incarnation: Incarnation { node: NodeId(1), number: IncarnationNumber(1) }, nonce: Nonce(1) };

@@ -14,6 +14,12 @@ mod tests_pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_base::clock::Moment;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{Epoch, Incarnation, Nonce, WorkerId};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
+use rookery_shard::{ClaimKey, Claimant, Proposal, Refusal, Resumption};
+
 pub use self::actions::{Action, GivenUp, Purpose, Request};
 use self::actions::{post_refusal, refusal};
 use self::pending::{PendingClaim, PendingClaims};
@@ -21,12 +27,7 @@ use self::renewal::Renewal;
 pub use self::resting::REST;
 use self::resting::{Grant, RestingClaims};
 use super::stream::{Answer, Urgency};
-use crate::clock::Moment;
-use crate::consensus::ProposeError;
 use crate::control::{Notice, NoticeKind};
-use crate::handle::{ClaimEvent, ClaimRefusal, ClaimRequest, Leave, SessionGrant};
-use crate::ids::{Epoch, Incarnation, Nonce, WorkerId};
-use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal, Resumption};
 
 /// The bounds of a [`Registry`].
 #[derive(Clone, Copy, Debug)]

@@ -1,8 +1,8 @@
 //! The size of proposals.
 
-use crate::handle::Report;
-use crate::limits::MAX_COMMAND_BYTES;
-use crate::sessions::Proposal;
+use rookery_base::limits::MAX_COMMAND_BYTES;
+use rookery_shard::Proposal;
+use rookery_shard::worker_api::Report;
 
 /// Bytes of a proposal besides what [`bytes_of`] counts, at most.
 pub(super) const PROPOSAL_OVERHEAD: usize = 256;

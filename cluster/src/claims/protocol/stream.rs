@@ -10,14 +10,14 @@ mod tests;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::clock::Moment;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, Sequence};
+use rookery_base::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
+use rookery_shard::{Bounded, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
 use super::flush::FLUSH_EVERY;
 use super::sizes::{PROPOSAL_OVERHEAD, bytes_of};
-use crate::clock::Moment;
-use crate::consensus::ProposeError;
-use crate::ids::{BrokerId, Epoch, Incarnation, Sequence};
-use crate::limits::{CLAIM_RESEND, MAX_COMMAND_BYTES, MAX_ENTRY_COMMANDS, PROPOSE_TOGETHER_BYTES};
-use crate::sessions::{Bounded, Command, Outbox, Outcome, Proposal, Round, Sending, ShardLimits, Ticket};
 
 /// Pause after a failure, before everything without an outcome is sent again.
 const RETRY: Duration = Duration::from_millis(50);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::ids::{Epoch, GroupId};
-use crate::sessions::{Effect, Homeless, ShardView};
+use rookery_base::ids::{Epoch, GroupId};
+use rookery_shard::{Effect, Homeless, ShardView};
 
 /// Effects of one shard that wait for its leader. More are dropped: the leader finds everything in the shard's state.
 const MAX_EFFECTS: usize = 65_536;

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::ids::{NodeId, SessionId, WorkerId};
+use rookery_net::Purpose;
 use rookery_proto::control as wire;
 use rookery_proto::control::control_client::ControlClient as Client;
+use rookery_shard::worker_api::{Home, KeptSession, SessionOffer};
 use tonic::{Request, Status};
 
 use crate::control::grpc::{broker_from_wire, incarnation_from_wire, incarnation_to_wire};
 use crate::control::{ControlError, Handover};
-use crate::handle::{Home, KeptSession, SessionOffer};
-use crate::ids::{NodeId, SessionId, WorkerId};
-use crate::net::Purpose;
 
 impl Handover {
     /// Offers sessions to `node`. Returns for each session whether a worker of `node` is its home and fetches the
@@ -64,8 +64,9 @@ pub(in crate::control) fn from_wire(offer: wire::OfferedSession) -> Result<Sessi
 
 #[cfg(test)]
 mod tests {
+    use rookery_base::ids::{BrokerId, Incarnation, IncarnationNumber};
+
     use super::*;
-    use crate::ids::{BrokerId, Incarnation, IncarnationNumber};
 
     #[test]
     fn offers_survive_the_wire() {

@@ -1,5 +1,6 @@
 //! Clusters of exchanges with links that break, workers that lag, and nodes that restart, on random schedules.
 
+use rookery_shard::worker_api::InterestTable;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use proptest::prelude::*;
@@ -36,7 +37,7 @@ struct Worker {
 struct Node {
     incarnation: Incarnation,
     exchange: Exchange,
-    table: Table,
+    table: InterestTable,
     workers: Vec<Worker>,
     serving: Vec<WorkerId>,
     complete: bool,
@@ -81,7 +82,7 @@ impl World {
         let started = Node {
             incarnation,
             exchange: Exchange::new(WORKERS),
-            table: Table::new(node),
+            table: InterestTable::new(node),
             workers,
             serving: Vec::new(),
             complete: false,

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Incarnation, NodeId};
+use rookery_base::limits::{LEASE, LEASE_ANSWER, LEASE_ASKS, LEASE_RENEW_EVERY, PROPOSE_TIMEOUT};
+use rookery_base::names::named;
 use tracing::{error, info, warn};
 
 use super::{Lease, LeaseStatus};
-use crate::clock::Moment;
-use crate::ids::{Incarnation, NodeId};
 use crate::leases::{Ask, Holder, Renewal, Verdict};
-use crate::limits::{LEASE, LEASE_ANSWER, LEASE_ASKS, LEASE_RENEW_EVERY, PROPOSE_TIMEOUT};
-use crate::names::named;
 
 /// Pause after a request that failed. Short enough for several attempts between two renewals.
 const RETRY: Duration = Duration::from_millis(200);

@@ -3,14 +3,14 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rookery_base::ids::{Incarnation, NodeId};
+use rookery_base::level::Level;
+use rookery_base::limits::{LEASE, LEASE_ANSWER};
+use rookery_base::names::named;
 use tracing::{error, info, warn};
 
 use super::Lease;
-use crate::ids::{Incarnation, NodeId};
 use crate::leases::{Duty, Renewal, Request, Verdict};
-use crate::level::Level;
-use crate::limits::{LEASE, LEASE_ANSWER};
-use crate::names::named;
 
 /// How often the leader looks for expired leases.
 const CHECK_EVERY: Duration = Duration::from_millis(250);

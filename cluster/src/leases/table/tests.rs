@@ -1,7 +1,8 @@
 //! Tests of the table of leases.
 
+use rookery_base::ids::IncarnationNumber;
+
 use super::*;
-use crate::ids::IncarnationNumber;
 
 fn at(millis: u64) -> Moment {
     Moment(Duration::from_millis(millis))

@@ -3,14 +3,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
+use rookery_base::clock::{Clock, UnixMillis};
+use rookery_base::consensus::{Applied, BoxFuture, Consensus, Replicated};
+use rookery_base::ids::{IncarnationNumber, LogIndex};
+use rookery_base::rng::SystemRng;
+use rookery_metadata::{Level, MetadataMachine, NodeCard, handle};
 use tokio::sync::watch;
 
 use super::*;
-use crate::clock::{Clock, UnixMillis};
-use crate::consensus::{Applied, BoxFuture, Consensus, Replicated};
-use crate::ids::{IncarnationNumber, LogIndex};
-use crate::metadata::{Level, MetadataMachine, NodeCard, handle};
-use crate::rng::SystemRng;
 
 /// A clock that stands still, so that no pause ends.
 struct Still;
@@ -230,7 +230,7 @@ async fn a_node_that_stops_hands_every_group_to_a_live_voter() {
     plan_shards(&metadata, 3, [1, 2, 3]).await;
     let led = GroupStatus { voters: [1, 2, 3].map(NodeId).to_vec(), ..raft.status(GroupId::METADATA) };
     raft.groups.send_modify(|groups| groups.extend((0..=16).map(|group| (GroupId(group), led.clone()))));
-    let incarnation = crate::ids::Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
+    let incarnation = rookery_base::ids::Incarnation { node: NodeId(2), number: IncarnationNumber(1) };
     metadata.propose(CommandBody::ExpireLease { incarnation }).await.unwrap();
     crate::placement::step_down(NodeId(1), &*raft, &metadata).await;
     assert!(raft.groups.borrow().values().all(|it| it.leader == Some(NodeId(3))));
@@ -246,7 +246,7 @@ async fn a_quarantined_node_resigns_where_the_others_are_a_majority() {
         raft.groups.send_modify(|groups| drop(groups.insert(group, led)));
     }
     for node in [1, 4].map(NodeId) {
-        let incarnation = crate::ids::Incarnation { node, number: IncarnationNumber(1) };
+        let incarnation = rookery_base::ids::Incarnation { node, number: IncarnationNumber(1) };
         metadata.propose(CommandBody::ExpireLease { incarnation }).await.unwrap();
     }
     crate::placement::step_down_in(CellId::CLUSTER, NodeId(1), &*raft, &metadata).await;

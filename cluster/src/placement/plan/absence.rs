@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::Incarnation;
+
 use super::Candidate;
-use crate::clock::Moment;
-use crate::ids::Incarnation;
 
 /// Why the missing nodes are probably cut off, and not dead.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use rookery_base::ids::{GroupId, NodeId};
+
 use super::Candidate;
-use crate::ids::{GroupId, NodeId};
 
 /// How many other nodes of a group are in a node's region, and how many in its zone. Less is better.
 type Crowding = (usize, usize);

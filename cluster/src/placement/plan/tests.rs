@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Incarnation, IncarnationNumber};
 
 use super::*;
-use crate::clock::Moment;
-use crate::ids::{Incarnation, IncarnationNumber};
 
 fn candidate(node: u64) -> Candidate {
     Candidate {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use rookery_cluster::disk::Disk;
+use rookery_base::disk::Disk;
 
 use super::*;
 

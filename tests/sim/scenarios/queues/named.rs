@@ -1,7 +1,7 @@
 //! Named queues, their workers and their replays.
 
-use rookery_cluster::ids::NamedQueueId;
-use rookery_cluster::metadata::{CommandBody, Name, QueueChange};
+use rookery_base::ids::NamedQueueId;
+use rookery_metadata::{CommandBody, Name, QueueChange};
 use rookery_proto::admin::queues_client::QueuesClient;
 use rookery_proto::admin::{CreateQueueRequest, Queue, QueueRequest};
 

@@ -1,8 +1,8 @@
 //! Sessions whose home is this worker, while the old home still has their state (R14). No client can resume such a
 //! session. This worker requests the state until it arrives, or until it is known to be lost.
 
-use rookery_cluster::handle::{Home, SessionAsked};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Incarnation};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Incarnation};
+use rookery_shard::worker_api::{Home, SessionAsked};
 
 use super::{ConnKey, Core, Effect, Fetched, Moves, ask};
 use crate::core::clients::Client;

@@ -1,8 +1,8 @@
 //! The drain before a session moves (R14): waits until the session's old home has accepted all messages that workers
 //! sent before they knew of the new home.
 
-use rookery_cluster::handle::Holder;
-use rookery_cluster::ids::BrokerId;
+use rookery_base::ids::BrokerId;
+use rookery_shard::worker_api::Holder;
 
 use super::Core;
 use crate::core::routes::Waiter;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::KeptSession;
-use rookery_cluster::ids::{BrokerId, ClientId};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId};
+use rookery_shard::worker_api::KeptSession;
 
 use super::{Core, Effect};
 

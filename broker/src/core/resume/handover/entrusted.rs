@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::handle::{Home, KeptSession, SavedSession, SessionAsked, SessionOffer, Subscription};
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, Nonce};
+use rookery_base::ids::{BrokerId, ClientId, Epoch, Nonce};
+use rookery_shard::worker_api::{Home, KeptSession, SavedSession, SessionAsked, SessionOffer, Subscription};
 
 use super::awaited::Awaited;
 use super::{Core, Effect};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::{Holder, SessionAsked};
-use rookery_cluster::ids::{BrokerId, ClientId};
-use rookery_cluster::limits::{SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId};
+use rookery_base::limits::{SESSION_DRAIN_TIMEOUT, SESSION_FETCH_TIMEOUT};
+use rookery_shard::worker_api::{Holder, SessionAsked};
 
 use super::{Core, Effect, Fetched};
 

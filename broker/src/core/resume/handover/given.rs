@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rookery_cluster::clock::Moment;
-use rookery_cluster::handle::SessionAsked;
-use rookery_cluster::ids::{BrokerId, ClientId, Epoch, SessionId};
-use rookery_cluster::limits::SESSION_FETCH_TIMEOUT;
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, ClientId, Epoch, SessionId};
+use rookery_base::limits::SESSION_FETCH_TIMEOUT;
+use rookery_shard::worker_api::SessionAsked;
 
 use super::Fetched;
 

@@ -3,7 +3,7 @@
 //! delivered twice. Therefore a session with a QoS 2 subscription is replaced by a new one, and CONNACK says that no
 //! session is present. So is a session without subscriptions, of which nothing is left.
 
-use rookery_cluster::handle::{Subscription, ends_with_its_state};
+use rookery_shard::worker_api::{Subscription, ends_with_its_state};
 
 use super::{ConnKey, Core, Effect};
 use crate::core::clients::Importing;

@@ -1,6 +1,6 @@
 //! One route by itself.
 
-use rookery_cluster::ids::{NodeId, WorkerId};
+use rookery_base::ids::{NodeId, WorkerId};
 
 use super::*;
 

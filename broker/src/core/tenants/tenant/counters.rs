@@ -1,6 +1,6 @@
 //! A tenant's counters and its account of memory.
 
-use rookery_cluster::topics::ShareStrategy;
+use rookery_base::topics::ShareStrategy;
 
 use super::Tenant;
 use crate::core::stats::DropReason;

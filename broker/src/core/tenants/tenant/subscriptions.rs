@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rookery_cluster::handle::Need;
+use rookery_shard::worker_api::Need;
 
 use super::{Delivered, SYS, Subscriber, Tenant, kept_bytes};
 use crate::core::keys::ConnKey;

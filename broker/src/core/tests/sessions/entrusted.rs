@@ -1,6 +1,6 @@
 //! Sessions that a worker begins to keep without having served them.
 
-use rookery_cluster::handle::{SavedSession, SessionOffer};
+use rookery_shard::worker_api::{SavedSession, SessionOffer};
 
 use super::*;
 use crate::core::{CopyCursor, Entrusted, Whereabouts};

@@ -1,6 +1,6 @@
 //! Resumed sessions with unfinished work of their earlier connections.
 
-use rookery_cluster::retained::Page;
+use rookery_storage::retained::Page;
 
 use super::super::retained::{three, world};
 use super::*;

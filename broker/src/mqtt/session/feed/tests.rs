@@ -3,9 +3,9 @@
 use std::ops::Range;
 
 use bytes::BytesMut;
-use rookery_cluster::clock::{Moment, UnixMillis};
-use rookery_cluster::handle::Stretch;
-use rookery_cluster::sessions::QueuedMessage;
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_shard::QueuedMessage;
+use rookery_shard::worker_api::Stretch;
 
 use super::*;
 use crate::mqtt::codec::{Ack, Connect, Forwardable, Packet, ReasonCode, Sender, Version, decode, split};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use futures_util::Stream;
 use parking_lot::Mutex;
-use rookery_cluster::net::PeerChannels;
+use rookery_net::PeerChannels;
 use rookery_proto::raft::raft_server::{Raft, RaftServer};
 use rookery_proto::raft::{SnapshotPiece, SnapshotReply};
 use tokio::net::TcpListener;

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_shard::Tally;
 use tracing::info;
 
 use super::{Action, LedShards, Metadata};
-use crate::clock::Moment;
-use crate::ids::{BrokerId, GroupId};
-use crate::sessions::Tally;
 
 /// Time between two searches.
 const SEARCH_EVERY: Duration = Duration::from_secs(5);

@@ -6,12 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{BrokerId, GroupId};
+use rookery_base::limits::{CLAIM_RESEND, PUBLISH_TIMEOUT};
+use rookery_shard::worker_api::{EventBatch, EventsPublished};
+use rookery_shard::{Command, ShardView};
+
 use super::Action;
-use crate::clock::Moment;
-use crate::handle::{EventBatch, EventsPublished};
-use crate::ids::{BrokerId, GroupId};
-use crate::limits::{CLAIM_RESEND, PUBLISH_TIMEOUT};
-use crate::sessions::{Command, ShardView};
 
 /// Most events in a batch.
 const BATCH: usize = 512;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Epoch, GroupId, Incarnation};
+use rookery_base::limits::{CLAIM_RESEND, PUBLISH_TIMEOUT};
+use rookery_shard::ClaimKey;
 use tracing::error;
 
 use super::LedShards;
-use crate::clock::Moment;
 use crate::control::{Notice, NoticeKind};
-use crate::ids::{Epoch, GroupId, Incarnation};
-use crate::limits::{CLAIM_RESEND, PUBLISH_TIMEOUT};
-use crate::sessions::ClaimKey;
 
 /// A revocation that was not carried out for this long is reported (R4). A claim may wait for its
 /// connection's last publishes first, and then the release must reach the leader of its shard.

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::GroupId;
+use rookery_base::limits::CLAIM_RESEND;
+
 use super::LedShards;
-use crate::clock::Moment;
-use crate::ids::GroupId;
-use crate::limits::CLAIM_RESEND;
 
 /// Time between two ticks of a shard that wants ticks.
 const TICK_EVERY: Duration = Duration::from_millis(1000);

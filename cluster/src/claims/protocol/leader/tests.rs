@@ -1,8 +1,8 @@
 use bytes::Bytes;
+use rookery_base::ids::IncarnationNumber;
+use rookery_shard::{Revocation, Tally};
 
 use super::*;
-use crate::ids::IncarnationNumber;
-use crate::sessions::{Revocation, Tally};
 
 const OWN: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 const OTHER: Incarnation = Incarnation { node: NodeId(2), number: IncarnationNumber(1) };

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use rookery_base::ids::{Epoch, GroupId};
+use rookery_shard::{ClaimKey, Proposal, ShardView};
+use rookery_storage::retained::Time;
+
 use super::Action;
-use crate::ids::{Epoch, GroupId};
-use crate::retained::Time;
-use crate::sessions::{ClaimKey, Proposal, ShardView};
 
 /// Wills that may be in progress at a time, of all shards. The others wait in their shards.
 const MAX_IN_PROGRESS: usize = 1024;

@@ -1,10 +1,11 @@
 //! The actions that a [`Registry`](super::Registry) returns.
 
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Epoch, GroupId, Incarnation, Nonce, WorkerId};
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal};
+use rookery_shard::{ClaimKey, Claimant, Proposal, Refusal, Ticket};
+
 use crate::claims::protocol::stream::Urgency;
-use crate::clock::Moment;
-use crate::handle::{ClaimEvent, ClaimRefusal};
-use crate::ids::{Epoch, GroupId, Incarnation, Nonce, WorkerId};
-use crate::sessions::{ClaimKey, Claimant, Proposal, Refusal, Ticket};
 
 /// What the driver must do.
 #[derive(Debug, PartialEq, Eq)]

@@ -4,18 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rookery_base::clock::Moment;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Nonce};
+use rookery_base::limits::{CLAIM_RESEND, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM};
+use rookery_shard::worker_api::{ClaimRefusal, ClaimWill, Ownership};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will};
 use tracing::{debug, error};
 
 use super::actions::{abandon, refusal};
 use super::{Action, Claim, Connection, GivenUp, MIN_PENDING, Purpose, Registry, Request};
 use crate::claims::protocol::stream::{Answer, Urgency};
-use crate::clock::Moment;
-use crate::consensus::ProposeError;
-use crate::handle::Ownership;
-use crate::handle::{ClaimRefusal, ClaimWill};
-use crate::ids::{BrokerId, Epoch, GroupId, Nonce};
-use crate::limits::{CLAIM_RESEND, CLAIM_TIMEOUT, CLAIM_TIMEOUT_IN_STORM};
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal, Refusal, Ticket, Will};
 
 /// Pause before a claim is proposed again that the shard did not take.
 const RETRY: Duration = Duration::from_millis(50);
@@ -35,11 +34,11 @@ pub struct PendingClaim {
     clean_start: bool,
     session_expiry: u32,
     will: Option<Will>,
-    /// See [`crate::handle::ClaimRequest::watched`].
+    /// See [`rookery_shard::worker_api::ClaimRequest::watched`].
     watched: Option<Bytes>,
     /// When its client asked.
     since: Moment,
-    /// See [`crate::handle::ClaimRequest::patient`].
+    /// See [`rookery_shard::worker_api::ClaimRequest::patient`].
     patient: bool,
     /// When it times out.
     deadline: Moment,

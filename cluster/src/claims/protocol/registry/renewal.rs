@@ -1,10 +1,11 @@
 //! Takes revocations. A reused claim gets a new epoch first.
 
+use rookery_base::ids::Epoch;
+use rookery_shard::worker_api::{ClaimEvent, ClaimRefusal, Leave};
+use rookery_shard::{ClaimKey, Claimant, Outcome, Proposal};
+
 use super::{Action, Grant, Purpose, Registry, Request};
 use crate::claims::protocol::stream::{Answer, Urgency};
-use crate::handle::{ClaimEvent, ClaimRefusal, Leave};
-use crate::ids::Epoch;
-use crate::sessions::{ClaimKey, Claimant, Outcome, Proposal};
 
 /// Whether a claim needs a new epoch before it can be revoked. A reused claim does: the shard knows only the claim's
 /// first connection. A connection that waits there may be older than the one that uses the claim now, and may be gone.

@@ -1,10 +1,11 @@
 //! Passes reports about connections on to their shards.
 
+use rookery_base::ids::{Epoch, Nonce, WorkerId};
+use rookery_shard::worker_api::{ClaimEvent, Report};
+use rookery_shard::{Outcome, Progress, Proposal};
+
 use super::{Action, Connection, Purpose, Registry, Request};
 use crate::claims::protocol::stream::{Answer, Urgency};
-use crate::handle::{ClaimEvent, Report};
-use crate::ids::{Epoch, Nonce, WorkerId};
-use crate::sessions::{Outcome, Progress, Proposal};
 
 impl Registry {
     /// A worker reports about a watched connection, before it releases the claim. A broker's proposals keep their

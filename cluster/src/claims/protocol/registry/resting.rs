@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::clock::Moment;
-use crate::ids::{Epoch, Incarnation};
-use crate::limits::CLAIM_RESEND;
-use crate::sessions::{ClaimKey, Claimant};
+use rookery_base::clock::Moment;
+use rookery_base::ids::{Epoch, Incarnation};
+use rookery_base::limits::CLAIM_RESEND;
+use rookery_shard::{ClaimKey, Claimant};
 
 /// Shortest time that a claim rests, unless another connection claims the client ID.
 pub const REST: Duration = Duration::from_millis(250);

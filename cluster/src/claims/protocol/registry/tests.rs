@@ -1,6 +1,7 @@
+use rookery_base::ids::{BrokerId, IncarnationNumber, NodeId};
+use rookery_shard::Outcome;
+
 use super::*;
-use crate::ids::{BrokerId, IncarnationNumber, NodeId};
-use crate::sessions::Outcome;
 
 pub const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 

@@ -1,13 +1,13 @@
 //! Claims without an answer.
 
+use rookery_base::ids::GroupId;
+use rookery_shard::{Outcome, Ticket};
+
 use super::tests::{
     INCARNATION, answer, at, by, claim, granted, granted_event, key, notice, proposes_claim, registry, request,
     without_timers,
 };
 use super::*;
-use crate::ids::GroupId;
-use crate::sessions::Outcome;
-use crate::sessions::Ticket;
 
 const WAITING: Outcome = Outcome::Waiting { holder: Claimant { incarnation: INCARNATION, nonce: Nonce(99) } };
 const GROUP: GroupId = GroupId(1);

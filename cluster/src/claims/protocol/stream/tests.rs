@@ -1,6 +1,7 @@
+use rookery_base::ids::{IncarnationNumber, NodeId, Nonce};
+use rookery_shard::{ClaimKey, Numbered};
+
 use super::*;
-use crate::ids::{IncarnationNumber, NodeId, Nonce};
-use crate::sessions::{ClaimKey, Numbered};
 
 const INCARNATION: Incarnation = Incarnation { node: NodeId(1), number: IncarnationNumber(1) };
 

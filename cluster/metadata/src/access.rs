@@ -1,0 +1,248 @@
+//! Whom a broker admits besides the holders of its tokens and passwords: users, anonymous clients and certificates.
+
+pub(super) mod revocation_lists;
+pub(super) mod users;
+
+use std::ops::Bound;
+use std::sync::{Arc, LazyLock};
+
+use imbl::OrdMap;
+use rookery_base::ids::BrokerId;
+use rookery_base::topics::TopicRules;
+use serde::{Deserialize, Serialize};
+
+use self::revocation_lists::{ListPart, RevocationList};
+use self::users::User;
+use super::apply::{Answer, Cx};
+use super::brokers;
+use super::outcome::{Outcome, Refused};
+use super::shares::SharedLimit;
+use super::state::State;
+
+/// Users in one part of a backup.
+const USERS_IN_PART: usize = 200;
+
+/// All that one broker has of it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BrokerAccess {
+    rules: Arc<AccessRules>,
+    /// Each with the number of its last change.
+    users: OrdMap<Arc<str>, (User, u64)>,
+    /// The sum of [`User::bytes`].
+    user_bytes: usize,
+    lists: Vec<RevocationList>,
+    /// Counts the changes of users and rules.
+    changes: u64,
+    versions: AccessVersions,
+}
+
+/// For each kind of client, the number of the last change of its rules. A connection ends when that moves on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "named after the kinds")]
+pub struct AccessVersions {
+    pub users: u64,
+    pub anonymous: u64,
+    pub certificates: u64,
+}
+
+/// A broker's rules for users, anonymous clients and certificates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AccessRules {
+    /// The topics of every user, after its own. A user with neither may use all topics.
+    pub user_topics: Option<TopicRules>,
+    /// `None`: there are no anonymous clients.
+    pub anonymous: Option<Anonymous>,
+    /// No client with a certificate may use other topics.
+    pub certificate_topics: Option<TopicRules>,
+    /// The name in a certificate is a user name, and the client chooses its ID.
+    pub certificates_are_users: bool,
+    /// Certificates of X.509 version 1 are admitted.
+    pub admits_version_1: bool,
+    /// A certificate counts if a PROXY header says that the proxy has verified it.
+    pub trusts_proxy: bool,
+    /// See [`rookery_base::topics::Acl::drops`].
+    pub drops_forbidden: bool,
+    /// One identity may take over and resume the sessions of another.
+    pub shares_sessions: bool,
+}
+
+/// The rules for clients without a credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Anonymous {
+    /// Their topics.
+    pub topics: TopicRules,
+    /// Whether a client with an unknown user name or password is anonymous too.
+    pub with_any_name: bool,
+}
+
+/// Changes of [`AccessRules`]. What is `None` stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are documented in the record, where they have the same names")]
+pub struct AccessPatch {
+    pub user_topics: Option<Option<TopicRules>>,
+    pub anonymous: Option<Option<Anonymous>>,
+    pub certificate_topics: Option<Option<TopicRules>>,
+    pub certificates_are_users: Option<bool>,
+    pub admits_version_1: Option<bool>,
+    pub trusts_proxy: Option<bool>,
+    pub drops_forbidden: Option<bool>,
+    pub shares_sessions: Option<bool>,
+}
+
+/// A change of whom a broker admits. A backup consists of them too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessChange {
+    /// Replaces the rules.
+    SetRules(AccessRules),
+    /// Changes some of them.
+    PatchRules(AccessPatch),
+    /// Adds a user whose name is free.
+    CreateUser(Arc<str>, User),
+    /// Changes a user's hash, topics, or both.
+    UpdateUser(Arc<str>, Option<Arc<str>>, Option<Option<Arc<TopicRules>>>),
+    /// Adds users, and replaces those that exist.
+    PutUsers(Vec<(Arc<str>, User)>),
+    /// Deletes a user.
+    DeleteUser(Arc<str>),
+    /// Adds or changes a revocation list.
+    List(ListPart),
+    /// Removes the revocation lists from this URL, or all.
+    RemoveLists(Option<String>),
+}
+
+/// Where the next part of a backup begins: at this broker, after this user.
+pub type AccessCursor = (BrokerId, Option<Arc<str>>);
+
+impl AccessPatch {
+    fn applied_to(self, old: AccessRules) -> AccessRules {
+        AccessRules {
+            user_topics: self.user_topics.unwrap_or(old.user_topics),
+            anonymous: self.anonymous.unwrap_or(old.anonymous),
+            certificate_topics: self.certificate_topics.unwrap_or(old.certificate_topics),
+            certificates_are_users: self.certificates_are_users.unwrap_or(old.certificates_are_users),
+            admits_version_1: self.admits_version_1.unwrap_or(old.admits_version_1),
+            trusts_proxy: self.trusts_proxy.unwrap_or(old.trusts_proxy),
+            drops_forbidden: self.drops_forbidden.unwrap_or(old.drops_forbidden),
+            shares_sessions: self.shares_sessions.unwrap_or(old.shares_sessions),
+        }
+    }
+}
+
+impl BrokerAccess {
+    /// Returns whether connected clients must be checked again.
+    fn apply(&mut self, change: AccessChange) -> Result<bool, Refused> {
+        self.changes = self.changes.saturating_add(1);
+        match change {
+            AccessChange::SetRules(rules) => self.set_rules(rules),
+            AccessChange::PatchRules(patch) => self.set_rules(patch.applied_to(self.rules.as_ref().clone())),
+            AccessChange::CreateUser(name, _) if self.users.contains_key(&name) => {
+                Err(Refused::exists(format!("the broker has a user {name:?} already")))
+            }
+            AccessChange::CreateUser(name, user) => self.put_user(name, user),
+            AccessChange::UpdateUser(name, hash, topics) => {
+                let old = self.existing_user(&name)?.clone();
+                self.put_user(name, User { hash: hash.or(old.hash), topics: topics.unwrap_or(old.topics) })
+            }
+            AccessChange::PutUsers(users) => {
+                users.into_iter().try_fold(false, |restricts, (name, user)| Ok(self.put_user(name, user)? || restricts))
+            }
+            AccessChange::DeleteUser(name) => self.delete_user(&name).map(|()| true),
+            AccessChange::List(part) => self.change_list(part),
+            AccessChange::RemoveLists(url) => self.remove_lists(url.as_deref()).map(|()| false),
+        }
+    }
+
+    fn set_rules(&mut self, rules: AccessRules) -> Result<bool, Refused> {
+        let anonymous = rules.anonymous.as_ref().map(|it| &it.topics);
+        rules.user_topics.iter().chain(&rules.certificate_topics).chain(anonymous).try_for_each(check_topics)?;
+        let (old, versions) = (&self.rules, &mut self.versions);
+        let switches = |it: &AccessRules| (it.certificates_are_users, it.admits_version_1, it.trusts_proxy);
+        for (version, has_changed) in [
+            (&mut versions.users, old.user_topics != rules.user_topics),
+            (&mut versions.anonymous, old.anonymous != rules.anonymous),
+            (
+                &mut versions.certificates,
+                old.certificate_topics != rules.certificate_topics || switches(old) != switches(&rules),
+            ),
+        ] {
+            if has_changed || old.drops_forbidden != rules.drops_forbidden {
+                *version = self.changes;
+            }
+        }
+        self.rules = Arc::new(rules);
+        Ok(true)
+    }
+}
+
+fn check_topics(topics: &TopicRules) -> Result<(), Refused> {
+    topics.check().map_err(|why| Refused::invalid(why.to_string()))
+}
+
+impl State {
+    /// See [`AccessVersions`].
+    pub fn access_versions(&self, broker: BrokerId) -> AccessVersions {
+        self.access.get(&broker).map(|it| it.versions).unwrap_or_default()
+    }
+
+    /// A broker's rules for users, anonymous clients and certificates.
+    pub fn access_rules(&self, broker: BrokerId) -> &AccessRules {
+        static NONE: LazyLock<AccessRules> = LazyLock::new(AccessRules::default);
+        self.access.get(&broker).map_or(&NONE, |it| &it.rules)
+    }
+}
+
+pub(super) fn run(state: &mut State, cx: Cx, broker: BrokerId, change: &AccessChange) -> Answer {
+    let record = brokers::existing(state, broker)?.as_ref().clone();
+    let mut access = state.access.get(&broker).cloned().unwrap_or_default();
+    let restricts = access.apply(change.clone())?;
+    check_share(state, (broker, &access), &users::SHARED, |it| it.user_bytes)?;
+    check_share(state, (broker, &access), &revocation_lists::SHARED, BrokerAccess::revoked_count)?;
+    state.access.insert(broker, access);
+    if restricts {
+        brokers::store(state, cx, record, true);
+    }
+    Ok(Outcome::Done)
+}
+
+fn check_share(
+    state: &State,
+    (broker, changed): (BrokerId, &BrokerAccess),
+    limit: &SharedLimit,
+    size: impl Fn(&BrokerAccess) -> usize,
+) -> Result<(), Refused> {
+    let more = size(changed).saturating_sub(state.access.get(&broker).map_or(0, &size));
+    if more == 0 {
+        return Ok(());
+    }
+    let held = state.access.iter().map(|(broker, it)| (state.namespace_holder(*broker), size(it)));
+    limit.check_share(state, (state.namespace_holder(broker), more), state.access.values().map(&size).sum(), held)
+}
+
+/// Takes a change from a backup. Shares are not checked, because they depend on the order in which tenants came.
+pub(super) fn restore(state: &mut State, broker: BrokerId, change: &AccessChange) {
+    let mut access = state.access.get(&broker).cloned().unwrap_or_default();
+    if state.broker(broker).is_some() && access.apply(change.clone()).is_ok() {
+        state.access.insert(broker, access);
+    }
+}
+
+/// A part of a backup with its broker, and where the next part begins.
+pub(super) fn entries(
+    state: &State,
+    from: AccessCursor,
+) -> Option<(BrokerId, Vec<AccessChange>, Option<AccessCursor>)> {
+    let mut brokers = state.access.range((Bound::Included(from.0), Bound::Unbounded));
+    let (&broker, access) = brokers.next()?;
+    let (after, mut part) = (from.1.filter(|_| broker == from.0), Vec::new());
+    if after.is_none() {
+        part.push(AccessChange::SetRules(access.rules.as_ref().clone()));
+        part.extend(access.lists.iter().flat_map(|list| list.parts(None)).map(AccessChange::List));
+    }
+    let users = Vec::from_iter(state.users_after(broker, after.as_deref().unwrap_or_default()).take(USERS_IN_PART));
+    part.extend(users.iter().map(|&(name, user)| AccessChange::CreateUser(name.clone(), user.clone())));
+    let next = match users.get(USERS_IN_PART - 1) {
+        Some(&(last, _)) => Some((broker, Some(last.clone()))),
+        None => brokers.next().map(|(next, _)| (*next, None)),
+    };
+    Some((broker, part, next))
+}

@@ -1,0 +1,67 @@
+//! Commands about API tokens with roles, and about the audit log.
+
+use std::sync::Arc;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::TokenId;
+use serde::{Deserialize, Serialize};
+
+use super::apply::{Answer, Cx};
+use super::audit::{self, AuditEvent, Ended};
+use super::command::CommandBody;
+use super::outcome::Outcome;
+use super::roles::{self, TokenGrant};
+use super::state::State;
+use super::tokens::{ApiToken, Scope};
+
+/// A command about administrators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
+pub enum Administer {
+    /// Creates an API token that may do less than everything in its scope.
+    CreateToken {
+        id: TokenId,
+        hash: [u8; 32],
+        name: String,
+        scope: Scope,
+        expires: Option<UnixMillis>,
+        grant: TokenGrant,
+    },
+    /// Carries out `change`, and writes to the audit log who asked for it and what came of it.
+    Audited { event: AuditEvent, change: Box<CommandBody> },
+    /// Writes something to the audit log that changes nothing else.
+    Note { event: AuditEvent, ended: Ended },
+    /// These API tokens were used at these times.
+    Used { tokens: Vec<(TokenId, UnixMillis)> },
+}
+
+impl State {
+    /// See [`ApiToken::last_used`].
+    pub fn last_used(&self, token: TokenId) -> Option<UnixMillis> {
+        self.token(token)?.last_used
+    }
+}
+
+pub(super) fn run(state: &mut State, cx: Cx, command: &Administer) -> Answer {
+    match command {
+        Administer::CreateToken { id, hash, name, scope, expires, grant } => {
+            let (name, created_on) = (name.clone(), cx.at);
+            let (id, hash, scope, expires) = (*id, *hash, *scope, *expires);
+            let (grant, last_used) = (grant.if_limited(), None);
+            roles::create(state, cx, ApiToken { id, hash, name, scope, created_on, expires, grant, last_used })
+        }
+        Administer::Audited { event, change } => audit::carry_out(state, cx, event, change),
+        Administer::Note { event, ended } => {
+            audit::note(state, cx, event, ended.clone());
+            Ok(Outcome::Done)
+        }
+        Administer::Used { tokens } => {
+            for (token, at) in tokens {
+                if let Some(token) = state.tokens.get_mut(token).map(Arc::make_mut) {
+                    token.last_used = token.last_used.max(Some(*at));
+                }
+            }
+            Ok(Outcome::Done)
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Push subscriptions.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, ClientId, PushId};
+use rookery_base::topics::{matches, validate_filter, validate_topic};
+use serde::{Deserialize, Serialize};
+
+use super::apply::{Answer, Cx, time_of_change};
+use super::brokers::headers::SecretHeaders;
+use super::brokers::{self, Broker, MAX_URL_BYTES};
+use super::journal::Change;
+use super::limits::BrokerLimits;
+use super::names::Name;
+use super::outcome::{Outcome, Refused};
+use super::shares::{SharedLimit, at_level};
+use super::state::State;
+
+/// Most push subscriptions of one broker.
+pub const MAX_PUSHES_OF_BROKER: usize = 32;
+/// Most push subscriptions of one account.
+pub const MAX_PUSHES_OF_ACCOUNT: usize = 512;
+/// Most push subscriptions of the cluster. Each has one request at a time, so this also bounds a node's requests.
+pub const MAX_PUSHES: usize = 2048;
+const SHARED: SharedLimit =
+    SharedLimit { what: "push subscriptions", account: MAX_PUSHES_OF_ACCOUNT, cluster: MAX_PUSHES };
+/// How often a request may fail before its messages are dead letters. One failure says little: a server may close an
+/// idle connection just when a request is on its way.
+pub const PUSH_ATTEMPTS: RangeInclusive<u32> = 2..=1000;
+/// Longest filter, and longest dead-letter topic, bytes.
+const MAX_TOPIC_BYTES: usize = 1024;
+/// The beginning of the client ID of a push subscription's session.
+const CLIENT_PREFIX: &str = "$push/";
+
+/// A push subscription: nodes send the messages that match its filter to its URL.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Push {
+    /// Its ID.
+    pub id: PushId,
+    /// Its broker.
+    pub broker: BrokerId,
+    /// Unique in its broker.
+    pub name: Name,
+    /// The topic filter. It never changes.
+    pub filter: String,
+    /// Where its messages go.
+    pub target: PushTarget,
+    /// Whether its messages wait, and no request is sent.
+    pub paused: bool,
+    /// When it was created.
+    pub created_on: UnixMillis,
+    /// When it was last changed. Each change gives it a later time.
+    pub modified_on: UnixMillis,
+}
+
+/// Where the messages of a push subscription go.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushTarget {
+    /// The tenant's server.
+    pub url: String,
+    /// The topic for messages that the server does not take. `None`: they are sent until it does.
+    pub dead_letter_topic: Option<String>,
+    /// How often a request may fail before its messages go to that topic; within [`PUSH_ATTEMPTS`].
+    pub attempts: u32,
+    /// Further headers in its requests.
+    pub headers: Option<SecretHeaders>,
+}
+
+/// What changes in a push subscription. `None` leaves a field as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
+pub struct PushPatch {
+    pub url: Option<String>,
+    pub dead_letter_topic: Option<Option<String>>,
+    pub attempts: Option<u32>,
+    pub paused: Option<bool>,
+    pub headers: Option<Option<SecretHeaders>>,
+}
+
+/// A change of push subscriptions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(missing_docs, reason = "the fields are documented in the records, where they have the same names")]
+pub enum PushChange {
+    Create { id: PushId, broker: BrokerId, name: Name, filter: String, target: PushTarget },
+    Update { broker: BrokerId, name: Name, patch: PushPatch },
+    Delete { broker: BrokerId, name: Name },
+}
+
+impl Push {
+    /// The client ID of its session.
+    pub fn client_id(&self) -> ClientId {
+        format!("{CLIENT_PREFIX}{}/{}", self.name, self.id).into()
+    }
+}
+
+/// Whether a client ID has the form of [`Push::client_id`]. No client from outside may have such an ID.
+pub fn is_push_client_id(id: &str) -> bool {
+    let parts = id.strip_prefix(CLIENT_PREFIX).and_then(|rest| rest.split_once('/'));
+    parts.is_some_and(|(_, id)| id.parse::<PushId>().is_ok())
+}
+
+impl State {
+    /// All push subscriptions.
+    pub fn pushes(&self) -> impl Iterator<Item = &Arc<Push>> {
+        self.pushes.values()
+    }
+
+    /// The push subscriptions of a broker, sorted by ID.
+    pub fn pushes_of(&self, broker: BrokerId) -> impl Iterator<Item = &Arc<Push>> {
+        self.pushes.range((broker, PushId(0))..=(broker, PushId(u128::MAX))).map(|(_, push)| push)
+    }
+
+    /// The push subscription with this ID.
+    pub fn push(&self, broker: BrokerId, id: PushId) -> Option<&Arc<Push>> {
+        self.pushes.get(&(broker, id))
+    }
+
+    /// The push subscription with this name.
+    ///
+    /// # Errors
+    /// The broker has none.
+    pub fn find_push(&self, broker: BrokerId, name: &Name) -> Result<&Arc<Push>, Refused> {
+        let found = self.pushes_of(broker).find(|push| push.name == *name);
+        found.ok_or_else(|| Refused::not_found(format!("the broker has no push subscription {name}")))
+    }
+}
+
+pub(super) fn run(state: &mut State, cx: Cx, change: &PushChange) -> Answer {
+    match change.clone() {
+        PushChange::Create { id, broker, name, filter, target } => {
+            let push = Push { id, broker, name, filter, target, paused: false, created_on: cx.at, modified_on: cx.at };
+            let limits = &check_room(state, &push)?.settings.limits;
+            let held = state.pushes().map(|other| (state.namespace_holder(other.broker), 1));
+            SHARED.check_share(state, (state.namespace_holder(broker), 1), state.pushes.len(), held)?;
+            check_filter("a push subscription", &push.filter, limits)?;
+            check_target(state, &push, limits)?;
+            store(state, push);
+            state.note(cx.index, Change::Broker { id: broker, restricts: false });
+        }
+        PushChange::Update { broker, name, patch } => {
+            let old = state.find_push(broker, &name)?;
+            let mut push = Push { modified_on: time_of_change(state, cx, old.modified_on), ..Push::clone(old) };
+            patch.apply_to(&mut push);
+            // It can be paused even if the broker's limits have been lowered since.
+            if push.target != old.target {
+                check_target(state, &push, &brokers::existing(state, broker)?.settings.limits)?;
+            }
+            store(state, push);
+        }
+        PushChange::Delete { broker, name } => {
+            let id = state.find_push(broker, &name)?.id;
+            state.pushes.remove(&(broker, id));
+            state.note(cx.index, Change::Broker { id: broker, restricts: false });
+        }
+    }
+    Ok(Outcome::Done)
+}
+
+/// Adds a push subscription of a backup.
+pub(super) fn restore(state: &mut State, push: &Push) {
+    if check_room(state, push).is_ok() {
+        store(state, push.clone());
+    }
+}
+
+/// The broker is deleted.
+pub(super) fn forget(state: &mut State, broker: BrokerId) {
+    for id in state.pushes_of(broker).map(|push| push.id).collect::<Vec<_>>() {
+        state.pushes.remove(&(broker, id));
+    }
+}
+
+fn store(state: &mut State, push: Push) {
+    state.pushes.insert((push.broker, push.id), Arc::new(push));
+}
+
+impl PushPatch {
+    fn apply_to(self, push: &mut Push) {
+        let PushTarget { url, dead_letter_topic, attempts, headers } = push.target.clone();
+        push.target = PushTarget {
+            url: self.url.unwrap_or(url),
+            dead_letter_topic: self.dead_letter_topic.unwrap_or(dead_letter_topic),
+            attempts: self.attempts.unwrap_or(attempts),
+            headers: self.headers.unwrap_or(headers),
+        };
+        push.paused = self.paused.unwrap_or(push.paused);
+    }
+}
+
+/// Checks that a new subscription has a broker, a free name and a place within the limits. Returns the broker.
+fn check_room<'a>(state: &'a State, push: &Push) -> Result<&'a Arc<Broker>, Refused> {
+    let broker = brokers::existing(state, push.broker)?;
+    if state.pushes_of(push.broker).any(|other| other.name == push.name || other.id == push.id) {
+        return Err(Refused::exists(format!("the broker has a push subscription {} already", push.name)));
+    }
+    let account = |id| Some(state.namespace(state.broker(id)?.namespace)?.account);
+    let own = account(push.broker);
+    for (owner, count, most) in [
+        ("a broker", state.pushes_of(push.broker).count(), MAX_PUSHES_OF_BROKER),
+        (
+            "an account",
+            state.pushes().filter(|other| account(other.broker) == own).count(),
+            at_level(state, MAX_PUSHES_OF_ACCOUNT),
+        ),
+        ("the cluster", state.pushes.len(), MAX_PUSHES),
+    ] {
+        if count >= most {
+            return Err(Refused::limit(format!("{owner} has at most {most} push subscriptions: delete one first")));
+        }
+    }
+    Ok(broker)
+}
+
+/// Checks the filter of `what`, which belongs to no client.
+pub(super) fn check_filter(what: &str, filter: &str, limits: &BrokerLimits) -> Result<(), Refused> {
+    let refuse = |why: &str| Err(Refused::invalid(format!("filter: {why}")));
+    match validate_filter(filter) {
+        Err(error) => refuse(&error.to_string()),
+        Ok(parsed) if parsed.share.is_some() => refuse(&format!("{what} cannot be a shared subscription")),
+        Ok(_) if filter.contains("${") => refuse(&format!("{what} has no variables such as ${{clientid}}")),
+        Ok(_) if !limits.wildcards && filter.contains(['+', '#']) => refuse("the broker's limit wildcards is off"),
+        Ok(_) => check_size("filter", filter, limits),
+    }
+}
+
+fn check_size(field: &str, topic: &str, limits: &BrokerLimits) -> Result<(), Refused> {
+    let (bytes, slashes) = (MAX_TOPIC_BYTES.min(limits.topic_bytes.into()), usize::from(limits.topic_slashes));
+    if topic.len() > bytes || topic.matches('/').count() > slashes {
+        return Err(Refused::invalid(format!("{field}: it may have at most {bytes} bytes and {slashes} slashes")));
+    }
+    Ok(())
+}
+
+fn check_target(state: &State, push: &Push, limits: &BrokerLimits) -> Result<(), Refused> {
+    let PushTarget { url, dead_letter_topic, attempts, .. } = &push.target;
+    if url.is_empty() || url.len() > MAX_URL_BYTES {
+        return Err(Refused::invalid(format!("url: it must have 1 to {MAX_URL_BYTES} bytes")));
+    }
+    if !PUSH_ATTEMPTS.contains(attempts) {
+        let (least, most) = PUSH_ATTEMPTS.into_inner();
+        return Err(Refused::invalid(format!("attempts: it must be a number from {least} to {most}")));
+    }
+    let Some(topic) = dead_letter_topic else { return Ok(()) };
+    let refuse = |why: &str| Err(Refused::invalid(format!("dead_letter_topic: {why}")));
+    match validate_topic(topic) {
+        Err(error) => refuse(&error.to_string()),
+        Ok(()) if topic.starts_with('$') => refuse("it must not begin with $"),
+        Ok(()) if comes_back(state, push, topic) => {
+            refuse("dead letters would come back to this subscription: choose a topic that its filter does not match")
+        }
+        Ok(()) => check_size("dead_letter_topic", topic, limits),
+    }
+}
+
+/// Whether a message with this topic reaches `push`, directly or as a dead letter of other subscriptions.
+fn comes_back(state: &State, push: &Push, topic: &str) -> bool {
+    let mut others: Vec<&Push> = state.pushes_of(push.broker).map(Arc::as_ref).filter(|it| it.id != push.id).collect();
+    let mut topics = vec![topic];
+    while let Some(topic) = topics.pop() {
+        if matches(&push.filter, topic) {
+            return true;
+        }
+        let reached: Vec<&Push>;
+        (reached, others) = others.into_iter().partition(|other| matches(&other.filter, topic));
+        topics.extend(reached.into_iter().filter_map(|other| other.target.dead_letter_topic.as_deref()));
+    }
+    false
+}

@@ -1,0 +1,42 @@
+//! What commands have done to queues and notes that the shard's leader must act on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rookery_base::ids::BrokerId;
+
+use super::{ClaimKey, FilterChange};
+pub(super) use crate::worker_api::{Fate, ReportedMessages as Messages};
+use crate::worker_api::{QueueReport, QueueReports};
+
+/// It is no part of the replicated state, so all are equal.
+#[derive(Clone, Debug, Default)]
+pub struct News {
+    /// The messages that were dropped.
+    pub dropped: BTreeMap<BrokerId, QueueReports>,
+    /// The shared queues that have changed otherwise than by getting messages.
+    pub shared: BTreeSet<ClaimKey>,
+    /// Whether notes without a session have changed.
+    pub has_leftovers: bool,
+    /// The changes of the filters, each with the version that it has made.
+    pub filters: Vec<(u64, FilterChange)>,
+}
+
+impl News {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.dropped.is_empty() && self.shared.is_empty() && !self.has_leftovers && self.filters.is_empty()
+    }
+
+    pub(super) fn add(&mut self, owner: &ClaimKey, fate: Fate, count: u64, messages: impl FnOnce() -> Messages) {
+        let report = || QueueReport { owner: owner.client.clone(), fate, messages: messages() };
+        self.dropped.entry(owner.broker).or_default().add(fate, count, report);
+    }
+}
+
+impl PartialEq for News {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for News {}

@@ -1,0 +1,206 @@
+//! `Append`: what one worker sends to a shard for the queues of its sessions. `enqueue` applies it.
+//!
+//! Each worker of each incarnation numbers its items for a shard from 0, and the shard takes only the next one. So a
+//! command may be repeated, in whole or in part, and none overtakes another.
+
+use bytes::{Bytes, BytesMut};
+use rookery_base::clock::UnixMillis;
+use rookery_base::consensus::UnknownCommand;
+use rookery_base::ids::{BrokerId, Epoch, GroupId, Incarnation, QueueId, SessionId, SessionName, WorkerId};
+use serde::{Deserialize, Serialize, Serializer};
+
+use super::queue_limits::{BrokerFill, QueueLimits};
+use crate::command::{decode, encode};
+use crate::worker_api::Run;
+
+/// The first byte. That of a [`Command`](crate::Command) is 1.
+const VERSION: u8 = 2;
+
+/// The command. It can be large, so it borrows its topics and contents from the encoded bytes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Append<'a> {
+    /// What holds for all its items.
+    pub head: AppendHead,
+    /// The items, in order.
+    #[serde(borrow)]
+    pub runs: Vec<AppendRun<'a>>,
+}
+
+/// Who sends an [`Append`], and when.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendHead {
+    /// The node and its incarnation.
+    pub incarnation: Incarnation,
+    /// Its worker.
+    pub worker: WorkerId,
+    /// The number of the first item.
+    pub first: u64,
+    /// The cluster time.
+    pub at: UnixMillis,
+    /// Incarnations that have ended. Their clients may publish here now, so their late commands must not count.
+    pub ended: Vec<Incarnation>,
+}
+
+/// Items of one broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendRun<'a> {
+    /// The broker.
+    pub broker: BrokerId,
+    /// Its limits, as the proposer knows them.
+    pub limits: QueueLimits,
+    /// How full its queues in all shards are, as the proposer knows it.
+    pub fill: BrokerFill,
+    /// The items.
+    #[serde(borrow)]
+    pub items: Vec<Item<'a>>,
+}
+
+/// One step of a worker's stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Item<'a> {
+    /// A message for queues.
+    Publish(#[serde(borrow)] Publish<'a>),
+    /// A QoS 2 handshake is over. The next publish with its packet identifier is a new message.
+    Release(Handshake),
+    /// All retained messages for a subscription are in the session's queue.
+    RetainedQueued {
+        /// The client.
+        client: &'a str,
+        /// The epoch of its connection.
+        epoch: Epoch,
+        /// The subscription.
+        filter: &'a str,
+    },
+}
+
+/// A message. Only named queues take one of QoS 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Publish<'a> {
+    /// Its topic name.
+    pub topic: &'a str,
+    /// Its QoS.
+    pub qos: u8,
+    /// Its Message Expiry Interval, seconds.
+    pub expiry: Option<u32>,
+    /// Who gets it.
+    #[serde(borrow)]
+    pub to: Receivers<'a>,
+    /// The rest of the message, encoded by the broker.
+    #[serde(serialize_with = "at_once")]
+    pub content: &'a [u8],
+}
+
+/// Who gets a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Receivers<'a> {
+    /// The sessions and shared queues with a matching filter.
+    Subscribers(#[serde(borrow)] Matching<'a>),
+    /// One session, whatever it is subscribed to.
+    Session {
+        /// Its client.
+        client: &'a str,
+        /// The options of a subscription, by which the message is delivered.
+        options: u64,
+        /// Why the session gets it.
+        reason: Addressed,
+    },
+    /// These sessions, whatever they are subscribed to: the ID of each in 8 bytes, big-endian.
+    Sessions(#[serde(serialize_with = "at_once")] &'a [u8]),
+}
+
+/// What decides about the subscribers of a message, besides its topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Matching<'a> {
+    /// The publisher's session, if it is in this shard. Its subscriptions with No Local do not count.
+    pub publisher: Option<SessionId>,
+    /// Set if the message may be published again, and must be queued only once.
+    pub once: Option<Once>,
+    /// Messages with the same key go to the same member of a shared subscription. 0: to any member.
+    pub share_key: u32,
+    /// The shared subscriptions whose members got the message directly: the `topics::name_hash` of each, big-endian.
+    #[serde(serialize_with = "at_once")]
+    pub served: &'a [u8],
+}
+
+/// Identifies a message that may be published again, by any worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Once {
+    /// A QoS 2 publish of a client with a session.
+    Handshake(Handshake),
+    /// A will, by its shard and the epoch of the connection that left it.
+    Will(GroupId, Epoch),
+    /// A client event, by its shard and its number there.
+    Event(GroupId, u64),
+}
+
+/// The QoS 2 handshake of a publisher with a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Handshake {
+    /// The publisher.
+    pub session: SessionName,
+    /// The packet identifier.
+    pub packet_id: u16,
+}
+
+/// Why a message goes to one session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Addressed {
+    /// It is for the client, whichever session that has.
+    Private,
+    /// It is a retained message for a subscription of the connection with this epoch.
+    Retained(Epoch),
+    /// A shared queue has assigned it to this session. Its assignments have rising numbers.
+    Assigned {
+        /// The session.
+        session: SessionId,
+        /// The shared queue, and its shard.
+        from: (GroupId, QueueId),
+        /// The number of the assignment.
+        number: u64,
+    },
+}
+
+/// serde would write a slice byte by byte.
+fn at_once<S: Serializer>(bytes: &&[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(bytes)
+}
+
+impl Item<'_> {
+    /// Encodes it for [`Append::join`].
+    pub fn encode(&self, to: &mut BytesMut) {
+        // Writing to a buffer that grows cannot fail.
+        *to = postcard::to_extend(self, std::mem::take(to)).unwrap_or_default();
+    }
+
+    /// The same for a publish, without its content. The caller adds `content_bytes` bytes in its place.
+    pub fn encode_head(publish: &Publish<'_>, content_bytes: usize, to: &mut BytesMut) {
+        const PUBLISH: u8 = 0;
+        let head = (PUBLISH, publish.topic, publish.qos, publish.expiry, publish.to, content_bytes);
+        // Writing to a buffer that grows cannot fail.
+        *to = postcard::to_extend(&head, std::mem::take(to)).unwrap_or_default();
+    }
+}
+
+impl<'a> Append<'a> {
+    /// Encodes it for the log.
+    pub fn encode(&self) -> Bytes {
+        encode(VERSION, self)
+    }
+
+    /// The same bytes, from runs whose bodies are encoded items.
+    pub fn join(head: &AppendHead, runs: &[&Run], terms: impl Fn(BrokerId) -> (QueueLimits, BrokerFill)) -> Bytes {
+        let mut command = Vec::with_capacity(runs.iter().map(|run| run.body.len() + 64).sum::<usize>() + 64);
+        // Writing to a vector cannot fail.
+        command = postcard::to_extend(&(VERSION, head, runs.len()), command).unwrap_or_default();
+        for run in runs {
+            command = postcard::to_extend(&(run.broker, terms(run.broker), run.count), command).unwrap_or_default();
+            command.extend_from_slice(&run.body);
+        }
+        command.into()
+    }
+
+    /// Decodes a command of the log; `None` if it is of another kind.
+    pub fn decode(bytes: &'a [u8]) -> Option<Result<Self, UnknownCommand>> {
+        (bytes.first() == Some(&VERSION)).then(|| decode(VERSION, bytes, "shard append"))
+    }
+}

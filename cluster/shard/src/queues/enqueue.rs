@@ -1,0 +1,191 @@
+//! Applies an [`Append`]: puts its messages into the queues that they match. The order of the log decides between a
+//! publish and a SUBSCRIBE.
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Epoch, Incarnation, QueueId};
+use rookery_base::topics::name_hash;
+use rookery_storage::messages::Key;
+
+use super::append::{Addressed, Append, AppendRun, Item, Matching, Once, Publish, Receivers};
+use super::queue_limits::{BrokerFill, QueueLimits, WhenFull};
+use super::queued::{Delivery, Queued, QueuedMessage, UNREAD};
+use crate::news::{Fate, Messages};
+use crate::{ClaimKey, Effect, Outcome, Queue, Refusal, ShardState};
+
+/// The queues that get a message, and how.
+type Found = Vec<(QueueId, Delivery)>;
+
+impl ShardState {
+    /// Takes the items that are next in their worker's stream, until `out` is full. Adds their messages to `out`.
+    pub fn append(&mut self, append: &Append<'_>, out: &mut Queued, effects: &mut Vec<Effect>) -> Outcome {
+        let Append { head, runs } = append;
+        let stream = (head.incarnation, head.worker);
+        head.ended.iter().for_each(|ended| _ = self.expire(*ended, effects));
+        if self.has_ended(head.incarnation) {
+            return Outcome::Refused(Refusal::Expired);
+        }
+        let mut next = self.queues.streams.get(&stream).copied().unwrap_or(0);
+        if head.first > next || !self.has_queues() {
+            return Outcome::Appended { next };
+        }
+        self.end_earlier_incarnations(head.incarnation, effects);
+        let (mut taken_before, mut found) = (next - head.first, Found::new());
+        for run in runs {
+            let skipped = taken_before.min(run.items.len() as u64);
+            taken_before -= skipped;
+            self.change_limits(run.broker, run.limits);
+            for item in &run.items[skipped as usize..] {
+                if out.is_full() {
+                    break;
+                }
+                match item {
+                    Item::Publish(publish) => {
+                        self.find_receivers(run.broker, publish, &mut found);
+                        self.enqueue((run, head.at), publish, &found, out);
+                    }
+                    Item::Release(handshake) => self.queues.seen.release(run.broker, handshake),
+                    &Item::RetainedQueued { client, epoch, filter } => {
+                        self.retained_queued(&ClaimKey { broker: run.broker, client: client.into() }, epoch, filter);
+                    }
+                }
+                next += 1;
+            }
+        }
+        self.queues.note_command();
+        if self.queues.streams.insert(stream, next).is_none() {
+            self.count(head.incarnation);
+        }
+        Outcome::Appended { next }
+    }
+
+    fn find_receivers(&mut self, broker: BrokerId, publish: &Publish<'_>, found: &mut Found) {
+        found.clear();
+        match publish.to {
+            // No index is made for it, because nothing would remove that again.
+            Receivers::Subscribers(_) if !self.tally(broker).has_queues() => {}
+            Receivers::Subscribers(matching) => self.find_subscribers(broker, publish.topic, &matching, found),
+            Receivers::Sessions(ids) => {
+                let ids = ids.as_chunks().0.iter().map(|id| QueueId(u64::from_be_bytes(*id)));
+                let known = ids.filter(|id| self.queue(*id).is_some_and(|queue| queue.owner.broker == broker));
+                found.extend(known.map(|id| (id, Delivery::by(publish.qos.into()))));
+            }
+            Receivers::Session { client, options, reason } => {
+                let queue = self.addressee(&ClaimKey { broker, client: client.into() }, reason);
+                let is_stored_copy = matches!(reason, Addressed::Retained(_));
+                found.extend(queue.map(|queue| (queue, Delivery { is_stored_copy, ..Delivery::by(options) })));
+            }
+        }
+        found.retain_mut(|(queue, delivery)| {
+            delivery.qos = delivery.qos.min(publish.qos);
+            delivery.qos > 0 || delivery.is_shared && self.queue(*queue).is_some_and(Queue::is_named)
+        });
+        if let Receivers::Subscribers(Matching { once: Some(once), .. }) = publish.to
+            && !found.is_empty()
+            && !self.queues.seen.is_new(broker, once)
+        {
+            found.clear();
+        }
+    }
+
+    fn find_subscribers(&mut self, broker: BrokerId, topic: &str, matching: &Matching<'_>, found: &mut Found) {
+        self.subscribers.of(broker, &self.sessions, &self.queues).find(topic, matching.publisher, found);
+        let was_served = |queue: &QueueId| {
+            let name = self.queues.by_id.get(queue).map(|it| name_hash(&it.owner.client).to_be_bytes());
+            name.is_some_and(|name| matching.served.chunks(name.len()).any(|served| served == name))
+        };
+        found.retain_mut(|(queue, delivery)| {
+            if delivery.is_shared {
+                delivery.id = matching.share_key;
+            }
+            !delivery.is_shared || matching.served.is_empty() || !was_served(queue)
+        });
+    }
+
+    /// The queue of the client's session, if that is to get the message.
+    fn addressee(&mut self, key: &ClaimKey, reason: Addressed) -> Option<QueueId> {
+        let id = self.sessions.get(key)?.id;
+        let gets_it = match reason {
+            Addressed::Private => true,
+            // The next connection reads the retained messages again.
+            Addressed::Retained(epoch) => self.holder(key).is_some_and(|held| held.epoch == epoch),
+            Addressed::Assigned { session, from, number } => {
+                session == id && self.queues.by_id.get_mut(&id.into())?.takes_assignment(from, number)
+            }
+        };
+        gets_it.then_some(id.into())
+    }
+
+    fn enqueue(
+        &mut self,
+        (run, at): (&AppendRun<'_>, UnixMillis),
+        publish: &Publish<'_>,
+        to: &Found,
+        out: &mut Queued,
+    ) {
+        // Nobody could be told of a refusal.
+        let has_no_answer = publish.qos == 0
+            || matches!(
+                publish.to,
+                Receivers::Subscribers(Matching { once: Some(Once::Will(..) | Once::Event(..)), .. })
+            );
+        let limits = match run.limits.when_full {
+            WhenFull::Refuse if has_no_answer => QueueLimits { when_full: WhenFull::DropNewest, ..run.limits },
+            _ => run.limits,
+        };
+        let (topic, content, lifetime) = (publish.topic, publish.content, limits.lifetime(publish.expiry));
+        let message = QueuedMessage { queued_at: at, lifetime, topic, content };
+        let mut body = None;
+        let taken = to.iter().filter_map(|&(queue, delivery)| match self.push(queue, &message, limits, run.fill) {
+            Ok(position) => Some((Key { queue, position }, delivery)),
+            Err(fate) => {
+                let messages = || Messages::Body(body.get_or_insert_with(|| message.encode()).clone());
+                self.queues.report(queue, fate, 1, messages);
+                None
+            }
+        });
+        out.add(&message, taken);
+        if run.limits.when_full == WhenFull::Refuse {
+            to.iter().for_each(|(queue, _)| self.refuse_if_full(*queue, run.limits));
+        }
+    }
+
+    /// Adds a message to a queue, and returns its position.
+    ///
+    /// # Errors
+    /// Why the message is dropped.
+    fn push(
+        &mut self,
+        id: QueueId,
+        message: &QueuedMessage<'_>,
+        limits: QueueLimits,
+        fill: BrokerFill,
+    ) -> Result<u64, Fate> {
+        let (oldest, pushed) =
+            self.queues.change(id, |queue| queue.push(message, limits, fill)).ok_or(Fate::QueueFull)?;
+        if (pushed.is_err() || !oldest.is_empty()) && self.end_if_lossless(id) {
+            return Err(Fate::SessionEnded);
+        }
+        for positions in oldest {
+            self.queues
+                .report(id, Fate::Displaced, positions.end - positions.start, || Messages::Stored(id, positions));
+        }
+        pushed
+    }
+
+    pub(crate) fn retained_queued(&mut self, key: &ClaimKey, epoch: Epoch, filter: &str) {
+        let session = self.sessions.get(key).filter(|_| self.holder(key).is_some_and(|held| held.epoch == epoch));
+        if let Some(options) = session.and_then(|session| session.subscriptions.get(filter)) {
+            self.change_subscriptions(key, &[(filter.into(), Some(options & !UNREAD))]);
+        }
+    }
+
+    /// Forgets the streams of `incarnation` and of the earlier ones of its node.
+    pub(crate) fn end_append_streams(&mut self, incarnation: Incarnation) {
+        let has_ended = |of: &Incarnation| of.node == incarnation.node && of.number <= incarnation.number;
+        let ended: Vec<_> = self.queues.streams.keys().filter(|(of, _)| has_ended(of)).copied().collect();
+        for stream in ended {
+            self.queues.streams.remove(&stream);
+            self.discount(stream.0);
+        }
+    }
+}

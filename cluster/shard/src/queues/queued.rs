@@ -1,0 +1,185 @@
+//! A message as it is in a queue: its tag and its body in the [message store](rookery_storage::messages).
+//!
+//! The tag is the receiver's [`Delivery`], in the bits that the options of a subscription have. The body is the same
+//! for all receivers: time, lifetime and topic as postcard, then the content.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::QueueId;
+use rookery_storage::messages::Key;
+
+/// Messages that one Raft entry may add to queues, but for the receivers of its last publish. That bounds the memory
+/// and the time of an entry, however many sessions its publishes match.
+const PER_ENTRY: usize = 1 << 18;
+
+// The bits of a subscription's options, as the broker encodes them.
+const QOS: u64 = 0b11;
+pub(crate) const NO_LOCAL: u64 = 1 << 2;
+const RETAIN_AS_PUBLISHED: u64 = 1 << 3;
+/// The session has yet to get the retained messages for the subscription.
+pub const UNREAD: u64 = 1 << 4;
+const ID_SHIFT: u32 = 8;
+// Only in a tag.
+const MORE_IDS: u64 = 1 << 5;
+const STORED_COPY: u64 = 1 << 6;
+const SHARED: u64 = 1 << 7;
+
+/// How one session gets a message, by all its subscriptions that match (MQTT 5 §3.3.4).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delivery {
+    /// The QoS.
+    pub qos: u8,
+    /// Whether RETAIN stays as it was published.
+    pub retain_as_published: bool,
+    /// The highest Subscription Identifier; 0 if there is none. In a shared queue:
+    /// [`Matching::share_key`](crate::Matching::share_key).
+    pub id: u32,
+    /// Whether there were more identifiers. The client's worker finds them in its subscriptions, so that a message
+    /// takes a few bytes for each receiver however many there are.
+    pub has_more_ids: bool,
+    /// Whether it is a retained message for a new subscription.
+    pub is_stored_copy: bool,
+    /// Whether it is in a shared queue. The member that gets it applies its own options.
+    pub is_shared: bool,
+}
+
+impl Delivery {
+    /// By a shared queue.
+    pub(crate) const SHARED: Self =
+        Self { qos: 2, retain_as_published: true, id: 0, has_more_ids: false, is_stored_copy: false, is_shared: true };
+
+    /// By one subscription with these options.
+    pub(crate) fn by(options: u64) -> Self {
+        let (qos, id) = ((options & QOS).min(2) as u8, u32::try_from(options >> ID_SHIFT).unwrap_or(0));
+        Self { qos, retain_as_published: options & RETAIN_AS_PUBLISHED != 0, id, ..Self::default() }
+    }
+
+    /// Adds further subscriptions.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.qos = self.qos.max(other.qos);
+        self.retain_as_published |= other.retain_as_published;
+        self.has_more_ids |= other.has_more_ids || self.id > 0 && other.id > 0;
+        self.id = self.id.max(other.id);
+    }
+
+    /// Its form in the store.
+    pub fn tag(self) -> u64 {
+        let flags = [
+            (self.retain_as_published, RETAIN_AS_PUBLISHED),
+            (self.has_more_ids, MORE_IDS),
+            (self.is_stored_copy, STORED_COPY),
+            (self.is_shared, SHARED),
+        ];
+        let flags: u64 = flags.into_iter().map(|(is_set, bit)| if is_set { bit } else { 0 }).sum();
+        u64::from(self.qos) | flags | u64::from(self.id) << ID_SHIFT
+    }
+
+    /// The inverse of [`Delivery::tag`].
+    pub fn of_tag(tag: u64) -> Self {
+        let [has_more_ids, is_stored_copy, is_shared] = [MORE_IDS, STORED_COPY, SHARED].map(|bit| tag & bit != 0);
+        Self { has_more_ids, is_stored_copy, is_shared, ..Self::by(tag) }
+    }
+}
+
+/// The body of a message in a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueuedMessage<'a> {
+    /// The cluster time at which it was queued.
+    pub queued_at: UnixMillis,
+    /// How long it may wait, seconds. 0: for ever.
+    pub lifetime: u32,
+    /// See [`Publish::topic`](crate::Publish::topic).
+    pub topic: &'a str,
+    /// See [`Publish::content`](crate::Publish::content).
+    pub content: &'a [u8],
+}
+
+impl<'a> QueuedMessage<'a> {
+    /// `None` if no shard has made this message.
+    pub fn decode(body: &'a [u8]) -> Option<Self> {
+        let ((queued_at, lifetime, topic), content) = postcard::take_from_bytes(body).ok()?;
+        Some(Self { queued_at, lifetime, topic, content })
+    }
+
+    /// Its form in the store.
+    pub fn encode(&self) -> Bytes {
+        self.append_to(Vec::new()).into()
+    }
+
+    fn append_to(&self, bytes: Vec<u8>) -> Vec<u8> {
+        // Writing to a vector cannot fail.
+        let mut bytes = postcard::to_extend(&(self.queued_at, self.lifetime, self.topic), bytes).unwrap_or_default();
+        bytes.extend_from_slice(self.content);
+        bytes
+    }
+
+    /// What it counts in its queue.
+    pub fn bytes(&self) -> u64 {
+        (self.topic.len() + self.content.len()) as u64
+    }
+
+    /// The cluster time at which it leaves its queue. `keep_s` is set for a log, see [`Queue::keep_s`](crate::Queue::keep_s).
+    pub(crate) fn leaves(&self, keep_s: Option<u32>) -> Option<UnixMillis> {
+        Self { lifetime: keep_s.unwrap_or(self.lifetime), ..*self }.expires()
+    }
+
+    /// The cluster time at which it expires.
+    pub fn expires(&self) -> Option<UnixMillis> {
+        (self.lifetime > 0).then(|| UnixMillis(self.queued_at.0.saturating_add(u64::from(self.lifetime) * 1000)))
+    }
+}
+
+/// The messages that commands have added to queues, on their way to the store.
+#[derive(Debug, Default)]
+pub struct Queued {
+    bodies: Vec<u8>,
+    /// The keys and tags of the messages.
+    messages: Vec<(Key, u64)>,
+    /// For each publish that a queue has taken: its place in `bodies`, and in `messages`.
+    publishes: Vec<(Range<usize>, Range<usize>)>,
+}
+
+impl Queued {
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.messages.is_empty()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.messages.len() >= PER_ENTRY
+    }
+
+    /// Adds the messages of one publish.
+    pub(crate) fn add(&mut self, message: &QueuedMessage<'_>, to: impl Iterator<Item = (Key, Delivery)>) {
+        let (body, first) = (self.bodies.len(), self.messages.len());
+        self.messages.extend(to.map(|(key, delivery)| (key, delivery.tag())));
+        if self.messages.len() > first {
+            self.bodies = message.append_to(std::mem::take(&mut self.bodies));
+            self.publishes.push((body..self.bodies.len(), first..self.messages.len()));
+        }
+    }
+
+    /// Adds a message that is encoded already.
+    pub(crate) fn add_stored(&mut self, key: Key, tag: u64, body: &[u8]) {
+        let (start, first) = (self.bodies.len(), self.messages.len());
+        self.bodies.extend_from_slice(body);
+        self.messages.push((key, tag));
+        self.publishes.push((start..self.bodies.len(), first..first + 1));
+    }
+
+    pub(crate) fn first_of(&self, queue: QueueId) -> Option<u64> {
+        self.messages.iter().find(|(key, _)| key.queue == queue).map(|(key, _)| key.position)
+    }
+
+    /// The queues that got them. One may come several times.
+    pub fn queues(&self) -> impl Iterator<Item = QueueId> {
+        self.messages.chunk_by(|(one, _), (next, _)| one.queue == next.queue).map(|same| same[0].0.queue)
+    }
+
+    /// Each body, with the keys and tags of its messages, in the order of the publishes.
+    pub fn by_body(&self) -> impl Iterator<Item = (&[u8], &[(Key, u64)])> {
+        self.publishes.iter().map(|(body, messages)| (&self.bodies[body.clone()], &self.messages[messages.clone()]))
+    }
+}

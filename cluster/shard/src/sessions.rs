@@ -1,0 +1,7 @@
+//! Persistent sessions: their records, their expiry, and each broker's limits for them.
+
+pub(crate) mod bounds;
+pub(crate) mod durable;
+pub(crate) mod forget;
+pub(crate) mod homes;
+pub(crate) mod roster;

@@ -1,0 +1,83 @@
+//! What administrators see of the sessions whose queues are in a shard.
+
+use std::ops::Bound;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{BrokerId, Epoch, NodeId};
+
+use super::durable::Session;
+use crate::worker_api::{
+    CLIENTS_PER_PAGE, ClientKey, ClientsFound, ClientsWanted, Seek, SeenClient, shown_subscriptions,
+};
+use crate::{ClaimKey, Delivery, Queue, ShardState};
+
+/// Most steps of one search, because the shard applies nothing in the meantime.
+const STEPS: usize = 20 * CLIENTS_PER_PAGE;
+
+impl ShardState {
+    /// A page of the sessions without a connection. `at` is this node and its time.
+    pub fn list_away(&self, wanted: &ClientsWanted, at: (NodeId, UnixMillis)) -> ClientsFound {
+        let key_of = |(broker, client): ClientKey| ClaimKey { broker, client };
+        let mut from = wanted.after.clone().map(key_of).map_or(Bound::Unbounded, Bound::Excluded);
+        let (mut clients, mut up_to) = (Vec::new(), None);
+        for _ in 0..STEPS {
+            let Some((key, session)) = self.sessions.range((from, Bound::Unbounded)).next() else {
+                return ClientsFound { clients, ..ClientsFound::default() };
+            };
+            let client = (key.broker, key.client.clone());
+            match wanted.seek(&client) {
+                Seek::Wanted => {
+                    clients.extend(self.see(key, session, at).filter(|_| self.holder(key).is_none()));
+                    (up_to, from) = (Some(client), Bound::Excluded(key.clone()));
+                }
+                Seek::SkipTo(next) => {
+                    (up_to, from) = (up_to.max(wanted.position_before(&next)), Bound::Included(key_of(next)));
+                }
+                Seek::End => return ClientsFound { clients, ..ClientsFound::default() },
+            }
+            if clients.len() >= wanted.most.clamp(1, CLIENTS_PER_PAGE) {
+                break;
+            }
+        }
+        ClientsFound { clients, up_to, ..ClientsFound::default() }
+    }
+
+    /// A client's session as if it had no connection, with its subscriptions.
+    pub fn describe_session(&self, key: &ClaimKey, at: (NodeId, UnixMillis)) -> Option<SeenClient> {
+        let session = self.sessions.get(key)?;
+        let subscriptions = session.subscriptions.iter().map(|(filter, options)| (filter.clone(), *options));
+        Some(SeenClient { subscriptions: shown_subscriptions(subscriptions), ..self.see(key, session, at)? })
+    }
+
+    fn see(&self, key: &ClaimKey, session: &Session, (node, now): (NodeId, UnixMillis)) -> Option<SeenClient> {
+        let (queue, count) = (self.queue(session.id)?, |count: u64| u32::try_from(count).unwrap_or(u32::MAX));
+        let (state, expiry) = (queue.state(), self.lasts(key, session).unwrap_or(0));
+        let sent: u64 = state.waiting.within(0..state.sent).map(|range| range.end - range.start).sum();
+        // After a crash, the time at which the session expires says about when its connection was lost.
+        let away_for =
+            session.ends.map_or(0, |ends| (u64::from(expiry) * 1000).saturating_sub(ends.saturating_sub(self.time)));
+        Some(SeenClient {
+            key: (key.broker, key.client.clone()),
+            node,
+            epoch: Epoch(0),
+            connection: None,
+            since: Some(queue.left_at()).filter(|at| at.0 > 0).unwrap_or(UnixMillis(now.0.saturating_sub(away_for))),
+            credential: String::new(),
+            session_expiry: expiry,
+            queued: count(queue.size().messages.saturating_sub(sent)),
+            unacknowledged: count(sent + state.releasing.count()),
+            subscribed: count(session.subscriptions.len() as u64),
+            subscriptions: Vec::new(),
+        })
+    }
+
+    /// The queues without a connection that have a filter for `topic`.
+    pub(crate) fn away_receivers(&mut self, broker: BrokerId, topic: &str) -> Vec<(&Queue, Delivery)> {
+        let mut found = Vec::new();
+        if self.has_queues() && self.tally(broker).has_queues() {
+            self.subscribers.of(broker, &self.sessions, &self.queues).find(topic, None, &mut found);
+        }
+        let queues = found.into_iter().filter_map(|(id, delivery)| Some((self.queue(id)?, delivery)));
+        queues.filter(|(queue, _)| !queue.is_served() && queue.keep_s().is_none()).collect()
+    }
+}

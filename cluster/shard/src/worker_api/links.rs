@@ -1,0 +1,48 @@
+//! What nodes tell administrators about the links that they run.
+
+use std::time::Duration;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{LinkId, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// A link that a node runs. Fields are only ever appended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SeenLink {
+    /// The link.
+    pub id: LinkId,
+    /// The node.
+    pub node: NodeId,
+    /// How it goes.
+    pub progress: LinkProgress,
+}
+
+/// How a link goes. A node knows this only for the time since it has run the link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkProgress {
+    /// The version of the link's record that the node goes by.
+    pub modified_on: UnixMillis,
+    /// The QoS that both brokers allow. `None` unless both have admitted the link and granted its subscriptions.
+    pub qos: Option<u8>,
+    /// Attempts that have failed since the link last worked.
+    pub failures: u32,
+    /// Messages that wait in this cluster.
+    pub backlog: u64,
+    /// About how long the oldest of them has waited.
+    pub lag: Duration,
+    /// The messages of the link's own broker, and those of the other one.
+    pub messages: [LinkCounts; 2],
+    /// When something last went wrong, and what.
+    pub error: Option<(UnixMillis, String)>,
+}
+
+/// What became of the messages of one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkCounts {
+    /// Their destination has acknowledged them, or they were sent with QoS 0.
+    pub carried: u64,
+    /// Dropped, because their destination will never take them.
+    pub refused: u64,
+    /// Left out, because they have been at their destination before.
+    pub looped: u64,
+}

@@ -1,0 +1,69 @@
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use rookery_base::clock::SystemClock;
+use rookery_base::disk::MemDisk;
+use rookery_base::ids::QueueId;
+use rookery_net::{PeerChannels, Purpose};
+use rookery_storage::messages::{Amount, Key, Keys, Message};
+
+use super::*;
+
+const DIR: &str = "/data/queues";
+
+fn key(queue: u64, position: u64) -> Key {
+    Key { queue: QueueId(queue), position }
+}
+
+/// Each queue in `waiting` has one message, and the message of each earlier queue is finished.
+fn retention(waiting: Range<u64>) -> Retention {
+    let first_message = |queue| key(queue, 0)..key(queue, 1);
+    let finished = (0..waiting.start).map(first_message).collect();
+    Retention { needed: waiting.map(first_message).collect(), kept: Keys::all().without(&finished) }
+}
+
+struct NoPeers;
+
+impl PeerChannels for NoPeers {
+    fn channel(&self, _: NodeId, _: Purpose) -> Option<tonic::transport::Channel> {
+        None
+    }
+
+    fn reset(&self, _: NodeId, _: Purpose) {}
+}
+
+#[tokio::test]
+async fn after_a_start_finished_files_go_at_once_and_merges_wait() {
+    for (after_start, files) in [(Duration::from_secs(3600), 4), (Duration::ZERO, 1)] {
+        let disk = Arc::new(MemDisk::new(1));
+        let before = MessageStore::open(disk.clone(), Path::new(DIR), GroupId(3), Budget::new(1 << 30)).unwrap();
+        for queue in 0..5 {
+            before.add_all([(&[queue as u8; 100][..], &[(key(queue, 0), 0)][..])]);
+            before.flush(Some(&retention(0..queue + 1))).unwrap();
+            before.saved(retention(0..queue + 1), 0);
+        }
+        before.close();
+
+        // A round asks for the other replicas when it has done all else.
+        let (round_ended, mut rounds) = tokio::sync::mpsc::channel(1);
+        let stores = MessageStores::new(StoresConfig {
+            disk,
+            dir: DIR.into(),
+            memory: 1 << 30,
+            peers: Arc::new(NoPeers),
+            clock: Arc::new(SystemClock),
+            upkeep: Upkeep { after_start, ..Upkeep::default() },
+            retention_of: |_| Ok(Retention::default()),
+            other_replicas: Box::new(move |_| round_ended.try_send(()).ok().map(|()| Vec::new())),
+        });
+        let store = stores.of(GroupId(3)).await.unwrap().store().clone();
+        store.saved(retention(1..5), 0);
+        rounds.recv().await.unwrap();
+        assert_eq!(store.on_disk().0, files);
+        for queue in 1..5 {
+            let read = store.read(key(queue, 0), Amount { messages: 1, bytes: usize::MAX }).unwrap();
+            assert_eq!(read, [Message { tag: 0, body: vec![queue as u8; 100].into() }]);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! A call before its sender is known. An action gets at the cluster only through the methods here.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::{AccountId, BrokerId, RequestId};
+use rookery_metadata::{AdminProtocol, Scope};
+
+use super::audit::{About, Trail};
+use super::authenticate::Identity;
+use super::parse::{modified_on, request_id};
+use super::refused::Why;
+use super::{Access, ApiError, ApiErrorKind, ApiResult, Caller, KeyRule, Service, Writer};
+
+/// Who asks for an action, and under which conditions.
+pub struct Call {
+    pub(super) service: Service,
+    /// The API token, or the key of an ingest.
+    pub(super) token: Option<String>,
+    /// The address from which the caller connected.
+    pub(super) address: Option<IpAddr>,
+    pub(super) protocol: AdminProtocol,
+    /// The action may only see this account, even if the token covers more.
+    pub(crate) account: Option<AccountId>,
+    /// Identifies the write. If a write with the same ID was carried out before, the caller gets its outcome.
+    pub(super) request: Option<RequestId>,
+    /// A change is refused if its namespace or broker was last changed at another time than this.
+    pub(super) modified_on: Option<UnixMillis>,
+    /// A page by its number: how many rows to skip, and the most rows to return.
+    pub(super) page: Option<(usize, usize)>,
+    /// The request has the method HEAD, so it must change nothing.
+    pub(super) is_head: bool,
+    /// Which key of an ingest is accepted instead of an API token.
+    pub(super) key: Option<KeyRule>,
+    pub(super) trail: Arc<Trail>,
+    /// The brokers that the action is about.
+    pub(super) brokers: Mutex<BTreeSet<BrokerId>>,
+}
+
+impl Call {
+    /// A call without conditions.
+    pub fn new(service: &Service, protocol: AdminProtocol, token: Option<&str>, address: Option<IpAddr>) -> Self {
+        let (account, request, modified_on, page, is_head, key, trail, brokers) = Default::default();
+        let (service, token) = (service.clone(), token.map(str::to_owned));
+        Self { service, token, address, protocol, account, request, modified_on, page, is_head, key, trail, brokers }
+    }
+
+    /// Carries out `action`. If a change is refused, the audit log gets that too.
+    ///
+    /// # Errors
+    /// See [`ApiErrorKind`], which says whether anything was changed.
+    pub async fn run<R, T, F>(self, action: impl FnOnce(Self, R) -> F, request: R) -> ApiResult<T>
+    where
+        F: Future<Output = ApiResult<T>>,
+    {
+        let (service, trail) = (self.service.clone(), self.trail.clone());
+        let error = match action(self, request).await {
+            Ok(_) if trail.is_pending() => ApiError::internal("bug: the action has not written its audit record"),
+            Ok(reply) => return Ok(reply),
+            Err(error) => error,
+        };
+        service.note_refusal(&trail, &error).await;
+        Err(error)
+    }
+
+    /// Makes the change depend on the `modified_on` that the caller has read, if the text is not empty.
+    pub(crate) fn if_unchanged(self, since: &str) -> ApiResult<Self> {
+        Ok(Self { modified_on: modified_on(since)?.or(self.modified_on), ..self })
+    }
+
+    /// Also accepts a key of an ingest.
+    pub(crate) fn or_key(self, key: KeyRule) -> Self {
+        Self { key: Some(key), ..self }
+    }
+
+    /// Admits an action that changes nothing and shows no secret. It has no audit record.
+    pub(crate) async fn read(self, access: Access) -> ApiResult<Caller> {
+        let (caller, _) = self.identify(access).await?;
+        permit(&caller, access).map(|()| caller)
+    }
+
+    /// Admits a change. `action` and `about` are its audit record. A retry with the same request ID gets the outcome of
+    /// the first try. `action` is part of that ID, so it must never be reworded.
+    pub(crate) async fn change(
+        self,
+        access: Access,
+        action: &'static str,
+        request: &str,
+        about: impl FnOnce(&Caller) -> About,
+    ) -> ApiResult<Writer> {
+        if self.is_head {
+            return Err(ApiError::new(ApiErrorKind::WrongMethod, "the method must be GET, not HEAD"));
+        }
+        let asked = request_id(request)?.or(self.request);
+        Ok(self.audited(access, action, about).await?.with_request(action, asked))
+    }
+
+    /// Admits an action that has an audit record but no request ID, such as one that hands out a secret. It calls
+    /// [`Writer::note`] before it answers, or else its caller gets an error instead of the reply.
+    pub(crate) async fn audited(
+        self,
+        access: Access,
+        action: &'static str,
+        about: impl FnOnce(&Caller) -> About,
+    ) -> ApiResult<Writer> {
+        let (caller, identity) = self.identify(access).await?;
+        caller.call.trail.begin(&caller, &identity, action, about(&caller));
+        permit(&caller, access).map(|()| Writer::new(caller))
+    }
+
+    async fn identify(self, access: Access) -> ApiResult<(Caller, Identity)> {
+        let (identity, state) = self.service.identify(&self, access.is_local).await?;
+        let scope = match self.account {
+            None => identity.scope,
+            Some(account) if identity.scope.covers(account) && state.account(account).is_some() => {
+                Scope::Account(account)
+            }
+            Some(account) => return Err(ApiError::not_found(format!("there is no account {account}"))),
+        };
+        let (grant, token) = (identity.grant, identity.token.clone());
+        Ok((Caller { call: Arc::new(self), scope, own_scope: identity.scope, grant, token, state }, identity))
+    }
+}
+
+fn permit(caller: &Caller, access: Access) -> ApiResult<()> {
+    access.permit(caller.scope, caller.grant).inspect_err(|_| caller.service().0.refused.count(Why::Forbidden))
+}

@@ -1,0 +1,197 @@
+//! The sender of a call, and what they may see of the metadata.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Deref;
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, join_all};
+use rookery_base::ids::{AccountId, BrokerId, NamespaceId, NodeId};
+use rookery_broker::core::Admitted;
+use rookery_edge::outbound::without_secrets;
+use rookery_metadata::{ApiToken, Broker, Namespace, Role, Scope, State, TokenGrant, Within};
+use rookery_shard::worker_api::{ClientsAsked, ClientsFound};
+
+use super::parse::{BrokerRef, Target};
+use super::{Access, ApiError, ApiResult, Call, Page, Service, Tools};
+
+/// An authenticated sender of a call, who may read. It derefs to the node's [`Tools`].
+#[derive(Clone)]
+pub struct Caller {
+    pub(super) call: Arc<Call>,
+    /// What the call covers.
+    pub scope: Scope,
+    /// What the credential covers. That is more than `scope` if the path of the request names an account.
+    pub own_scope: Scope,
+    /// How much of the scope it may use.
+    pub grant: TokenGrant,
+    /// The API token. The owner of a data folder and the holder of an ingest's key have none.
+    pub token: Option<Arc<ApiToken>>,
+    /// A state in which the token is valid. It includes everything that was acknowledged before the call (P1).
+    pub state: Arc<State>,
+}
+
+impl Deref for Caller {
+    type Target = Tools;
+
+    fn deref(&self) -> &Tools {
+        self.service().tools()
+    }
+}
+
+impl Caller {
+    pub(crate) fn service(&self) -> &Service {
+        &self.call.service
+    }
+
+    /// The same caller with a later state.
+    pub(crate) fn seeing(&self, state: Arc<State>) -> Self {
+        Self { state, ..self.clone() }
+    }
+
+    /// The same caller now, for an action that goes on answering. Fails if its API token is no longer valid.
+    pub(crate) async fn again(&self, access: Access) -> ApiResult<Self> {
+        let Call { service, protocol, token, address, account, .. } = &*self.call;
+        Call { account: *account, ..Call::new(service, *protocol, token.as_deref(), *address) }.read(access).await
+    }
+
+    /// Where the call comes from. The port is 0.
+    pub(crate) fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.call.address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0)
+    }
+
+    /// The rights with which the caller publishes and subscribes: every topic of the broker.
+    pub(crate) fn as_client(&self, target: &BrokerRef) -> ApiResult<Admitted> {
+        let broker = self.broker(target)?.id;
+        let no_token = || {
+            ApiError::forbidden(
+                "only an API token or a client's credential can publish and subscribe: `rookery token create` makes one",
+            )
+        };
+        self.messages.node().admit_program(broker, self.token.as_ref().ok_or_else(no_token)?).ok_or_else(broker_gone)
+    }
+
+    /// Whether the credential is that of an administrator of the whole cluster.
+    pub(crate) fn administers_cluster(&self) -> bool {
+        self.own_scope == Scope::All && self.grant.namespace.is_none() && self.grant.role == Role::Admin
+    }
+
+    /// Whether the caller may know of the namespace.
+    pub(crate) fn covers(&self, namespace: &Namespace) -> bool {
+        self.scope.covers(namespace.account) && self.grant.namespace.is_none_or(|own| own == namespace.id)
+    }
+
+    /// Whose records the caller sees in lists.
+    pub(crate) fn within(&self) -> Within {
+        match (self.scope, self.grant.namespace) {
+            (_, Some(namespace)) => Within::Namespace(namespace),
+            (Scope::Account(account), None) => Within::Account(account),
+            (Scope::All, None) => Within::Cluster,
+        }
+    }
+
+    /// The part of a list that the caller asks for. `after` and `most` are fields of the request.
+    pub(crate) fn page<'a>(&self, after: &'a str, most: u32) -> Page<'a> {
+        self.call.page.map_or(Page::after(after, most), |(skip, most)| Page { after, skip, most })
+    }
+
+    /// Whether replies must leave out everything that may be a secret.
+    pub(crate) fn is_viewer(&self) -> bool {
+        self.grant.role == Role::Viewer
+    }
+
+    /// A tenant's URL, as much of it as the caller may see.
+    pub(crate) fn shown_url(&self, url: &str) -> String {
+        if self.is_viewer() && !url.is_empty() { without_secrets(url) } else { url.to_owned() }
+    }
+
+    /// The account for something new.
+    pub(crate) fn account(&self, asked: Option<AccountId>) -> ApiResult<AccountId> {
+        match (self.scope, asked) {
+            (scope, Some(asked)) if scope.covers(asked) => Ok(asked),
+            (_, Some(asked)) => Err(ApiError::not_found(format!("there is no account {asked}"))),
+            (Scope::Account(own), None) => Ok(own),
+            (Scope::All, None) => {
+                let first = self.state.accounts().min_by_key(|account| (account.created_on, account.id));
+                first.map(|account| account.id).ok_or_else(|| ApiError::precondition("the cluster has no account"))
+            }
+        }
+    }
+
+    /// The namespace, if this caller may see it.
+    pub(crate) fn namespace(&self, target: &Target<NamespaceId>) -> ApiResult<&Arc<Namespace>> {
+        target
+            .find(&self.state)
+            .filter(|namespace| self.covers(namespace))
+            .ok_or_else(|| ApiError::not_found(format!("there is no namespace {:?}", target.text())))
+    }
+
+    /// The broker, if this caller may see it.
+    pub(crate) fn broker(&self, target: &BrokerRef) -> ApiResult<&Arc<Broker>> {
+        let (namespace, name) = (self.namespace(&target.namespace)?, target.broker.text());
+        target
+            .find(&self.state)
+            .inspect(|broker| self.note_broker(broker.id))
+            .ok_or_else(|| ApiError::not_found(format!("there is no broker {name:?} in namespace {}", namespace.name)))
+    }
+
+    /// The action is about this broker, so it need not wait for the homes of others.
+    pub(crate) fn note_broker(&self, broker: BrokerId) {
+        self.call.brokers.lock().insert(broker);
+    }
+
+    /// The node with that name, or else with that number.
+    pub(crate) fn node(&self, target: &str) -> ApiResult<NodeId> {
+        let by_id = || target.parse().ok().and_then(|id| self.state.node(NodeId(id)));
+        let found = self.state.find_node(target).or_else(by_id).map(|node| node.id);
+        found.ok_or_else(|| ApiError::not_found(format!("there is no node {target:?}")))
+    }
+
+    pub(crate) fn node_name(&self, node: NodeId) -> String {
+        self.state.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
+    }
+
+    /// What all live nodes say, and the names of those that did not answer.
+    pub(crate) async fn ask_nodes(&self, asked: ClientsAsked) -> (ClientsFound, Vec<String>) {
+        let (found, silent) = self.cluster.clients(self.state.live_set().keys().copied().collect(), asked).await;
+        (found, silent.into_iter().map(|node| self.node_name(node)).collect())
+    }
+
+    /// The answer of each node, with or without a lease, and the names of those that did not answer.
+    pub(crate) async fn ask_each<'a, T>(
+        &self,
+        ask: impl Fn(NodeId) -> BoxFuture<'a, Option<T>>,
+    ) -> (Vec<(NodeId, T)>, Vec<String>) {
+        let nodes = Vec::from_iter(self.state.nodes().map(|node| node.id));
+        let answers = join_all(nodes.iter().copied().map(ask)).await;
+        let (mut found, mut absent) = (Vec::new(), Vec::new());
+        for (node, answer) in nodes.into_iter().zip(answers) {
+            match answer {
+                Some(answer) => found.push((node, answer)),
+                None => absent.push(self.node_name(node)),
+            }
+        }
+        (found, absent)
+    }
+
+    /// The caller's API token, and its text.
+    pub(crate) fn own_token(&self) -> ApiResult<(&ApiToken, &str)> {
+        let missing = || ApiError::precondition("this needs an API token: `rookery token create NAME` makes one");
+        self.token.as_deref().zip(self.call.token.as_deref()).ok_or_else(missing)
+    }
+
+    /// Refuses a URL that nodes would not send requests to. `field` is its name in the request.
+    pub(crate) fn check_url(&self, field: &str, url: &str) -> ApiResult<()> {
+        self.outbound.check(url).map_err(|error| ApiError::invalid(format!("{field}: {error}")))
+    }
+}
+
+/// The broker with this id and its namespace.
+pub fn broker_by_id(state: &State, id: BrokerId) -> ApiResult<(&Arc<Namespace>, &Arc<Broker>)> {
+    let broker = state.broker(id).ok_or_else(broker_gone)?;
+    Ok((state.namespace(broker.namespace).ok_or_else(broker_gone)?, broker))
+}
+
+/// The write was committed, but the broker was deleted before it could be shown.
+pub fn broker_gone() -> ApiError {
+    ApiError::not_found("the broker was deleted meanwhile")
+}

@@ -1,0 +1,116 @@
+//! What actions need from the rest of the node.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rookery_base::consensus::{BoxFuture, GroupStatus, LogEnd};
+use rookery_base::distance::RoundTrip;
+use rookery_base::ids::{BrokerId, CellId, ClusterId, GroupId, LogIndex, NodeId};
+use rookery_base::topics::NamedQueue;
+use rookery_cluster::join::reach::Report;
+use rookery_delivery::ingest::IngestPort;
+use rookery_metadata::Undelivered;
+use rookery_net::membership::Member;
+use rookery_shard::worker_api::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
+
+/// Waits until a committed change is in force on every live node (P2).
+pub trait Everywhere: Send + Sync + 'static {
+    /// Resolves when every live node has applied the metadata up to `index` or has lost its lease. An error names the
+    /// nodes that did neither in time. The change is committed in any case.
+    fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>>;
+    /// The same for the nodes that serve in a home, with or without a lease of the cluster. False if that is not confirmed.
+    fn in_home(&self, _home: CellId, _index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+    /// Waits until the live nodes of a home serve the broker that was created at `index`. False if none does in time.
+    fn served_in_home(&self, _home: CellId, _index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+}
+
+/// The cluster as this node sees it.
+pub trait ClusterView: Send + Sync + 'static {
+    /// This node.
+    fn me(&self) -> NodeId;
+    /// Whether this node can serve clients; if not, why.
+    fn ready(&self) -> Readiness;
+    /// Whether the Raft groups of this node have all their replicas and a leader; if not, what is missing.
+    fn settled(&self) -> Readiness;
+    /// The Raft groups, by id.
+    fn groups(&self) -> Vec<(GroupId, GroupStatus)>;
+    /// The members as the failure detector sees them.
+    fn members(&self) -> Vec<Member>;
+    /// The round trips between nodes as far as this node knows them, each with the node that measured it.
+    fn round_trips(&self) -> Vec<(NodeId, RoundTrip)>;
+    /// Problems that clients may notice soon, with what to do.
+    fn warnings(&self) -> Vec<String>;
+    /// What this node and each other live node do not reach; `None` for a node that does not answer.
+    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
+        Box::pin(async { BTreeMap::new() })
+    }
+    /// Where the logs of a node's replicas end; `None` if it does not answer.
+    fn log_ends(&self, _node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
+        Box::pin(async { None })
+    }
+    /// What a node has refused lately; `None` if it does not answer.
+    fn refusals(&self, _node: NodeId, _wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
+        Box::pin(async { None })
+    }
+    /// What a node's ingests have not delivered; `None` if it does not answer.
+    fn backlog(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
+        Box::pin(async { Some(Vec::new()) })
+    }
+    /// A node's totals of the last hour; `None` if it does not answer.
+    fn history(&self, _node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
+        Box::pin(async { None })
+    }
+    /// A node's requests to a broker's on-publish hook, and to its hub's handlers; `None` if it does not answer.
+    fn hook_activity(&self, _node: NodeId, _broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
+        Box::pin(async { None })
+    }
+    /// What `nodes` say about clients, and which of the nodes did not answer in time.
+    fn clients(&self, nodes: Vec<NodeId>, _asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
+        Box::pin(async { (ClientsFound::default(), nodes) })
+    }
+    /// Gives the shards a named queue that the metadata has at the index `as_of`. False if some have not confirmed.
+    fn set_queue(&self, _queue: NamedQueue, _as_of: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+    /// Removes a deleted queue from the shards. False if some have not confirmed.
+    fn end_queue(&self, _queue: NamedQueue) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+    /// The ingests on this node.
+    fn ingests(&self) -> Option<&dyn IngestPort> {
+        None
+    }
+    /// A part of a backup, or why it cannot be made now.
+    fn backup(&self, _asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
+        Box::pin(async { Err("this node makes no backups".to_owned()) })
+    }
+}
+
+/// `Ok`, or the reason why not, in a few words.
+pub type Readiness = Result<(), String>;
+
+/// The part of a backup that a caller asks for.
+pub struct BackupAsked {
+    /// The key that encrypts private keys in the backup.
+    pub seal: [u8; 32],
+    /// The `next` of the previous part; empty for the first part.
+    pub after: Bytes,
+}
+
+/// A part of a backup.
+pub struct BackupPart {
+    /// The cluster that the backup is made of.
+    pub cluster: ClusterId,
+    /// How many session shards it has.
+    pub shards: u32,
+    /// The entries for the file, see `rookery_cluster::backup`.
+    pub items: Vec<Bytes>,
+    /// Where the next part begins; empty after the last one.
+    pub next: Bytes,
+    /// The names of nodes that are down, and whose queues are therefore missing.
+    pub absent: Vec<String>,
+}

@@ -1,0 +1,70 @@
+//! What an action needs of an API token.
+
+use rookery_metadata::{Role, Scope, TokenGrant};
+
+use super::{ApiError, ApiResult};
+
+/// The least role that may do something, and how much the API token must cover.
+#[derive(Clone, Copy, Debug)]
+pub struct Access {
+    role: Role,
+    reach: Reach,
+    /// What needs the role, for the error.
+    what: &'static str,
+    pub(super) is_local: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Reach {
+    /// What the action names, or nothing: a list has only what the token covers.
+    Named,
+    Account,
+    Cluster,
+}
+
+impl Access {
+    /// Any role, if the token covers what the action names.
+    pub const VIEWER: Self = Self { role: Role::Viewer, reach: Reach::Named, what: "this", is_local: false };
+    /// The same, for users and administrators.
+    pub const USER: Self = Self { role: Role::User, ..Self::VIEWER };
+    /// The same, for administrators.
+    pub const ADMIN: Self = Self { role: Role::Admin, ..Self::VIEWER };
+    /// To publish and subscribe. The least role is the one that can issue credentials for every topic. This node's copy
+    /// of the metadata is enough, as for clients that connect.
+    pub const MESSAGES: Self = Self::USER.needed("to publish and subscribe").local();
+
+    /// The token must cover a whole account.
+    pub const fn of_account(self) -> Self {
+        Self { reach: Reach::Account, ..self }
+    }
+
+    /// The token must cover the whole cluster.
+    pub const fn of_cluster(self) -> Self {
+        Self { reach: Reach::Cluster, ..self }
+    }
+
+    /// This node's copy of the metadata is enough, so the action also works without a majority.
+    pub const fn local(self) -> Self {
+        Self { is_local: true, ..self }
+    }
+
+    /// Names what needs the role, such as `to publish`.
+    pub const fn needed(self, what: &'static str) -> Self {
+        Self { what, ..self }
+    }
+
+    /// Refuses an API token with this scope and grant, whatever the action names.
+    pub(crate) fn permit(self, scope: Scope, grant: TokenGrant) -> ApiResult<()> {
+        if grant.role < self.role {
+            let (own, what, needed) = (grant.role.name(), self.what, self.role.name());
+            let why = format!("this API token has the role {own}, and {what} needs the role {needed}");
+            return Err(ApiError::forbidden(why));
+        }
+        Err(ApiError::forbidden(match (self.reach, scope, grant.namespace) {
+            (Reach::Named, ..) | (Reach::Account, _, None) | (Reach::Cluster, Scope::All, None) => return Ok(()),
+            (Reach::Account, _, Some(_)) => "this API token covers one namespace, not the whole account",
+            (Reach::Cluster, _, Some(_)) => "this API token covers one namespace, not the whole cluster",
+            (Reach::Cluster, Scope::Account(_), None) => "this API token covers one account, not the whole cluster",
+        }))
+    }
+}

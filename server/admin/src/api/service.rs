@@ -1,0 +1,141 @@
+//! The parts of the node that actions use, and what the API remembers of its callers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::ProposeError;
+use rookery_base::rng::SharedRng;
+use rookery_edge::auth::Sealer;
+use rookery_edge::local::Local;
+use rookery_edge::outbound::Outbound;
+use rookery_metadata::{Administer, CommandBody, Metadata, State};
+use tokio::sync::watch;
+
+use super::audit::Refusals;
+use super::health::Seen;
+use super::refused::Refused;
+use super::throttle::Throttle;
+use super::uses::Uses;
+use super::{ApiError, ApiErrorKind, ApiResult, Catalog, ClusterView, Everywhere};
+
+/// If a read takes longer than this, the service checks whether there is a majority at all.
+const PATIENCE: Duration = Duration::from_millis(300);
+
+/// Where clients and browsers connect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BrokerEndpoint {
+    /// `node.domain`.
+    pub domain: String,
+    /// The port of MQTT over TLS.
+    pub mqtts_port: u16,
+    /// The origin of this node's console, such as `https://node1:7949`. `None` if it has none.
+    pub console: Option<String>,
+}
+
+/// The parts of the node that actions use. The metadata is not among them: only a [`Writer`](super::Writer) changes it.
+#[derive(Clone)]
+pub struct Tools {
+    /// Encrypts and decrypts stored secrets.
+    pub sealer: Sealer,
+    /// The clock.
+    pub clock: SharedClock,
+    /// The source of random bytes.
+    pub rng: SharedRng,
+    /// Waits until other nodes respect a change.
+    pub everywhere: Arc<dyn Everywhere>,
+    /// What this node knows of the cluster.
+    pub cluster: Arc<dyn ClusterView>,
+    /// Where clients connect.
+    pub endpoint: BrokerEndpoint,
+    /// Publishes and subscribes for HTTP requests.
+    pub messages: Local,
+    /// Sends requests to URLs of tenants.
+    pub outbound: Arc<Outbound>,
+}
+
+impl Tools {
+    /// Encrypts new secrets with the same key as all others in `state`.
+    pub fn sealer_for(&self, state: &State) -> Sealer {
+        state.cluster().map_or_else(|| self.sealer.clone(), |cluster| self.sealer.like(&cluster.sealed_ca_key))
+    }
+}
+
+/// The API of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Service(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub metadata: Metadata,
+    pub tools: Tools,
+    pub catalog: Catalog,
+    pub throttle: Throttle,
+    pub refused: Refused,
+    pub refusals: Refusals,
+    pub uses: Uses,
+}
+
+impl Service {
+    /// A service with the resources in `catalog`.
+    pub fn new(metadata: Metadata, tools: Tools, catalog: Catalog) -> Self {
+        let (throttle, refused, refusals, uses) = Default::default();
+        Self(Arc::new(Shared { metadata, tools, catalog, throttle, refused, refusals, uses }))
+    }
+
+    /// What it was given.
+    pub fn tools(&self) -> &Tools {
+        &self.0.tools
+    }
+
+    /// This node's copy of the metadata, which may lag behind.
+    pub fn view(&self) -> Arc<State> {
+        self.0.metadata.view()
+    }
+
+    /// The same copy, as it changes.
+    pub fn watch(&self) -> watch::Receiver<Arc<State>> {
+        self.0.metadata.watch()
+    }
+
+    /// Writes when API tokens were last used. Runs as long as the node does, and waits for calls, so that an idle cluster
+    /// writes nothing.
+    pub async fn remember_uses(&self) {
+        loop {
+            self.0.uses.gathered().await;
+            for tokens in self.0.uses.take() {
+                // If this fails, the next use of these tokens is written instead.
+                let _ = self.0.metadata.propose(CommandBody::Administer(Administer::Used { tokens })).await;
+            }
+        }
+    }
+
+    /// How many calls were refused because of their API token, by reason.
+    pub fn refused(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.0.refused.all().into_iter()
+    }
+
+    /// A state that includes everything acknowledged before the call (P1). Without a majority, fails at once.
+    pub(crate) async fn read(&self) -> ApiResult<Arc<State>> {
+        let mut reading = std::pin::pin!(self.0.metadata.read());
+        loop {
+            match tokio::time::timeout(PATIENCE, &mut reading).await {
+                Ok(read) => return read.map_err(|error| self.explained(error)),
+                Err(_) => self.lost_majority(true).map_or(Ok(()), Err)?,
+            }
+        }
+    }
+
+    /// Explains why the metadata group did not answer.
+    pub(super) fn explained(&self, error: ProposeError) -> ApiError {
+        let missing = if error == ProposeError::Unavailable { self.lost_majority(false) } else { None };
+        missing.unwrap_or_else(|| error.into())
+    }
+
+    fn lost_majority(&self, certain: bool) -> Option<ApiError> {
+        let (state, cluster) = (self.view(), &self.tools().cluster);
+        let (members, groups) = (cluster.members(), cluster.groups());
+        let seen =
+            Seen { own: cluster.me(), state: &state, members: &members, groups: &groups, reports: &Default::default() };
+        seen.lost_majority(certain).map(|message| ApiError::new(ApiErrorKind::NoMajority, message))
+    }
+}

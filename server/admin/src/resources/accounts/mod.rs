@@ -1,0 +1,4 @@
+//! Accounts, which own namespaces.
+
+pub(crate) mod actions;
+pub(crate) mod api;

@@ -1,0 +1,187 @@
+//! Brokers in gRPC, REST and JSON.
+
+use std::collections::BTreeMap;
+
+use rookery_metadata::BrokerLimits;
+use rookery_proto::admin;
+
+use super::actions::limits::preset_limits;
+use super::actions::{create, delete, describe, free_name, list, update};
+use crate::api::Catalog;
+use crate::api::grpc::grpc;
+use crate::api::parse::non_empty;
+use crate::api::rest::fields::{
+    BROKER, DESCRIPTION, FORMER_NAME, Field, Kind, NAMESPACE, NEW_NAME, PRESETS, body, required,
+};
+use crate::api::rest::{BROKER_PATH, NAMESPACE_PATH, routes};
+use crate::api::view::{Id, Omitted, OrNull, Time, view};
+use crate::resources::credentials::actions::stored::{delete_credentials, list_credentials};
+use crate::resources::credentials::actions::{issue, revoke, show_revocations, unrevoke};
+use crate::resources::hooks::api as hooks;
+use crate::resources::hooks::api::Hook;
+use crate::resources::keys::actions::public_keys;
+
+view!(admin::Broker as "Broker", |it| {
+    id: Id,
+    name,
+    /// The name of its namespace.
+    namespace,
+    description,
+    /// How clients authenticate.
+    authType = it.auth_type.clone(),
+    /// The same as `authType`.
+    auth_type,
+    created_on: Time,
+    modified_on: Time,
+    /// Longest lifetime of new credentials, seconds; null: no limit.
+    expiration,
+    /// Where clients connect.
+    endpoint,
+    /// The hook for published messages, if there is one.
+    on_publish = Omitted(non_empty(it.on_publish_url.clone()).map(|url| Hook { url })),
+    /// The preset of its limits.
+    preset,
+    /// The limits that differ from the preset.
+    limits = own_limits(it),
+    /// The part of a certificate that is the client ID.
+    client_id_from,
+    /// The authority of clients' certificates, PEM.
+    client_ca: OrNull,
+    /// Names that it had before, and that still work.
+    former_names,
+    /// The URL in `on_publish`; empty: none.
+    on_publish_url,
+    /// Filters of the messages that go to the hook; empty: all messages.
+    on_publish_topics,
+    /// What happens to messages when the hook fails: `drop` or `deliver`.
+    on_publish_failure,
+    /// The names of the hook's own headers.
+    on_publish_headers,
+    /// Its signing keys, the oldest first.
+    keys,
+    /// Its home region.
+    home: OrNull,
+    /// With a home, the loss that it outlives: `zone` or `region`.
+    survive: OrNull,
+    /// With a home, what the home does while it is cut off from the cluster: `stop` or `serve`.
+    cut_off: OrNull,
+    /// With `serve`: for how many seconds.
+    cut_off_limit,
+    /// With a home: what its clients wait for, in words.
+    costs: OrNull,
+    /// With a home: which losses it outlives, in words.
+    bears: OrNull,
+});
+
+/// The limits that differ from the broker's preset.
+pub fn own_limits(broker: &admin::Broker) -> BTreeMap<String, String> {
+    let preset = preset_limits(&broker.preset).unwrap_or_default();
+    broker.limits.clone().into_iter().filter(|(name, text)| preset.get(name.as_str()) != Some(text)).collect()
+}
+
+const EXPIRATION: Field = body(
+    "expiration",
+    Kind::Seconds,
+    "Longest lifetime of credentials issued from now on, seconds; -1 or null: no limit.",
+);
+const PRESET: Field = body("preset", PRESETS, "Sets all limits to those of this preset.");
+const LIMITS: Field = body("limits", Kind::Limits, "Limits that differ from the preset, by name.");
+const AUTH_TYPE: Field = body(
+    "auth_type",
+    Kind::Word(&["TOKEN", "MTLS", "MTLS_AND_TOKEN", "MTLS_OR_TOKEN"]),
+    "What clients must show: a token, a certificate, both for the same client ID, or either.",
+);
+const CLIENT_ID_FROM: Field = body(
+    "client_id_from",
+    Kind::Word(&["CN", "SAN_DNS", "SAN_URI", "SAN_EMAIL"]),
+    "The part of a certificate that is the client ID.",
+);
+const CLIENT_CA: Field = body(
+    "client_ca",
+    Kind::Text,
+    "The authority of clients' certificates: `own` for a new one of the broker, or the certificates of another one, PEM. Certificates of the earlier one are no longer valid.",
+);
+
+const HOME: Field =
+    body("home", Kind::Text, "The region whose nodes serve it; default: all nodes. It cannot be changed.");
+const SURVIVE: Field =
+    body("survive", Kind::Word(&["zone", "region"]), "With a home, the loss that it outlives. It cannot be changed.");
+const CUT_OFF: Field =
+    body("cut_off", Kind::Word(&["stop", "serve"]), "What its home does while it is cut off from the cluster.");
+const CUT_OFF_LIMIT: Field =
+    body("cut_off_limit", Kind::Seconds, "With `serve`: for how many seconds, from 10 to 30 days; default: one day.");
+
+struct Limit {
+    name: String,
+    value: String,
+    meaning: String,
+    choices: Vec<String>,
+}
+
+view!(Limit as "Limit", |it| {
+    name, value, meaning,
+    /// The values that it can have; empty for a number.
+    choices,
+});
+
+fn all_limits(mut broker: admin::Broker) -> Vec<Limit> {
+    let rows = BrokerLimits::default().entries().into_iter().filter_map(|entry| {
+        let (name, value) = broker.limits.remove_entry(entry.key)?;
+        Some(Limit {
+            name,
+            value,
+            meaning: entry.doc.to_owned(),
+            choices: entry.words.iter().map(ToString::to_string).collect(),
+        })
+    });
+    rows.collect()
+}
+
+pub fn register(catalog: &mut Catalog) {
+    grpc!(catalog, admin::brokers_server::{Brokers, BrokersServer} {
+        create(CreateBrokerRequest) -> Broker;
+        update(UpdateBrokerRequest) -> Broker;
+        list(ListBrokersRequest) -> ListBrokersReply { brokers };
+        describe(DescribeBrokerRequest) -> Broker;
+        delete(DeleteBrokerRequest) -> DeleteBrokerReply {};
+        free_name(FreeBrokerNameRequest) -> FreeNameReply {};
+        issue(IssueRequest) -> IssueReply;
+        revoke(RevokeRequest) -> RevokeReply;
+        unrevoke(UnrevokeRequest) -> UnrevokeReply;
+        show_revocations(ShowRevocationsRequest) -> ShowRevocationsReply { revocations };
+        list_credentials(ListCredentialsRequest) -> ListCredentialsReply;
+        delete_credentials(DeleteCredentialsRequest) -> DeleteCredentialsReply;
+        public_keys(PublicKeysRequest) -> PublicKeysReply;
+    });
+    routes! { catalog, admin:
+        /// Lists all limits of a broker, also those that it has from its preset.
+        GET BROKER_PATH "/limits", listLimits:
+            describe(DescribeBrokerRequest { namespace: NAMESPACE, broker: BROKER }).map(all_limits);
+        /// Lists the brokers of a namespace by name.
+        GET NAMESPACE_PATH "/brokers", listBrokers: list(ListBrokersRequest { namespace: NAMESPACE });
+        /// Creates a broker, which gets its own host name and signing keys.
+        POST NAMESPACE_PATH "/brokers", createBroker [etag]: create(CreateBrokerRequest {
+            namespace: NAMESPACE,
+            name: required(body("name", Kind::Name, "Unique in its namespace; the first part of the host name.")),
+            description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
+            auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA,
+            home: HOME, survive: SURVIVE, cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
+            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE, on_publish_headers: hooks::HEADERS,
+        });
+        /// Describes a broker.
+        GET BROKER_PATH, describeBroker [etag]: describe(DescribeBrokerRequest { namespace: NAMESPACE, broker: BROKER });
+        /// Changes a broker. Fields that the body does not have stay as they are.
+        PATCH BROKER_PATH, updateBroker [etag, if_match]: update(UpdateBrokerRequest {
+            namespace: NAMESPACE, broker: BROKER,
+            description: DESCRIPTION, expiration: EXPIRATION, on_publish_url: hooks::URL, preset: PRESET, limits: LIMITS,
+            auth_type: AUTH_TYPE, client_id_from: CLIENT_ID_FROM, client_ca: CLIENT_CA, name: NEW_NAME,
+            cut_off: CUT_OFF, cut_off_limit: CUT_OFF_LIMIT,
+            on_publish_topics: hooks::TOPICS, on_publish_failure: hooks::FAILURE, on_publish_headers: hooks::HEADERS,
+        });
+        /// Deletes a broker. Its clients are disconnected on every node before the answer.
+        DELETE BROKER_PATH, deleteBroker [if_match]: delete(DeleteBrokerRequest { namespace: NAMESPACE, broker: BROKER });
+        /// Gives up a former name of a broker. Its host name ends, and others can take the name.
+        DELETE BROKER_PATH "/former_names/{name}", freeBrokerName [if_match]:
+        free_name(FreeBrokerNameRequest { namespace: NAMESPACE, broker: BROKER, name: FORMER_NAME });
+    }
+}

@@ -1,0 +1,80 @@
+//! Turns the nodes' reports into status messages about broken links, unavailable session shards and disks that hang.
+
+use std::collections::BTreeMap;
+
+use rookery_base::ids::NodeId;
+use rookery_cluster::join::reach::{BrokenLink, Fault, Report};
+use rookery_proto::admin;
+
+use crate::api::health::{Seen, shards_named};
+
+impl Seen<'_> {
+    /// Broken links, shards whose leader does not answer, disks that hang, and nodes that are starting or stopping.
+    pub(super) fn unreached(&self) -> Vec<String> {
+        let links = self.reported(|report| report.links.clone()).into_iter().filter_map(|(link, from)| {
+            let Fault::Tcp(why) = &link.fault else { return None };
+            Some(format!("{} by TCP: {why}", self.cannot_reach(&from, &link)))
+        });
+        let some = |report: &Report| Some(report.unserved.clone()).filter(|shards| !shards.is_empty());
+        let shards = self.reported(some).into_iter().map(|(shards, from)| {
+            let (nodes, shards) = (self.nodes(&from), shards_named(&shards));
+            format!("{nodes} cannot serve the client IDs of {shards}: no leader answers")
+        });
+        let disks = self.reports.iter().filter(|(_, report)| report.as_ref().is_some_and(|it| it.disk_hangs));
+        let disks = disks.map(|(node, _)| {
+            format!(
+                "the disk of {} hangs, so its replicas store nothing: repair it, or remove the node",
+                self.nodes(&[*node])
+            )
+        });
+        let closed = self.reported(|report| report.ports_closed.then_some(())).into_values();
+        let closed = closed.map(|nodes| format!("the ports for clients are not open at {}", self.nodes(&nodes)));
+        links.chain(shards).chain(disks).chain(closed).collect()
+    }
+
+    /// The links that work only in part.
+    pub(super) fn weak_links(&self) -> Vec<String> {
+        let worded = |(link, from): (BrokenLink, Vec<NodeId>)| {
+            let cannot_reach = self.cannot_reach(&from, &link);
+            match link.fault {
+                Fault::Tcp(_) => None,
+                Fault::Relayed(relay) => {
+                    Some(format!("{cannot_reach} by TCP; connections go through {}", self.nodes(&[relay])))
+                }
+                Fault::Udp => Some(format!(
+                    "{cannot_reach} by UDP, or the answers are lost: open the port of cluster.listen for UDP on both sides"
+                )),
+            }
+        };
+        self.reported(|report| report.links.clone()).into_iter().filter_map(worded).collect()
+    }
+
+    pub(super) fn broken_links(&self) -> Vec<admin::BrokenLink> {
+        let rows = |(link, from): (BrokenLink, Vec<NodeId>)| {
+            let fault = match link.fault {
+                Fault::Tcp(_) => "tcp",
+                Fault::Relayed(_) => "relayed",
+                Fault::Udp => "udp",
+            };
+            from.into_iter().map(move |from| admin::BrokenLink { from: from.0, to: link.to.0, fault: fault.to_owned() })
+        };
+        self.reported(|report| report.links.clone()).into_iter().flat_map(rows).collect()
+    }
+
+    /// Each finding once, with the nodes that report it.
+    fn reported<T: Ord, I: IntoIterator<Item = T>>(&self, findings: impl Fn(&Report) -> I) -> BTreeMap<T, Vec<NodeId>> {
+        let mut all = BTreeMap::<T, Vec<NodeId>>::new();
+        for (node, report) in self.reports {
+            report.iter().flat_map(&findings).for_each(|finding| all.entry(finding).or_default().push(*node));
+        }
+        all
+    }
+
+    fn cannot_reach(&self, from: &[NodeId], link: &BrokenLink) -> String {
+        format!("{} cannot reach {} at {}", self.nodes(from), self.nodes(&[link.to]), link.address)
+    }
+
+    fn nodes(&self, nodes: &[NodeId]) -> String {
+        format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, self.names(nodes))
+    }
+}

@@ -1,0 +1,81 @@
+//! Says what is wrong with the cluster, for the person who has to repair it.
+
+use rookery_base::ids::GroupId;
+use rookery_metadata::{Lease, NodeRecord};
+use rookery_net::membership::MemberState;
+
+use crate::api::Readiness;
+use crate::api::health::{DRAINED, Seen, numbered};
+
+impl Seen<'_> {
+    /// Everything that somebody must repair, or that needs more time.
+    pub(super) fn problems(&self, ready: &Readiness, settled: &Readiness) -> Vec<String> {
+        let mut problems: Vec<String> =
+            self.lost_majority(true).or_else(|| self.lost_majority(false)).into_iter().collect();
+        problems.extend(self.state.nodes().filter_map(|node| self.problem_of(node)));
+        problems.extend(self.state.missing_homes().map(|home| {
+            format!(
+                "the cluster does not serve the brokers with the home {}: too few nodes there are live",
+                home.region
+            )
+        }));
+        problems.extend(self.recovery_in_words());
+        problems.extend(self.unreached());
+        let held = || self.groups.iter().filter(|(_, status)| status.replica);
+        let leaderless: Vec<GroupId> =
+            held().filter(|(_, status)| status.leader.is_none()).map(|(id, _)| *id).collect();
+        if !leaderless.is_empty() {
+            let have = if leaderless.len() == 1 { "has" } else { "have" };
+            problems.push(format!("{} {have} no leader", numbered("group", &leaderless)));
+        }
+        problems.extend(held().filter_map(|(id, status)| {
+            let why = status.stopped.as_ref()?;
+            Some(format!("the replica of group {id} on this node has stopped: {why}"))
+        }));
+        problems.extend(self.too_few_for_retained());
+        let unready = ready.as_ref().err().filter(|why| *why != DRAINED || self.state.drain_of(self.own).is_none());
+        problems.extend(unready.map(|why| format!("this node serves no clients: {why}")));
+        if let (true, Err(why)) = (problems.is_empty(), settled) {
+            problems.push(format!("not everything is in place yet: {why}"));
+        }
+        problems
+    }
+
+    /// What does not stop the cluster now, but may soon.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        [self.weak_links(), self.weak_layout()].concat()
+    }
+
+    fn problem_of(&self, node: &NodeRecord) -> Option<String> {
+        let named = match node.card.addresses.peer.as_str() {
+            "" => format!("node {}", node.name),
+            at => format!("node {} ({at})", node.name),
+        };
+        let down = node.id != self.own && self.state_of(node.id) == Some(MemberState::Down);
+        match node.lease {
+            _ if self.state.is_leaving(node.id) => {
+                Some(format!("{named} is being removed{}", self.awaited_delivery(node).unwrap_or_default()))
+            }
+            Lease::Never => Some(format!("{named} has joined, but was never started, or the others do not reach it")),
+            Lease::Live if down || self.reports.get(&node.id) == Some(&None) => {
+                Some(format!("{named} is down or cut off"))
+            }
+            Lease::Live => self.drain_in_words(node).map(|words| format!("{named} {words}")),
+            Lease::Expired => {
+                let what =
+                    if down { "is down" } else { "has no lease: it is down, or does not reach the others steadily" };
+                let fate = self.fate_of_replicas(node).map(|fate| format!(". {fate}")).unwrap_or_default();
+                Some(format!("{named} {what}{fate}"))
+            }
+        }
+    }
+
+    /// Retained messages need a majority of all nodes, also of those whose replicas have moved (P9).
+    fn too_few_for_retained(&self) -> Option<String> {
+        let (all, live) =
+            (self.state.nodes().filter(|it| it.lease != Lease::Never).count(), self.state.live_set().len());
+        (live > 0 && 2 * live <= all).then(|| {
+            format!("retained publishes are refused, because only {live} of {all} nodes are live: start or remove the others")
+        })
+    }
+}

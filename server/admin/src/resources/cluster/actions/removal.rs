@@ -1,0 +1,142 @@
+//! Removes nodes. A running node delivers its ingest backlog before it leaves.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rookery_base::ids::NodeId;
+use rookery_base::limits::LEASE;
+use rookery_metadata::{CommandBody, Lease, Level, Maintenance, Undelivered};
+use rookery_proto::admin;
+use tokio::time::{sleep, timeout};
+
+use super::{OPERATOR, REMOVAL, backlog, node_is_named};
+use crate::api::{ApiError, ApiErrorKind, ApiResult, Call, Caller};
+
+/// Within this time, a node either answers or loses its lease.
+const ANSWER_OR_EXPIRY: Duration = LEASE.saturating_mul(2);
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Starts the removal of a node, and waits for its end as long as one call may take.
+pub async fn remove_node(call: Call, r: admin::RemoveNodeRequest) -> ApiResult<admin::RemoveNodeReply> {
+    node_is_named(&r.node)?;
+    let time_is_up = sleep(REMOVAL);
+    let caller = call.change(OPERATOR, "remove node", &r.request_id, |it| it.about().subject(&r.node)).await?;
+    let plan = async { plan(&caller, caller.node(&r.node)?).await }.await;
+    let warning = plan.as_ref().ok().and_then(|(_, warning)| warning.clone());
+    let (index, _) = caller.write(|| plan.map(|(command, _)| command)).await?;
+    // The node is gone, so an earlier try of this request has removed it.
+    let Ok(node) = caller.node(&r.node) else { return Ok(admin::RemoveNodeReply::default()) };
+    let mut views = caller.service().watch();
+    let is_gone = async { views.wait_for(|view| view.applied() >= index && !view.is_leaving(node)).await.is_ok() };
+    tokio::select! {
+        biased;
+        true = is_gone => return Ok(admin::RemoveNodeReply { warning: warning.unwrap_or_default() }),
+        () = time_is_up => {}
+    }
+    let (name, waits) = (caller.node_name(node), waits_for(&caller, node).await);
+    let warning = warning.map(|warning| format!(". Note that {warning}")).unwrap_or_default();
+    Err(ApiError::new(ApiErrorKind::NotEverywhere, format!("node {name} is being removed: {waits}{warning}")))
+}
+
+/// The command that removes the node, and a warning if frames may stay behind.
+async fn plan(caller: &Caller, node: NodeId) -> ApiResult<(CommandBody, Option<String>)> {
+    let (at_once, name) = (CommandBody::LeaveNode { node }, caller.node_name(node));
+    let backlog = timeout(ANSWER_OR_EXPIRY, backlog_while_live(caller, node)).await.ok().flatten();
+    let view = caller.service().view();
+    let Some(record) = view.node(node).filter(|it| it.lease != Lease::Never && !view.has_left_groups(node)) else {
+        return Ok((at_once, None));
+    };
+    let has_ingests = view.ingests().next().is_some() || record.must_deliver;
+    if record.lease == Lease::Expired {
+        let warning = format!(
+            "node {name} is down, so the frames that its ingests had not delivered are lost, unless the ingest has \
+             --replicated or the node's disk is left. If the disk is left, start the node: it says how to deliver them"
+        );
+        return Ok((at_once, has_ingests.then_some(warning)));
+    }
+    if !has_ingests && backlog.as_ref().is_some_and(Vec::is_empty) {
+        return Ok((at_once, None));
+    }
+    if view.level() >= Level::MAINTENANCE {
+        return Ok((CommandBody::Maintenance(Maintenance::LeaveAfterDelivery(node)), None));
+    }
+    let cannot_wait = "a removal cannot wait for ingests until all nodes are upgraded";
+    if let Some(backlog) = backlog.filter(|it| !it.is_empty() && !view.is_leaving(node)) {
+        let message = format!(
+            "node {name} was not removed, because {cannot_wait}: {}. Send its clients to other nodes and try again, or \
+             finish the upgrade",
+            backlog::in_words(&view, &backlog).join("; ")
+        );
+        return Err(ApiError::new(ApiErrorKind::Precondition, message));
+    }
+    let warning = format!(
+        "{cannot_wait}: keep the data folder of node {name} if its folder `ingest` has files named *.open or *.sealed-*"
+    );
+    Ok((at_once, Some(warning)))
+}
+
+/// Asks until the node answers. `None` once it has no lease.
+async fn backlog_while_live(caller: &Caller, node: NodeId) -> Option<Vec<Undelivered>> {
+    let mut views = caller.service().watch();
+    let answer = async {
+        loop {
+            if let Some(backlog) = caller.cluster.backlog(node).await {
+                return backlog;
+            }
+            if let Some(backlog) = backlog_of_earlier_release(caller, node).await {
+                return backlog;
+            }
+            sleep(ASK_AGAIN).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = async { _ = views.wait_for(|view| !view.live_set().contains_key(&node)).await } => None,
+        backlog = answer => Some(backlog),
+    }
+}
+
+/// A node of 0.1.0 tells only of ingests that it is asked about, and not whose copies it has.
+async fn backlog_of_earlier_release(caller: &Caller, node: NodeId) -> Option<Vec<Undelivered>> {
+    let port = caller.cluster.ingests().filter(|_| caller.state.level() < Level::MAINTENANCE)?;
+    let down = caller.state.nodes().find(|it| it.lease == Lease::Expired).map(|it| it.id);
+    let ingests = Vec::from_iter(caller.state.ingests().map(|it| it.id));
+    let answers = join_all(ingests.iter().map(|ingest| port.progress(node, *ingest))).await;
+    let mut backlog = Vec::new();
+    for (ingest, progress) in ingests.into_iter().zip(answers) {
+        let progress = progress?;
+        let error = Some(progress.error).filter(|error| !error.is_empty());
+        backlog.push(Undelivered { ingest, bytes: progress.backlog_bytes, copies_of: None, error });
+        backlog.extend(down.map(|_| Undelivered {
+            ingest,
+            bytes: progress.copied_bytes,
+            copies_of: down,
+            error: None,
+        }));
+    }
+    backlog.retain(|it| it.bytes > 0);
+    Some(backlog)
+}
+
+/// What an unfinished removal waits for, and what the operator can do.
+async fn waits_for(caller: &Caller, node: NodeId) -> String {
+    let (view, goes_on) = (caller.service().view(), "This goes on by itself; run the command again to wait for it");
+    if view.must_deliver(node) && !view.live_set().contains_key(&node) {
+        return DOWN_WITH_BACKLOG.to_owned();
+    }
+    match view.leaving().find(|(of, _)| *of == node).map_or(0, |(_, groups)| groups.len()) {
+        0 if view.must_deliver(node) => {
+            let what = match caller.cluster.backlog(node).await.filter(|it| !it.is_empty()) {
+                Some(backlog) => backlog::in_words(&view, &backlog).join("; "),
+                None => "it has not confirmed that its ingests have delivered everything".to_owned(),
+            };
+            format!("{what}. {goes_on}. To go on without these frames, stop the node first")
+        }
+        0 => format!("its lease has not expired yet. {goes_on}"),
+        // The metadata group counts as one too.
+        open => format!("{open} of {} groups still need it. {goes_on}", view.groups().count()),
+    }
+}
+
+pub(super) const DOWN_WITH_BACKLOG: &str =
+    "it is down, and its ingests may have frames to deliver. Start it, or remove it again to go on without them";

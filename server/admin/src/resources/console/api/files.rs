@@ -1,0 +1,57 @@
+//! The files of `web/`, which are part of the program.
+
+macro_rules! embed {
+    ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../../../../console/", $name)))),*] };
+}
+
+const FILES: &[(&str, &str)] = embed![
+    "admin/access.js",
+    "admin/audit.js",
+    "admin/delivery.js",
+    "admin/hooks.js",
+    "admin/resource.js",
+    "admin/tenants.js",
+    "api.js",
+    "clients/page.js",
+    "clients/refusals.js",
+    "clients/trace.js",
+    "cluster/history.js",
+    "cluster/map.js",
+    "cluster/page.js",
+    "dom.js",
+    "figures.css",
+    "format.js",
+    "forms/command.js",
+    "forms/dialog.js",
+    "forms/inputs.js",
+    "icon.svg",
+    "index.html",
+    "main.js",
+    "narrow.css",
+    "plot.js",
+    "poll.js",
+    "session.js",
+    "style.css",
+    "topics/detail.js",
+    "topics/feed.js",
+    "topics/list.js",
+    "topics/page.js",
+    "topics/tree.js",
+    "try/client.js",
+    "try/packets.js",
+    "try/page.js",
+    "widgets.js",
+];
+
+/// The content type and the text of a file.
+pub fn find(name: &str) -> Option<(&'static str, &'static str)> {
+    let wanted = if name.is_empty() { "index.html" } else { name };
+    let (name, text) = FILES.iter().find(|(name, _)| *name == wanted)?;
+    let kind = match name.rsplit_once('.')?.1 {
+        "html" => "text/html; charset=utf-8",
+        "css" => "text/css; charset=utf-8",
+        "svg" => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    Some((kind, text))
+}

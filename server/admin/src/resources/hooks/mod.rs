@@ -1,0 +1,4 @@
+//! On-publish hooks of brokers.
+
+pub mod actions;
+pub mod api;

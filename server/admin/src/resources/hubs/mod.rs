@@ -1,0 +1,4 @@
+//! Hubs for clients of Azure Web PubSub.
+
+pub mod actions;
+pub mod api;

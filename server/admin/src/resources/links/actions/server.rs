@@ -1,0 +1,81 @@
+//! Checks how a link is to connect to a server.
+
+use rookery_base::ids::LinkId;
+use rookery_edge::auth::LinkSecrets;
+use rookery_edge::client::{ClientError, ServerUrl, Trust, check_identity, tls_config};
+use rookery_edge::outbound::MAX_URL_BYTES;
+use rookery_metadata::RemoteServer;
+use rookery_proto::admin::UpdateLinkRequest;
+
+use crate::api::parse::word;
+use crate::api::{ApiError, ApiResult, Caller};
+
+/// The versions of MQTT, and whether each is 3.1.1.
+pub const VERSIONS: [(&str, bool); 3] = [("5.0", false), ("5", false), ("3.1.1", true)];
+/// Longest client ID or user name, bytes.
+const MAX_NAME_BYTES: usize = 1024;
+/// Longest password, key, or list of certificates, bytes. All of them together fit into a command.
+const MAX_PEM_BYTES: usize = 8 << 10;
+
+/// The server that `r` describes. Without a client ID or a version, it has those of `before`.
+pub fn server(
+    caller: &Caller,
+    id: LinkId,
+    r: &UpdateLinkRequest,
+    before: Option<&RemoteServer>,
+) -> ApiResult<RemoteServer> {
+    let names = [("client_id", &r.client_id), ("user_name", &r.user_name)].map(|it| (it, MAX_NAME_BYTES));
+    let long = [("password", &r.password), ("ca", &r.ca), ("certificate", &r.certificate), ("key", &r.key)];
+    let mut all = names.into_iter().chain(long.map(|it| (it, MAX_PEM_BYTES))).chain([(("url", &r.url), MAX_URL_BYTES)]);
+    if let Some(((field, _), most)) = all.find(|((_, text), most)| text.len() > *most || text.contains('\0')) {
+        return Err(ApiError::invalid(format!("{field}: it may have at most {most} bytes, and no NUL character")));
+    }
+    let url = url(caller, &r.url).map_err(|why| ApiError::invalid(format!("url: {why}")))?;
+    check_tls(&url, r).map_err(ApiError::invalid)?;
+    let is_mqtt_311 =
+        word("mqtt_version", &r.mqtt_version, &VERSIONS)?.unwrap_or(before.is_some_and(|it| it.is_mqtt_311));
+    if is_mqtt_311 && r.user_name.is_empty() && !r.password.is_empty() {
+        return Err(ApiError::invalid("user_name: MQTT 3.1.1 allows no password without one"));
+    }
+    let secrets = LinkSecrets { password: r.password.clone(), key: r.key.clone() };
+    // Every server takes a client ID of 23 letters and digits.
+    let usual_id = || before.map_or_else(|| format!("rookery{:016x}", id.0 as u64), |it| it.client_id.clone());
+    Ok(RemoteServer {
+        url: url.to_string(),
+        is_mqtt_311,
+        client_id: if r.client_id.is_empty() { usual_id() } else { r.client_id.clone() },
+        user_name: r.user_name.clone(),
+        ca: r.ca.clone(),
+        certificate: r.certificate.clone(),
+        secrets: secrets.seal(id, &caller.sealer_for(&caller.state), caller.rng.as_ref()),
+    })
+}
+
+/// An error does not repeat the URL, which may contain a secret.
+fn url(caller: &Caller, text: &str) -> Result<ServerUrl, String> {
+    let url = text.parse::<ServerUrl>().map_err(|error| match error {
+        _ if text.contains('@') => "it must not contain a user name or a password",
+        ClientError::Url { problem, .. } => problem,
+        _ => "it is not valid",
+    })?;
+    let is_host = url.host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_:".contains(&byte));
+    if !is_host || !url.path.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err("its host or its path has a character that is not allowed".to_owned());
+    }
+    caller.outbound.check_host(&url.host, url.scheme.is_tls()).map_err(|why| why.to_string())?;
+    Ok(ServerUrl { host: url.host.to_ascii_lowercase(), ..url })
+}
+
+fn check_tls(
+    url: &ServerUrl,
+    UpdateLinkRequest { ca, certificate, key, .. }: &UpdateLinkRequest,
+) -> Result<(), String> {
+    let has_identity = !certificate.is_empty() || !key.is_empty();
+    if !url.scheme.is_tls() && (has_identity || !ca.is_empty()) {
+        return Err("certificates need a URL that begins with mqtts:// or wss://".to_owned());
+    }
+    if !ca.is_empty() {
+        tls_config(&Trust::CaPem(ca.clone()), None).map_err(|why| format!("ca: {why}"))?;
+    }
+    if has_identity { check_identity(certificate, key).map_err(|why| why.to_string()) } else { Ok(()) }
+}

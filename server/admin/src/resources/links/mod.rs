@@ -1,0 +1,4 @@
+//! Bridges to other brokers.
+
+pub mod actions;
+pub mod api;

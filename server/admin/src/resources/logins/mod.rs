@@ -1,0 +1,4 @@
+//! External authentication of clients.
+
+pub mod actions;
+pub mod api;

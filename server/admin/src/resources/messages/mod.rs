@@ -1,0 +1,4 @@
+//! Messages for administrators: publishing and subscribing with an API token, and retained messages.
+
+pub mod actions;
+pub(crate) mod api;

@@ -1,0 +1,4 @@
+//! Namespaces: groups of brokers.
+
+pub(crate) mod actions;
+pub(crate) mod api;

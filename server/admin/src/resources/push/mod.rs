@@ -1,0 +1,4 @@
+//! Push subscriptions.
+
+pub mod actions;
+pub mod api;

@@ -1,0 +1,4 @@
+//! API tokens.
+
+pub mod actions;
+pub(crate) mod api;

@@ -1,0 +1,126 @@
+//! Actions on users. Each change returns when every node respects it (P2).
+
+use std::sync::Arc;
+
+use rookery_base::blocking::run_blocking;
+use rookery_edge::auth::{MAX_TOKEN_BYTES, PasswordHash, algorithm_of_hash, hash_password};
+use rookery_metadata::{AccessChange, CommandBody, Position, User};
+use rookery_proto::admin;
+
+use crate::api::filters::{topic_rules, topics_change, topics_message};
+use crate::api::parse::BrokerRef;
+use crate::api::{Access, ApiError, ApiResult, Call, Caller, Listed, Writer};
+
+/// Most users in one request or answer.
+pub const USERS_PER_CALL: usize = 1000;
+/// A command is full with so many [`User::bytes`]. The largest user still fits behind them.
+const COMMAND_BYTES: usize = 32 << 10;
+
+pub async fn create(call: Call, r: admin::CreateUserRequest) -> ApiResult<admin::User> {
+    let (of, topics) = (BrokerRef::parse(&r.namespace, &r.broker)?, r.topics.map(topic_rules).transpose()?);
+    User::default().check(&r.name)?;
+    let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&r.name));
+    let caller = call.change(Access::USER, "create user", &r.request_id, about).await?;
+    let user = User { hash: new_hash(&caller, &r.password, &r.hash)?, topics: topics.map(Arc::new) };
+    shown(&apply(&caller, &of, AccessChange::CreateUser(r.name.as_str().into(), user)).await?, &of, &r.name)
+}
+
+pub async fn update(call: Call, r: admin::UpdateUserRequest) -> ApiResult<admin::User> {
+    let (of, topics) = (BrokerRef::parse(&r.namespace, &r.broker)?, topics_change(r.topics, r.no_topics)?);
+    let about = |it: &Caller| {
+        let about = it.about_broker(&of).setting("name", Some(&r.name)).secret("topics", topics.is_some());
+        about.secret("password", !r.password.is_empty() || !r.hash.is_empty())
+    };
+    let caller = call.change(Access::USER, "update user", &r.request_id, about).await?;
+    let (hash, topics) = (new_hash(&caller, &r.password, &r.hash)?, topics.map(|new| new.map(Arc::new)));
+    shown(&apply(&caller, &of, AccessChange::UpdateUser(r.name.as_str().into(), hash, topics)).await?, &of, &r.name)
+}
+
+pub async fn import(call: Call, r: admin::ImportUsersRequest) -> ApiResult<()> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    if r.users.len() > USERS_PER_CALL {
+        return Err(ApiError::invalid(format!("at most {USERS_PER_CALL} users are imported per call")));
+    }
+    let about = |it: &Caller| it.about_broker(&of).setting("number", Some(r.users.len()));
+    let caller = call.change(Access::USER, "import users", &r.request_id, about).await?;
+    let (broker, users) = (caller.broker(&of)?.id, r.users.iter().map(checked).collect::<ApiResult<Vec<_>>>()?);
+    let (mut part, mut bytes) = (Vec::new(), 0);
+    for (name, mut user) in users.into_iter().filter(|_| !caller.is_retry()) {
+        if bytes >= COMMAND_BYTES {
+            // Only the last part has the request's ID, so that a retry stores what an interrupted try has left.
+            caller
+                .write_part(CommandBody::Access(broker, AccessChange::PutUsers(std::mem::take(&mut part)).into()))
+                .await?;
+            bytes = 0;
+        }
+        if r.keep_topics && user.topics.is_none() {
+            user.topics = caller.state.user(broker, &name).and_then(|old| old.topics.clone());
+        }
+        bytes += user.bytes(&name);
+        part.push((name, user));
+    }
+    apply(&caller, &of, AccessChange::PutUsers(part)).await.map(drop)
+}
+
+pub async fn list(call: Call, r: admin::ListUsersRequest) -> ApiResult<Listed<admin::User>> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let caller = call.read(Access::VIEWER).await?;
+    let most = if (1..USERS_PER_CALL as u32).contains(&r.most) { r.most } else { USERS_PER_CALL as u32 };
+    let (state, broker, page) = (&caller.state, caller.broker(&of)?.id, caller.page(&r.after, most));
+    let after = page.start()?.unwrap_or_default().name;
+    let found =
+        page.of_sorted(state.users_after(broker, &after), state.user_count(broker), |it| Position::named(it.0, 0));
+    Ok(found.map(|(name, user)| message(name, user)))
+}
+
+pub async fn describe(call: Call, r: admin::UserRequest) -> ApiResult<admin::User> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    shown(&call.read(Access::VIEWER).await?, &of, &r.name)
+}
+
+pub async fn delete(call: Call, r: admin::UserRequest) -> ApiResult<()> {
+    let of = BrokerRef::parse(&r.namespace, &r.broker)?;
+    let about = |it: &Caller| it.about_broker(&of).setting("name", Some(&r.name));
+    let caller = call.change(Access::USER, "delete user", &r.request_id, about).await?;
+    apply(&caller, &of, AccessChange::DeleteUser(r.name.into())).await.map(drop)
+}
+
+/// The record of an imported user. The command line checks all users with it before it sends the first.
+pub fn checked(admin::ImportedUser { name, hash, topics }: &admin::ImportedUser) -> ApiResult<(Arc<str>, User)> {
+    let parse = || -> ApiResult<User> {
+        let user = User { hash: given_hash(hash)?, topics: topics.clone().map(topic_rules).transpose()?.map(Arc::new) };
+        user.check(name)?;
+        Ok(user)
+    };
+    Ok((name.as_str().into(), parse().map_err(|why| ApiError::invalid(format!("user {name:?}: {why}")))?))
+}
+
+async fn apply(caller: &Writer, of: &BrokerRef, change: AccessChange) -> ApiResult<Caller> {
+    caller.apply(|| Ok(CommandBody::Access(caller.broker(of)?.id, change.into()))).await
+}
+
+fn new_hash(caller: &Caller, password: &str, hash: &str) -> ApiResult<Option<Arc<str>>> {
+    match (password.len(), hash) {
+        (0, hash) => given_hash(hash),
+        (..=MAX_TOKEN_BYTES, "") => Ok(Some(run_blocking(|| hash_password(password, caller.rng.as_ref())).into())),
+        (_, "") => Err(ApiError::invalid(format!("a password has at most {MAX_TOKEN_BYTES} bytes"))),
+        _ => Err(ApiError::invalid("give either a password or its hash")),
+    }
+}
+
+fn given_hash(hash: &str) -> ApiResult<Option<Arc<str>>> {
+    match hash.trim() {
+        "" => Ok(None),
+        hash => PasswordHash::parse(hash).map(|_| Some(hash.into())).map_err(|why| ApiError::invalid(why.to_string())),
+    }
+}
+
+fn shown(caller: &Caller, of: &BrokerRef, name: &str) -> ApiResult<admin::User> {
+    let found = caller.state.user(caller.broker(of)?.id, name).map(|user| message(name, user));
+    found.ok_or_else(|| ApiError::not_found(format!("the broker has no user {name:?}")))
+}
+
+fn message(name: &str, User { hash, topics }: &User) -> admin::User {
+    let algorithm = algorithm_of_hash(hash.as_deref().unwrap_or_default()).to_owned();
+    admin::User { name: name.to_owned(), algorithm, topics: topics.as_deref().map(topics_message) }
+}

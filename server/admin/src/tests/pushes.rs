@@ -1,0 +1,172 @@
+//! Manages push subscriptions. Their names say how they go.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
+use rookery_metadata::Role;
+use rookery_proto::admin::push_subscriptions_client::PushSubscriptionsClient;
+use rookery_shard::worker_api::{PushProgress, SeenPush};
+use serde_json::{Value, json};
+
+use super::rest::{ask, get};
+use super::*;
+
+const URL: &str = "https://push.example/s3cret";
+
+/// What the nodes of the tests answer. Node 2 tries to run each subscription, and node 1 runs it.
+pub(super) fn answer(state: &State, broker: BrokerId) -> (ClientsFound, Vec<NodeId>) {
+    let error = |text: &str| Some((UnixMillis(1000), text.to_owned()));
+    let mut found = ClientsFound::default();
+    for push in state.pushes_of(broker) {
+        let running = PushProgress { subscribed: true, ..PushProgress::default() };
+        let progress = match push.name.as_str() {
+            "failing" => {
+                PushProgress { failures: 2, backlog: 7, lag: Duration::from_secs(3), error: error("503"), ..running }
+            }
+            "stuck" => PushProgress { error: error("no room"), ..PushProgress::default() },
+            _ => running,
+        };
+        let trying = PushProgress { error: error("no room"), ..PushProgress::default() };
+        found.pushes.push(SeenPush { id: push.id, node: NodeId(1), progress });
+        found.pushes.push(SeenPush { id: push.id, node: NodeId(2), progress: trying });
+    }
+    (found, Vec::new())
+}
+
+fn new(name: &str) -> admin::CreatePushSubscriptionRequest {
+    let (namespace, broker, name) = ("demo".into(), "hello".into(), name.into());
+    admin::CreatePushSubscriptionRequest {
+        namespace,
+        broker,
+        name,
+        filter: "a/#".into(),
+        url: URL.into(),
+        ..<_>::default()
+    }
+}
+
+fn which(name: &str) -> admin::PushSubscriptionRequest {
+    let (namespace, broker, name) = ("demo".into(), "hello".into(), name.into());
+    admin::PushSubscriptionRequest { namespace, broker, name, request_id: String::new() }
+}
+
+impl World {
+    fn pushes(&self) -> PushSubscriptionsClient<Channel> {
+        PushSubscriptionsClient::new(self.channel.clone())
+    }
+}
+
+#[tokio::test]
+async fn from_creation_to_deletion_with_the_audit_log() {
+    let world = World::at_latest_level().await;
+    let create = admin::CreatePushSubscriptionRequest { request_id: "a".repeat(32), ..new("Orders") };
+    let made = world.pushes().create(world.ask(create.clone())).await.unwrap().into_inner();
+    assert_eq!(
+        (&*made.name, &*made.url, made.attempts, &*made.state, &*made.node),
+        ("orders", URL, 10, "running", "1")
+    );
+    assert_eq!(world.pushes().create(world.ask(create)).await.unwrap().into_inner(), made, "a retry");
+    assert_eq!(world.pushes().create(world.ask(new("orders"))).await.unwrap_err().code(), Code::AlreadyExists);
+
+    let update = admin::UpdatePushSubscriptionRequest {
+        namespace: "demo".into(),
+        broker: "hello".into(),
+        name: "orders".into(),
+        url: Some(format!("{URL}/2")),
+        dead_letter_topic: Some("dead".into()),
+        ..<_>::default()
+    };
+    let changed = world.pushes().update(world.ask(update)).await.unwrap().into_inner();
+    assert_eq!((changed.url, &*changed.dead_letter_topic, changed.attempts), (format!("{URL}/2"), "dead", 10));
+    assert_eq!(world.pushes().pause(world.ask(which("orders"))).await.unwrap().into_inner().state, "paused");
+    assert_eq!(world.pushes().resume(world.ask(which("orders"))).await.unwrap().into_inner().state, "running");
+    world.pushes().delete(world.ask(which("orders"))).await.unwrap();
+    assert_eq!(world.others.waited.load(Ordering::Relaxed), 6, "every node respects each change (P2)");
+    assert_eq!(world.pushes().describe(world.ask(which("orders"))).await.unwrap_err().code(), Code::NotFound);
+
+    let records = world.audit(&world.token, 0, 0).await.unwrap().records;
+    let told: Vec<_> =
+        records.iter().map(|it| format!("{} {} {}: {}", it.outcome, it.action, it.subject, it.details)).collect();
+    let expected = [
+        "done create push subscription demo/hello: name=orders, filter=a/#, attempts=10",
+        "refused create push subscription demo/hello: name=orders, filter=a/#, attempts=10",
+        "done update push subscription demo/hello: name=orders, url, dead_letter_topic=dead",
+        "done pause push subscription demo/hello: name=orders",
+        "done resume push subscription demo/hello: name=orders",
+        "done delete push subscription demo/hello: name=orders",
+    ];
+    assert_eq!(told, expected);
+}
+
+#[tokio::test]
+async fn a_viewer_sees_how_they_go_but_not_the_whole_url() {
+    let world = World::at_latest_level().await;
+    for name in ["orders", "failing"] {
+        world.pushes().create(world.ask(new(name))).await.unwrap();
+    }
+    let viewer = world.with_role(Role::Viewer, Scope::All, None).await;
+    let list =
+        admin::ListPushSubscriptionsRequest { namespace: "demo".into(), broker: "hello".into(), ..<_>::default() };
+    let all = world.pushes().list(ask_as(&viewer, list)).await.unwrap().into_inner().subscriptions;
+    let seen: Vec<_> = all.iter().map(|it| (&*it.name, &*it.state, &*it.url)).collect();
+    let url = "https://push.example/...";
+    assert_eq!(seen, [("failing", "retrying", url), ("orders", "running", url)]);
+    let failing = world.pushes().describe(ask_as(&viewer, which("failing"))).await.unwrap().into_inner();
+    assert_eq!((failing.failures, failing.backlog, failing.lag_ms, &*failing.last_error), (2, 7, 3000, "503"));
+    assert_eq!(failing, all[0]);
+}
+
+#[tokio::test]
+async fn what_cannot_work_is_refused_with_the_reason() {
+    let early = World::with_broker().await;
+    let refused = early.pushes().create(early.ask(new("p"))).await.unwrap_err();
+    assert!(refused.code() == Code::FailedPrecondition && refused.message().contains("upgrade all nodes"), "{refused}");
+
+    let world = World::at_latest_level().await;
+    type New = admin::CreatePushSubscriptionRequest;
+    for (request, why) in [
+        (new(""), "name: a name must not be empty"),
+        (New { url: String::new(), ..new("p") }, "url: the URL is not valid"),
+        (New { url: "https://10.0.0.1".into(), ..new("p") }, "url: 10.0.0.1 has a private address"),
+        (New { filter: "a/#/b".into(), ..new("p") }, "filter: a wildcard is not a whole level"),
+        (New { dead_letter_topic: "a/dead".into(), ..new("p") }, "dead letters would come back"),
+        (New { attempts: Some(0), ..new("p") }, "attempts: it must be a number from 2 to 1000"),
+    ] {
+        let refused = world.pushes().create(world.ask(request)).await.unwrap_err();
+        assert!(refused.code() == Code::InvalidArgument && refused.message().contains(why), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn a_creation_does_not_succeed_before_a_node_has_subscribed() {
+    let world = World::at_latest_level().await;
+    let (admin::PushSubscriptionRequest { namespace, broker, name, .. }, filter, url) =
+        (which("stuck"), "a".into(), URL.into());
+    let asked = admin::CreatePushSubscriptionRequest { namespace, broker, name, filter, url, ..<_>::default() };
+    let error = world.call(&world.token).run(resources::push::actions::create, asked).await.unwrap_err();
+    assert_eq!(error.kind, ApiErrorKind::NotEverywhere);
+    assert!(error.message.contains("was created, but no node runs it yet (no room)"), "{}", error.message);
+    assert_eq!(world.pushes().describe(world.ask(which("stuck"))).await.unwrap().into_inner().state, "starting");
+}
+
+#[tokio::test]
+async fn over_rest() {
+    let world = World::at_latest_level().await;
+    let path = |rest: &str| format!("/demo/brokers/hello/push{rest}");
+    let new = json!({"name": "orders", "filter": "a/+", "url": URL, "dead_letter_topic": "dead", "attempts": 3});
+    let made = world.done(ask(Method::POST, &path(""), new.clone())).await;
+    new.as_object().unwrap().iter().for_each(|(field, value)| assert_eq!(made[field], *value));
+    assert_eq!(world.done(get(&path(""))).await, json!([made]));
+    let changed = world.done(ask(Method::PATCH, &path("/orders"), json!({"dead_letter_topic": null}))).await;
+    assert_eq!((&changed["dead_letter_topic"], &changed["attempts"]), (&Value::Null, &json!(3)));
+    let private = world.rest(ask(Method::PATCH, &path("/orders"), json!({"url": "https://10.0.0.1"}))).await;
+    assert_eq!(private.0, 400);
+    for (verb, state) in [("/orders/pause", "paused"), ("/orders/resume", "running")] {
+        world.done(ask(Method::POST, &path(verb), Value::Null)).await;
+        assert_eq!(world.done(get(&path("/orders"))).await["state"], state);
+    }
+    assert_eq!(world.done(ask(Method::DELETE, &path("/orders"), Value::Null)).await, Value::Null);
+    assert_eq!(world.rest(get(&path("/orders"))).await.0, 404);
+}

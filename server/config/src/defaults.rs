@@ -1,0 +1,356 @@
+//! The table of settings: every key with its default, its limits and its description.
+
+use rookery_metadata::MAX_SHARDS;
+
+use super::field::{Field, Kind, Section};
+
+/// The sections, in the order of the reference page.
+pub const SECTIONS: &[Section] = &[
+    Section { name: "node", doc: "The node itself." },
+    Section { name: "cluster", doc: "How the node reaches the other nodes." },
+    Section { name: "listeners", doc: "Where MQTT clients connect." },
+    Section { name: "api", doc: "Where administrators and monitoring connect." },
+    Section {
+        name: "limits",
+        doc: "Limits of the whole node, which depend on the size of the machine. (The limits of a tenant belong to its broker.)",
+    },
+    Section { name: "log", doc: "The log, on standard error." },
+    Section {
+        name: "outbound",
+        doc: "Requests that the node sends to URLs of tenants, such as hooks, key sets and login URLs. It does not follow redirects \
+              and uses no proxy.",
+    },
+    Section { name: "ingest", doc: "The logs of ingests, and where they are delivered." },
+];
+
+/// The settings.
+pub const FIELDS: &[Field] = &[
+    Field {
+        key: "node.name",
+        kind: Kind::Text,
+        default: "",
+        doc: "The node's name for people, in logs and in `rookery cluster members`. Each node of a cluster needs a \
+              different one. Empty: the machine's host name.",
+    },
+    Field {
+        key: "node.data_dir",
+        kind: Kind::Path,
+        default: "rookery-data",
+        doc: "The folder with the node's data, keys and certificates. `rookery cluster init` or `rookery cluster \
+              join` creates it, and only one node at a time can use it. Put it on a disk that still has everything \
+              written before an fsync when the power fails.",
+    },
+    Field {
+        key: "node.domain",
+        kind: Kind::Domain,
+        default: "rookery.localhost",
+        doc: "The domain of the brokers' host names, which are `BROKER.NAMESPACE.DOMAIN`; the same on all nodes. A \
+              TLS server name or Host header inside this domain selects the broker; any other name is ignored. Most \
+              resolvers send names under `localhost` to this machine without DNS.",
+    },
+    Field {
+        key: "node.workers",
+        kind: Kind::Integer { min: 0, max: 1024, unit: "threads" },
+        default: "0",
+        doc: "Threads that serve client connections. 0: one for each core of the machine. Raft, TLS handshakes and \
+              the APIs have threads of their own.",
+    },
+    Field {
+        key: "node.region",
+        kind: Kind::Text,
+        default: "",
+        doc: "The region of the node. Replicas are spread over regions and zones. Any text; nodes with an empty \
+              region are in one region too.",
+    },
+    Field {
+        key: "node.zone",
+        kind: Kind::Text,
+        default: "",
+        doc: "The zone of the node inside its region. Nodes in one zone can fail together, as in a data centre or \
+              rack. Any text.",
+    },
+    Field {
+        key: "cluster.listen",
+        kind: Kind::Address,
+        default: "0.0.0.0:7946",
+        doc: "The address for other nodes: TCP for gRPC with mutual TLS, and UDP for failure detection, on the same \
+              port number. Every other node must be able to reach it.",
+    },
+    Field {
+        key: "cluster.advertise",
+        kind: Kind::Endpoint,
+        default: "",
+        doc: "The address at which other nodes reach `cluster.listen`. Empty: `cluster.listen` itself, with a \
+              wildcard address replaced by that of the interface with the default route. A host name is resolved \
+              again for each connection, so the node behind it may get a new address.",
+    },
+    Field {
+        key: "cluster.seeds",
+        kind: Kind::Endpoints,
+        default: "",
+        doc: "Addresses to try if no peer answers at its last known address. List `cluster.listen` of some nodes, by \
+              host name or by an address that stays. Needed only if all nodes may get new addresses at once and \
+              `cluster.advertise` has no host names. This node itself may be in the list.",
+    },
+    Field {
+        key: "cluster.shards",
+        kind: Kind::Integer { min: 1, max: MAX_SHARDS as u64, unit: "Raft groups" },
+        default: "16",
+        doc: "Session shards of a new cluster. Only `rookery cluster init` reads this setting; later the number is \
+              fixed. More shards spread the sessions over more nodes and cost more heartbeats; 16 is good for up to \
+              about 16 nodes.",
+    },
+    Field {
+        key: "cluster.sealing_key",
+        kind: Kind::KeySource,
+        default: "",
+        doc: "Where this node reads the keys that encrypt the private keys in the cluster's data: a file that only its \
+              owner can read, an environment variable, or the output of a program (no shell, 10 seconds at most). \
+              There is one key in a line, 64 hexadecimal digits, the newest one first. All nodes need the same keys. \
+              Empty: the key in the data folder, which each node gets when it joins. A new key is used only after \
+              `rookery cluster change-key`.",
+    },
+    Field {
+        key: "listeners.mqtt",
+        kind: Kind::Listeners,
+        default: "off",
+        doc: "Addresses for MQTT over plain TCP. Others on the network can read the tokens, so use it only on \
+              loopback and in private networks. The usual port is 1883. For all listeners: `[::]` means every \
+              address of the machine, IPv4 too. If a listener has several addresses, the node announces the first \
+              one.",
+    },
+    Field {
+        key: "listeners.mqtts",
+        kind: Kind::Listeners,
+        default: "0.0.0.0:8883",
+        doc: "Addresses for MQTT over TLS 1.2 or 1.3. A client that sends a list of protocols (ALPN) must include \
+              `mqtt` in it.",
+    },
+    Field {
+        key: "listeners.ws",
+        kind: Kind::Listeners,
+        default: "off",
+        doc: "Addresses for MQTT over WebSocket without TLS, at the path `/mqtt` or `/`. Use it only on loopback, in \
+              private networks, or behind a proxy that handles TLS. The usual port is 8083.",
+    },
+    Field {
+        key: "listeners.wss",
+        kind: Kind::Listeners,
+        default: "0.0.0.0:8884",
+        doc: "Addresses for MQTT over WebSocket with TLS. Browsers reach port 443 most easily: `[\"0.0.0.0:8884\", \
+              \"0.0.0.0:443\"]`. A client that sends a list of protocols (ALPN) must include `http/1.1` in it.",
+    },
+    Field {
+        key: "listeners.tls_cert",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with the certificate chain for clients, the server's own certificate first. It must cover \
+              `*.NAMESPACE.DOMAIN` for each namespace in use. Empty: the cluster's own authority signs a \
+              certificate. Set it together with `listeners.tls_key`. The node uses changed files without a restart, \
+              unless they are invalid.",
+    },
+    Field {
+        key: "listeners.tls_key",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with the private key of `listeners.tls_cert`.",
+    },
+    Field {
+        key: "listeners.tls_rsa_cert",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with a second certificate chain, for clients that know only RSA. Without it, the cluster's authority \
+              signs one for them.",
+    },
+    Field {
+        key: "listeners.tls_rsa_key",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with the private key of `listeners.tls_rsa_cert`.",
+    },
+    Field {
+        key: "listeners.default_broker",
+        kind: Kind::Brokers,
+        default: "",
+        doc: "The broker, as `BROKER.NAMESPACE`, for clients that name none by their host name or their credential. Its \
+              logins and certificates then work without a host name. With an address and `=` before it, it is only for \
+              that listener.",
+    },
+    Field {
+        key: "listeners.proxy",
+        kind: Kind::Listeners,
+        default: "off",
+        doc: "Those of the addresses above that clients reach through a proxy with the PROXY protocol, version 1 or 2. \
+              Each connection there must begin with a PROXY header, and logs and limits use the client address in \
+              it. Connections to other addresses have no such header.",
+    },
+    Field {
+        key: "listeners.proxy_from",
+        kind: Kind::Networks,
+        default: "",
+        doc: "The networks that the proxies of `listeners.proxy` connect from. Connections from elsewhere are closed \
+              at once, because their header could claim any client address. Required with `listeners.proxy`.",
+    },
+    Field {
+        key: "api.grpc",
+        kind: Kind::Address,
+        default: "127.0.0.1:7947",
+        doc: "The address of the administration API (gRPC), which the command line uses. Every call needs an API \
+              token.",
+    },
+    Field {
+        key: "api.rest",
+        kind: Kind::Listener,
+        default: "off",
+        doc: "The address of the REST API, of messages over HTTP, and of ingests over HTTP. Administrators need an \
+              API token, clients a credential, and senders to an ingest its key. The usual port is 7949.",
+    },
+    Field {
+        key: "api.console",
+        kind: Kind::Choice(&["on", "off"]),
+        default: "on",
+        doc: "Whether `api.rest` also serves the web console, at `/console/`. The console tells everybody who can reach \
+              the port the names of the nodes, and the addresses of their consoles and WebSocket listeners.",
+    },
+    Field {
+        key: "api.tls",
+        kind: Kind::Choice(&["auto", "on", "off"]),
+        default: "auto",
+        doc: "Whether `api.grpc` and `api.rest` use TLS, with a certificate that the cluster's authority signed. \
+              `auto`: each of them does, unless it listens on loopback.",
+    },
+    Field {
+        key: "api.names",
+        kind: Kind::Domains,
+        default: "",
+        doc: "Further host names of `api.grpc` and `api.rest`, such as that of a load balancer. A caller that uses one \
+              gets a certificate for it from the cluster's authority. Give all nodes the same names.",
+    },
+    Field {
+        key: "api.http",
+        kind: Kind::Listener,
+        default: "127.0.0.1:7948",
+        doc: "The address for monitoring over HTTP: `/metrics` (Prometheus), `/healthz` (the process runs), \
+              `/readyz` (the node can serve clients). Everybody who can reach this address can read them.",
+    },
+    Field {
+        key: "limits.connections",
+        kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
+        default: "100000",
+        doc: "Client connections of this node. More are closed at once and counted. Each needs a file descriptor, \
+              and the node needs some for itself, so raise the process's limit (`LimitNOFILE`) too. In a \
+              cgroup with a memory limit, the default is at most one connection for each 16 KiB of it.",
+    },
+    Field {
+        key: "limits.connections_per_address",
+        kind: Kind::Integer { min: 1, max: 10_000_000, unit: "connections" },
+        default: "20000",
+        doc: "Client connections from one source address, so that no address can use up `limits.connections`. More \
+              are closed at once and counted. IPv6 addresses count by their /64. Behind a proxy that speaks the \
+              PROXY protocol, the client's address counts. Behind any other proxy, the proxy's own address counts: \
+              then set this as high as `limits.connections`.",
+    },
+    Field {
+        key: "limits.buffer_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "2048",
+        doc: "Memory for messages that wait on this node for slow clients and for other nodes, of all brokers \
+              together. One broker may use as much as it leaves free for the others. Above that, its messages are \
+              dropped for clients that already have some waiting, and counted as `node_memory`. In a cgroup with a \
+              memory limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.client_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "4096",
+        doc: "Memory for subscriptions, sessions, wills, unfinished packets and requests, and the buffers of \
+              connections, of all brokers together. A broker that is alone may use half of it. Above its share, its \
+              new subscriptions and sessions are refused, and connections that need more are closed. In a cgroup \
+              with a memory limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.unauthenticated_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "256",
+        doc: "Memory for connections that have not shown a credential yet, at all listeners and at the ports of the \
+              administration API together. When it is used up, large connections are closed first, and then the \
+              oldest. In a cgroup with a memory limit, the default is at most an eighth of it.",
+    },
+    Field {
+        key: "limits.retained_mib",
+        kind: Kind::Integer { min: 16, max: 1 << 24, unit: "MiB" },
+        default: "2048",
+        doc: "Memory for the index of the retained messages of all brokers. The messages may take up to 16 times as \
+              much on disk. A namespace that is alone may use half of each. Above \
+              its share, this node refuses its new retained messages. Every node keeps what any node has accepted, so \
+              give all nodes the same value. In a cgroup with a memory limit, the default is at most a quarter of it.",
+    },
+    Field {
+        key: "limits.transfer_mib",
+        kind: Kind::Integer { min: 64, max: 512, unit: "MiB" },
+        default: "512",
+        doc: "Most memory for each of four kinds of transfers: bodies that ingests receive, objects that they upload, \
+              bodies of push subscriptions, and answers of hooks and event handlers. The last two never take more than \
+              128 MiB. Ingests convert one segment at a time for each 128 MiB, and at least one. In a cgroup with a \
+              memory limit, the default is at most a sixteenth of it.",
+    },
+    Field {
+        key: "limits.sys_interval",
+        kind: Kind::Integer { min: 0, max: 86_400, unit: "seconds" },
+        default: "10",
+        doc: "How often the node publishes the figures of each broker below `$SYS/`, to clients that subscribe and \
+              whose token allows it. 0: never.",
+    },
+    Field {
+        key: "log.level",
+        kind: Kind::Text,
+        default: "rookery=info",
+        doc: "What is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`, or a level for each module, such \
+              as `info,rookery_raft=debug`. The default logs what the node itself reports. `info` adds the \
+              libraries, which write many lines while another node is away.",
+    },
+    Field {
+        key: "log.format",
+        kind: Kind::Choice(&["text", "json"]),
+        default: "text",
+        doc: "`text` for people, `json` for collectors (one object a line).",
+    },
+    Field {
+        key: "outbound.allow",
+        kind: Kind::Networks,
+        default: "",
+        doc: "Networks that these requests may go to besides public addresses, for servers of your own. `http://` URLs work \
+              only for these. Every tenant can then make the node send requests there. `rookery dev` allows loopback.",
+    },
+    Field {
+        key: "outbound.ca",
+        kind: Kind::Path,
+        default: "",
+        doc: "PEM file with more certificate authorities to trust for these requests, besides the system's. The node \
+              reads it when it starts.",
+    },
+    Field {
+        key: "ingest.folder",
+        kind: Kind::Path,
+        default: "",
+        doc: "An ingest that is created without a destination delivers to `NAMESPACE/BROKER/NAME` in this folder, on \
+              every node. Every tenant can then fill its disk. Empty: each ingest needs a destination. `rookery dev` \
+              sets it.",
+    },
+    Field {
+        key: "ingest.region",
+        kind: Kind::Domain,
+        default: "local",
+        doc: "A label such as `eu-west` that follows the prefix in the keys of delivered objects. Give all nodes the \
+              same one, and change it only while no ingest has a backlog.",
+    },
+    Field {
+        key: "ingest.backlog_mib",
+        kind: Kind::Integer { min: 1, max: 1 << 24, unit: "MiB" },
+        default: "1024",
+        doc: "What one ingest may have on this node's disk without a commit marker. Above it, the node answers 503 \
+              and stops reading from the ingest's connections. It decides how long a destination may be down \
+              unnoticed. One namespace may take five times as much, and one account ten times: keep that well below \
+              the size of the disk.",
+    },
+];

@@ -1,0 +1,40 @@
+//! Decides when a node that is drained or removed stops accepting frames, and what it has to deliver.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::join_all;
+use rookery_ingest::log::Logs;
+use rookery_metadata::Undelivered;
+
+use super::feature::IngestFeature;
+use super::peers;
+use crate::context::Context;
+
+/// A drained node accepts frames until its clients have left, because it cannot refuse a message with QoS 0.
+/// A node whose removal does not wait for it may stop at any time, so it accepts none.
+pub(super) fn follow_drain(Context { metadata, node, .. }: &Context, logs: &Logs, clients_have_left: bool) {
+    logs.set_emptying(|is_emptying| {
+        let view = metadata.view();
+        let may_stop = view.is_leaving(*node) && !view.must_deliver(*node) || view.was_removed(*node);
+        may_stop || view.drain_of(*node).is_some() && (is_emptying || clients_have_left)
+    });
+}
+
+impl IngestFeature {
+    /// What only this node can deliver now; `None` if it does not know. If the node is drained and its
+    /// `clients_have_left`, it first stops accepting frames until the drain ends.
+    pub async fn backlog(&self, clients_have_left: bool) -> Option<Vec<Undelivered>> {
+        let (logs, view) = (self.logs()?, self.context.metadata.view());
+        follow_drain(&self.context, &logs, clients_have_left);
+        let mut backlog = logs.backlog()?;
+        // Copies for a running node do not count, because that node delivers the originals. A lease outlasts a crash,
+        // so only an answer proves that a node runs.
+        let mut origins = BTreeMap::from_iter(backlog.iter().filter_map(|it| Some((it.copies_of?, it.ingest))));
+        origins.retain(|node, _| view.live_set().contains_key(node));
+        let ask =
+            |(node, ingest)| async move { peers::progress(&self.context.peers, node, ingest).await.map(|_| node) };
+        let running = join_all(origins.into_iter().map(ask)).await;
+        backlog.retain(|it| it.copies_of.is_none() || !running.contains(&it.copies_of));
+        Some(backlog)
+    }
+}

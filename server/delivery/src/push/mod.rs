@@ -1,0 +1,90 @@
+//! Runs push subscriptions: sends the messages that match a filter to a tenant's URL. docs/guides/push.md describes
+//! the requests.
+//!
+//! A push subscription is the session of an MQTT client inside a node. Messages wait in that session's queue. Only one
+//! node runs the subscription, because only one can claim the client ID.
+//!
+//! Two modules are pure. [`backlog`] decides what is sent when, and [`encode`] writes
+//! bodies and dead letters. [`subscription`] connects, [`delivery`] serves one connection, and [`send`] sends one
+//! batch.
+
+mod backlog;
+mod delivery;
+mod encode;
+pub mod feature;
+pub mod send;
+mod stats;
+mod subscription;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_base::clock::SharedClock;
+use rookery_base::ids::NodeId;
+use rookery_base::quota::Quota;
+use rookery_base::threads::LazyHandle;
+use rookery_broker::core::Settings;
+use rookery_edge::auth::Sealer;
+use rookery_edge::local::Local;
+use rookery_edge::outbound::Notifier;
+use rookery_metadata::{Broker, Level, State};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub use self::stats::PushStats;
+
+/// How long a node that has started waits before it runs the subscriptions that existed, until shards have the queues.
+/// Another node may have a saved queue, which is dropped if the subscription connects first.
+const START_WAIT: Duration = Duration::from_secs(10);
+
+/// What push subscriptions need from the rest of the node.
+pub struct Parts {
+    /// This node.
+    pub node: NodeId,
+    /// The metadata, which has the subscriptions and the live nodes.
+    pub state: watch::Receiver<Arc<State>>,
+    /// The limits of a broker's clients.
+    pub settings: fn(&State, &Broker) -> Settings,
+    /// Connects to the workers, and publishes dead letters.
+    pub local: Local,
+    /// Decrypts the keys that sign requests.
+    pub sealer: Sealer,
+    /// The clock.
+    pub clock: SharedClock,
+    /// `node.domain`, with which the brokers' host names end.
+    pub domain: String,
+    /// Sends the requests.
+    pub notifier: Notifier,
+    /// Bounds the bodies of the requests.
+    pub bodies: Quota,
+    /// Shows how the subscriptions go.
+    pub stats: Arc<PushStats>,
+}
+
+/// Keeps a task on `threads` for each push subscription, until this is dropped. Without any, it wakes up only when the
+/// metadata changes.
+pub async fn run(parts: Parts, threads: LazyHandle) {
+    let (mut views, parts) = (parts.state.clone(), Arc::new(parts));
+    let (mut known, mut tasks) = (BTreeSet::new(), JoinSet::new());
+    let may_be_saved = |state: &State| state.level() < Level::QUEUES_IN_USE && state.nodes().count() > 1;
+    let mut wait = if may_be_saved(&views.borrow()) { START_WAIT } else { Duration::ZERO };
+    loop {
+        let state = views.borrow_and_update().clone();
+        for push in state.pushes().filter(|push| known.insert((push.broker, push.id))) {
+            tasks.spawn_on(subscription::run(parts.clone(), push.clone(), wait), &threads);
+        }
+        known.retain(|(broker, id)| state.push(*broker, *id).is_some());
+        wait = Duration::ZERO;
+        tokio::select! {
+            changed = views.changed() => if changed.is_err() {
+                return;
+            },
+            Some(ended) = tasks.join_next() => if let Err(error) = ended {
+                tracing::error!(%error, "a push subscription broke off; restart this node, and please report this");
+            },
+        }
+    }
+}

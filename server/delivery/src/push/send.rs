@@ -1,0 +1,169 @@
+//! Sends one batch of a push subscription: to its URL, or to its dead-letter topic.
+
+use rookery_base::quota::{Holder, Limits, Permit};
+use rookery_broker::core::Admitted;
+use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
+use rookery_edge::auth::{signing_key, unseal_headers};
+use rookery_edge::local::Published;
+use rookery_metadata::{Broker, Push, State};
+
+use super::Parts;
+use super::backlog::Failure;
+use super::encode::{self, Envelope, Taken};
+use super::stats::Fate;
+use super::subscription::admitted;
+use crate::hooks::{Outcome, signed};
+
+/// Most bytes of an answer that are read. After a longer one, the next request may need a new connection.
+const ANSWER_BYTES: usize = 1 << 20;
+
+/// Bodies up to this size do not count, and never wait. Their number is bounded, because each subscription has one
+/// request at a time.
+pub(super) const SMALL_BODY_BYTES: usize = 128 << 10;
+/// Bytes of larger bodies in memory. Further requests wait. Within a namespace, the oldest is sent first.
+pub const BODY_BYTES: Limits = Limits { node: 128 << 20, account: 64 << 20, ..Limits::NONE };
+/// No body counts for more, so that each can be sent while the URLs of another namespace hang.
+const LARGEST_BODY_BYTES: u64 = BODY_BYTES.account / 4;
+
+/// How the sending of a batch ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Sent {
+    /// The URL has taken so many messages.
+    Delivered(usize),
+    /// The URL has taken none, with the error for people.
+    Failed(Failure, String),
+    /// No request began: the subscription was changed, or the node stopped serving, while the request waited for memory.
+    Withdrawn,
+    /// For each message, whether its dead letter was published or dropped. If one was neither, the error says why.
+    DeadLetters(Vec<bool>, Option<String>),
+}
+
+/// Sends `messages` to the subscription's URL.
+pub async fn to_url(parts: &Parts, state: &State, push: &Push, messages: &[Taken]) -> Sent {
+    let owner = state.broker(push.broker).and_then(|broker| Some((broker, state.namespace(broker.namespace)?)));
+    let answer = match owner {
+        Some((broker, namespace)) => {
+            let host = signed::host_name(broker, namespace, &parts.domain);
+            let bytes = encode::most_body_bytes(&host, push.name.as_str(), messages);
+            let holder = Holder::namespace(namespace.account, namespace.id);
+            let Some(memory) = wait_for_memory(parts, push, holder, bytes).await else { return Sent::Withdrawn };
+            request(parts, broker, &host, push, messages, memory).await
+        }
+        None => Err(no_key()),
+    };
+    let (outcome, sent) = match answer {
+        Ok(status) => match Failure::of(status) {
+            None => (Outcome::Answered, Sent::Delivered(messages.len())),
+            Some(why) => {
+                (Outcome::Status, Sent::Failed(why, format!("the URL answered with the HTTP status {status}")))
+            }
+        },
+        Err((outcome, error)) => (outcome, Sent::Failed(Failure::Unavailable, error)),
+    };
+    parts.stats.ended(outcome);
+    if let Sent::Delivered(count) = sent {
+        parts.stats.count(Fate::Delivered, count);
+    }
+    sent
+}
+
+/// `None` if the request must not begin any more. The wait may be long, and no request begins after `push pause`.
+async fn wait_for_memory(parts: &Parts, push: &Push, holder: Holder, bytes: usize) -> Option<Permit> {
+    let mut views = parts.state.clone();
+    let is_same = |state: &State| state.push(push.broker, push.id).is_some_and(|it| it.modified_on == push.modified_on);
+    let take = async {
+        match counted(bytes) {
+            0 => parts.bodies.permit(holder),
+            bytes => parts.bodies.take(holder, bytes).await,
+        }
+    };
+    let memory = tokio::select! {
+        biased;
+        true = async { views.wait_for(|state| !is_same(state)).await.is_ok() } => return None,
+        memory = take => memory,
+    };
+    parts.local.node().worker(push.broker, &push.client_id()).map(|_| memory)
+}
+
+/// What a body counts for in [`BODY_BYTES`].
+fn counted(bytes: usize) -> u64 {
+    if bytes <= SMALL_BODY_BYTES { 0 } else { LARGEST_BODY_BYTES.min(bytes as u64) }
+}
+
+async fn request(
+    parts: &Parts,
+    broker: &Broker,
+    host: &str,
+    push: &Push,
+    messages: &[Taken],
+    mut memory: Permit,
+) -> Result<u16, (Outcome, String)> {
+    let key = broker.active_key().and_then(|key| signing_key(&parts.sealer, key).ok()).ok_or_else(no_key)?;
+    let mut body = encode::body(host, push.name.as_str(), messages);
+    body.shrink_to_fit();
+    memory.set(counted(body.len()));
+    let headers = unseal_headers(broker.id, push.target.headers.as_ref(), &parts.sealer).map_err(|_| no_key())?;
+    let request = signed::request(&key, parts.clock.wall(), &push.target.url, headers, body, ANSWER_BYTES);
+    parts.notifier.notify(request).await.map_err(|error| (Outcome::of(&error), error.to_string()))
+}
+
+fn no_key() -> (Outcome, String) {
+    (Outcome::NoKey, signed::NO_KEY.to_owned())
+}
+
+/// Publishes `messages` to the subscription's dead-letter topic. `error` is why the URL did not take them.
+pub async fn to_dead_letters(parts: &Parts, state: &State, push: &Push, messages: Vec<Taken>, error: &str) -> Sent {
+    let kept = |why: &str| format!("{error}, and the dead letter cannot be published: {why}");
+    let (Some(by), Some(broker), Some(topic)) =
+        (admitted(parts, push), state.broker(push.broker), &push.target.dead_letter_topic)
+    else {
+        return Sent::DeadLetters(Vec::new(), Some(kept("the subscription has no dead-letter topic any more")));
+    };
+    // The worker checks a dead letter against the broker's limits, without the exemptions of `by`.
+    let limits = (parts.settings)(state, broker);
+    let (qos, max_packet) = (limits.qos().min(QoS::AtLeastOnce), limits.max_packet);
+    let envelope = Envelope { topic, qos, subscription: push.name.as_str(), error, max_packet };
+    let (letters, whole): (Vec<_>, Vec<_>) = messages.into_iter().map(|it| envelope.dead_letter(it.message)).unzip();
+    let (mut settled, mut failure) = (Vec::new(), None);
+    // A refusal does not stop the letters behind it, so each outcome counts.
+    for (outcome, whole) in publish(parts, &by, letters).await.into_iter().zip(whole) {
+        let fate = fate_of(&outcome, whole);
+        settled.push(fate.is_ok());
+        match fate {
+            Ok(fate) => parts.stats.count(fate, 1),
+            Err(why) => failure = failure.or_else(|| Some(kept(why))),
+        }
+    }
+    Sent::DeadLetters(settled, failure)
+}
+
+/// The outcomes of the first letters, at least one. The others were not published.
+async fn publish(parts: &Parts, by: &Admitted, mut letters: Vec<Publish>) -> Vec<Published> {
+    loop {
+        match parts.local.publish(by, letters.clone()).await {
+            Ok(outcomes) => return outcomes,
+            Err((0, why)) => return vec![Published::Refused(why)],
+            Err((invalid, _)) => letters.truncate(invalid),
+        }
+    }
+}
+
+/// What became of a dead letter, or why it stays for another try.
+fn fate_of(outcome: &Published, whole: bool) -> Result<Fate, &str> {
+    match outcome {
+        Published::Taken(ReasonCode::NO_MATCHING_SUBSCRIBERS) => Ok(Fate::DeadLetterUnheard),
+        Published::Taken(_) if whole => Ok(Fate::DeadLetter),
+        Published::Taken(_) => Ok(Fate::DeadLetterCut),
+        Published::Unknown => Err("another node does not answer"),
+        Published::Refused(why) => match why.reason {
+            // The hook has made the letter too large. That would happen again.
+            ReasonCode::IMPLEMENTATION_SPECIFIC => Ok(Fate::DeadLetterRefused),
+            // The broker's limits were lowered. That is no fault of this letter, and an administrator can mend it.
+            ReasonCode::TOPIC_NAME_INVALID => Err("its topic exceeds the broker's topic_bytes or topic_slashes"),
+            // The same, but the next try has the lower QoS.
+            ReasonCode::QOS_NOT_SUPPORTED => Err(&why.what),
+            _ if why.is_temporary() => Err(&why.what),
+            _ => Ok(Fate::DeadLetterRefused),
+        },
+    }
+}

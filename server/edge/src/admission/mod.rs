@@ -1,0 +1,154 @@
+//! Decides whether a client may connect, and whether it may stay. `auth` says what a credential means; this module finds
+//! the threads, the current metadata and the servers that a check needs.
+
+mod catch_up;
+mod checks;
+mod host_name;
+mod logins;
+mod refusing;
+mod rules;
+mod settings;
+mod users;
+
+use std::sync::Arc;
+
+use rookery_base::clock::{SharedClock, UnixMillis};
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::BrokerId;
+use rookery_broker::core::{Admitted, AuthRequest};
+use rookery_metadata::{Metadata, State};
+use tokio::runtime::Handle;
+
+use self::catch_up::CatchUp;
+use self::checks::Checks;
+pub use self::host_name::{NameOf, broker_of_name};
+use self::logins::Logins;
+pub use self::rules::still_admits;
+use self::rules::{admit_certified, admit_key, admit_verified, certificate_decides};
+pub use self::settings::{retained_bounds, settings_of};
+use self::users::Passwords;
+use crate::auth::{Denied, Sealer, Verified, Verifier, is_ingest_key};
+use crate::outbound::Outbound;
+use crate::refusals::Refusals;
+use crate::revocation_lists::keep_lists_fresh;
+
+/// Checks the credentials of this node's clients.
+pub struct Admission {
+    metadata: Metadata,
+    clock: SharedClock,
+    domain: String,
+    outbound: Arc<Outbound>,
+    sealer: Sealer,
+    control: Handle,
+    /// The runtime on which credentials are checked.
+    handshakes: Handle,
+    /// Verifies tokens, and remembers those whose signature was valid.
+    pub verifier: Verifier,
+    pub logins: Logins,
+    passwords: Passwords,
+    checks: Checks,
+    catch_up: CatchUp,
+    pub refusals: Refusals,
+}
+
+impl Admission {
+    /// To be called on the control plane. The host names of brokers end with `domain`.
+    pub fn new(
+        metadata: Metadata,
+        clock: SharedClock,
+        domain: String,
+        outbound: Arc<Outbound>,
+        sealer: Sealer,
+        handshakes: Handle,
+    ) -> Self {
+        Self {
+            verifier: Verifier::new(),
+            logins: Logins::new(outbound.clone(), metadata.clone(), clock.clone()),
+            passwords: Passwords::default(),
+            checks: Checks::default(),
+            catch_up: CatchUp::new(metadata.clone(), clock.clone()),
+            refusals: Refusals::default(),
+            control: Handle::current(),
+            metadata,
+            clock,
+            domain,
+            outbound,
+            sealer,
+            handshakes,
+        }
+    }
+
+    /// Admits a client if that is quick enough for a worker's thread. `None` says nothing about the credential.
+    pub fn recognise(&self, request: &AuthRequest) -> Option<Admitted> {
+        // To check a certificate takes too long for a worker.
+        if request.certificates.is_some() {
+            return None;
+        }
+        let known = |state: &State, expected, token: &str, now| {
+            let may_check = || self.checks.comes_alone(self.clock.now());
+            self.verifier.recognise(state, expected, token, now, may_check).ok_or(Denied::Unknown)
+        };
+        self.check(request, known).ok()
+    }
+
+    /// Checks a credential on a thread for handshakes. The caller bounds how many run at a time.
+    pub async fn check_apart(self: Arc<Self>, request: AuthRequest) -> Result<Admitted, Denied> {
+        let threads = self.handshakes.clone();
+        // The runtime for handshakes is there as long as the node.
+        threads.spawn(async move { self.verify(&request) }).await.unwrap_or(Err(Denied::Unknown))
+    }
+
+    /// Fetches key sets and revocation lists again while this node leads the metadata. Runs until it is dropped.
+    pub async fn keep_fresh(self: Arc<Self>, consensus: SharedConsensus) {
+        let lists = keep_lists_fresh(&self.outbound, &self.metadata, consensus.clone());
+        tokio::join!(self.logins.key_sets.clone().keep_fresh(consensus), lists);
+    }
+
+    /// See [`CatchUp::run`].
+    pub async fn catch_up(&self) -> bool {
+        self.catch_up.run().await
+    }
+
+    fn verify(&self, request: &AuthRequest) -> Result<Admitted, Denied> {
+        self.check(request, |state, expected, token, now| self.verifier.verify(state, expected, token, now))
+    }
+
+    fn check(
+        &self,
+        request: &AuthRequest,
+        verify: impl Fn(&State, Option<BrokerId>, &str, UnixMillis) -> Result<Verified, Denied>,
+    ) -> Result<Admitted, Denied> {
+        let state = self.metadata.view();
+        let named = match request.server_name.as_deref().map(|name| broker_of_name(&state, name, &self.domain)) {
+            Some(NameOf::Broker(broker)) => Some(broker),
+            Some(NameOf::Nobody) if !request.is_default => return Err(Denied::NoBroker),
+            Some(NameOf::Nobody | NameOf::Other) | None => None,
+        };
+        // The cluster's own credentials name their broker, and that comes before a listener's default.
+        let expected = named.filter(|_| !request.is_default);
+        let now = self.clock.wall();
+        let token = std::str::from_utf8(request.password.as_deref().unwrap_or_default());
+        let names_another = |broker| {
+            let does =
+                |token| is_ingest_key(token) || verify(&state, None, token, now).is_ok_and(|it| it.broker != broker);
+            request.is_default && token.is_ok_and(does)
+        };
+        if let Some(broker) =
+            named.filter(|broker| certificate_decides(&state, *broker, request) && !names_another(*broker))
+        {
+            return admit_certified(&state, broker, request, now);
+        }
+        let issued = match token {
+            Ok(key) if is_ingest_key(key) => return admit_key(&state, expected, (request, key), now),
+            Ok(token) => verify(&state, expected, token, now),
+            Err(_) => Err(Denied::Malformed("not text".into())),
+        };
+        let verified = match (issued, named) {
+            (Err(denied), Some(broker)) if denied.is_foreign() => {
+                self.identify(&state, broker, request, denied, now)?
+            }
+            (issued, _) => issued?,
+        };
+        admit_verified(&state, verified, request, now)
+    }
+}

@@ -1,0 +1,85 @@
+//! Converts a broker's settings from the metadata for its sessions and the store.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use rookery_base::limits::USUAL_PACKET_BYTES;
+use rookery_broker::core::{HookTopics, QoS, Settings, UserNameRule, WillPolicy};
+use rookery_broker::mqtt::session::hub;
+use rookery_metadata::{Broker, BrokerLimits, HookRules, Level, State};
+use rookery_storage::retained::Bounds;
+
+/// The broker's limits and queues, and which messages go to its hook.
+pub fn settings_of(state: &State, broker: &Broker) -> Settings {
+    let queues = state.queues_of(broker.id).cloned();
+    let pushes = state.pushes_of(broker.id).filter(|_| state.level() >= Level::NAMED_PUBLISHERS);
+    let (is_hub, limit) = (state.hub(broker.id).is_some(), broker.settings.limits.packet_bytes as usize);
+    // Azure's limit of 1 MiB is for the payload alone.
+    let adds_headers = is_hub && limit >= USUAL_PACKET_BYTES && state.level() >= Level::LARGE_PACKETS;
+    Settings {
+        is_hub,
+        max_packet: if adds_headers { limit.max(hub::PACKET_BYTES) } else { limit },
+        pushed: pushes.map(|it| it.filter.clone()).collect(),
+        hook: hook_topics(state, broker),
+        queues,
+        ..settings(&broker.settings.limits)
+    }
+}
+
+/// Which messages go to the broker's hook. `None`: it has none, or a node of the cluster does not ask hooks yet.
+fn hook_topics(state: &State, broker: &Broker) -> Option<Arc<HookTopics>> {
+    let asks = broker.settings.on_publish.is_some() && state.level() >= Level::HOOKS_AND_LOGINS;
+    asks.then(|| {
+        let HookRules { topics: filters, deliver_on_failure } = state.hook_rules(broker.id);
+        Arc::new(HookTopics { filters, deliver_on_failure, of_hub: state.hub(broker.id).is_some() })
+    })
+}
+
+/// The limits in the form that sessions use.
+fn settings(limits: &BrokerLimits) -> Settings {
+    Settings {
+        max_packet: limits.packet_bytes as usize,
+        receive_maximum: limits.receive_maximum,
+        send_maximum: limits.inflight_maximum,
+        topic_alias_maximum: limits.topic_alias_maximum,
+        keep_alive_maximum: limits.keep_alive_max_s,
+        keep_alive_minimum: limits.keep_alive_min_s,
+        max_client_id: usize::from(limits.client_id_bytes),
+        queue_messages: limits.queue_messages as usize,
+        queue_bytes: usize::try_from(limits.queue_bytes).unwrap_or(usize::MAX),
+        max_subscriptions: match limits.subscriptions_per_client {
+            0 => usize::MAX,
+            most => most as usize,
+        },
+        // The metadata allows only 0, 1 and 2.
+        max_qos: QoS::from_u8(limits.max_qos).unwrap_or(QoS::ExactlyOnce),
+        retain_available: limits.retain,
+        wildcard_available: limits.wildcards,
+        shared_available: limits.shared_subscriptions,
+        shared_strategy: limits.shared_strategy,
+        subscription_ids_available: limits.subscription_ids,
+        forward_user_properties: limits.user_properties,
+        wills: if limits.wills { WillPolicy::Serve } else { WillPolicy::Ignore },
+        client_events: limits.client_events,
+        max_session_expiry: limits.session_expiry_max_s,
+        max_topic_bytes: usize::from(limits.topic_bytes),
+        max_topic_levels: limits.topic_slashes,
+        packets_per_second: limits.packets_per_s,
+        bytes_per_second: limits.bytes_per_s,
+        publishes_per_second: limits.publishes_per_s,
+        subscribers_per_filter: limits.subscribers_per_filter,
+        connections: limits.connections_per_node,
+        user_name: UserNameRule {
+            max_bytes: usize::from(limits.username_bytes),
+            is_client_id: limits.username_is_client_id,
+        },
+        ..Settings::default()
+    }
+}
+
+/// The limits of retained messages in the form that the store uses.
+pub fn retained_bounds(limits: &BrokerLimits) -> Bounds {
+    Bounds::of(limits.retained_messages, limits.retained_bytes)
+}

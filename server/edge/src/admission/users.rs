@@ -1,0 +1,140 @@
+//! Users and anonymous clients. Slow hashes are checked on threads of their own, so that a guesser delays no other check.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::ids::BrokerId;
+use rookery_base::quota::{Limits, Quota};
+use rookery_base::rng::SystemRng;
+use rookery_base::threads::Threads;
+use rookery_base::topics::mix;
+use rookery_broker::Mail;
+use rookery_broker::core::AuthRequest;
+use rookery_metadata::{AuthType, State};
+
+use super::Admission;
+use super::checks::{Check, kib_of};
+use super::rules::shown;
+use crate::auth::{Denied, GoodPasswords, PasswordHash, Verified, anonymous, chosen_client_id, user};
+use crate::logins::{LoginQuotas, TURN, Waiting};
+
+/// KiB of the CONNECTs that wait for a slow hash. A usual one counts as one.
+const WAITING: Limits = Limits { node: 131_072, broker: 65_536, ..Limits::NONE };
+/// The addresses of a broker's clients fall into so many groups, which take turns.
+const ADDRESS_GROUPS: u64 = 64;
+const WRONG_PASSWORD: Denied = Denied::User("wrong password for this user");
+
+/// What the node needs to check the passwords of users.
+pub(super) struct Passwords {
+    good: GoodPasswords,
+    quotas: LoginQuotas,
+    /// One check at a time for each user name in an address group. So guesses for one name do not fill the line of that group.
+    names: Quota,
+    threads: Threads,
+}
+
+impl Default for Passwords {
+    fn default() -> Self {
+        let count = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
+        // One broker gets half of a quota, and that is to keep all threads busy.
+        let quotas = LoginQuotas::new(WAITING, Limits { node: 4 * count as u64, ..Limits::NONE });
+        Self {
+            good: GoodPasswords::default(),
+            quotas,
+            names: Quota::new(Limits { client: 1, ..Limits::NONE }),
+            threads: Threads::on_demand("passwords", count),
+        }
+    }
+}
+
+impl Admission {
+    /// Finds out who a client without a credential of the cluster is. [`Denied::Unknown`] as `denied` means that this is the
+    /// thread of a worker, and that the password may yet turn out to be such a credential.
+    pub(super) fn identify(
+        &self,
+        state: &State,
+        broker: BrokerId,
+        request: &AuthRequest,
+        denied: Denied,
+        now: UnixMillis,
+    ) -> Result<Verified, Denied> {
+        let (name, password) =
+            (request.user_name.as_deref().unwrap_or_default(), request.password.as_deref().unwrap_or_default());
+        let client_id = || chosen_client_id(&request.client_id, "", now, &SystemRng);
+        let has_login = state.login(broker).is_some();
+        let is_anonymous = !request.is_http
+            && state.access_rules(broker).anonymous.as_ref().is_some_and(|rules| {
+                let may_be_token = matches!(denied, Denied::Unknown | Denied::UnknownKey);
+                name.is_empty() && password.is_empty() || rules.with_any_name && !has_login && !may_be_token
+            });
+        let verified = if let Some(found) = state.user(broker, name) {
+            let hash = found.hash.as_deref().ok_or(Denied::User("this user has no password"))?;
+            self.check_password(hash, password, denied)?;
+            let certified =
+                (state.auth_type(broker) == AuthType::Both).then(|| shown(state, broker, request, now)).transpose()?;
+            user(state, broker, name, client_id()?, certified.as_ref().map(|it| &*it.certificate.name))
+        } else if is_anonymous {
+            anonymous(state, broker, client_id()?).ok_or(denied)?
+        } else if has_login || request.is_http || denied.depends_on_view() || state.user_count(broker) == 0 {
+            return self.log_in(state, broker, request, denied, now);
+        } else if name.is_empty() {
+            return Err(Denied::User("the client sent no user name, and no credential of the cluster"));
+        } else {
+            return Err(Denied::User("the broker has no user of this name"));
+        };
+        verified.still_admitted(state, now).map(|()| verified)
+    }
+
+    fn check_password(&self, hash: &str, password: &[u8], denied: Denied) -> Result<(), Denied> {
+        match denied {
+            _ if self.passwords.good.has(hash, password) => Ok(()),
+            Denied::Unknown => Err(denied),
+            _ if PasswordHash::parse(hash).is_ok_and(|it| it.is_slow()) => Err(Denied::NotHashed),
+            _ if self.passwords.good.check(hash, password) => Ok(()),
+            _ => Err(WRONG_PASSWORD),
+        }
+    }
+
+    /// Checks a password with a slow hash when its turn comes. If it is right, `check` runs again.
+    pub(super) fn hash_later(self: Arc<Self>, broker: BrokerId, check: Check) {
+        // Without the permit of `check`: clients of other brokers may need that.
+        let Check { answer, conn, request, .. } = check;
+        let holder = self.metadata.view().holder(broker).client(&address_group(request.from.ip()));
+        let waiting = self.passwords.quotas.enter(holder, kib_of(&request));
+        // One task for each waiting client; `waiting` bounds them, and each has a time limit.
+        self.handshakes.clone().spawn(async move {
+            match self.clone().hash(broker, waiting, &request).await {
+                Ok(()) => self.check_later(answer, conn, request, true),
+                Err(denied) => answer.post(Mail::Authenticated { conn, result: Err(self.refuse(&request, &denied)) }),
+            }
+        });
+    }
+
+    async fn hash(
+        self: Arc<Self>,
+        broker: BrokerId,
+        waiting: Option<Waiting>,
+        request: &AuthRequest,
+    ) -> Result<(), Denied> {
+        let (name, password) =
+            (request.user_name.as_deref().unwrap_or_default(), request.password.clone().unwrap_or_default());
+        let (waiting, group) = (waiting.ok_or(Denied::Busy)?, address_group(request.from.ip()));
+        let holder = self.metadata.view().holder(broker).client(&(group, name));
+        let turns = async { Some((self.passwords.names.take(holder, 1).await, waiting.turn().await?)) };
+        let turns = tokio::time::timeout(TURN, turns).await.ok().flatten();
+        let _turns = turns.filter(|_| !request.is_abandoned()).ok_or(Denied::Busy)?;
+        let hash = self.metadata.view().user(broker, name).and_then(|user| user.hash.clone()).ok_or(WRONG_PASSWORD)?;
+        let fits = self.passwords.threads.handle().spawn(async move { self.passwords.good.check(&hash, &password) });
+        fits.await.map_err(|_| Denied::Busy)?.then_some(()).ok_or(WRONG_PASSWORD)
+    }
+}
+
+/// One machine usually has all addresses of an IPv6 network.
+fn address_group(address: IpAddr) -> u64 {
+    let network = match address.to_canonical() {
+        IpAddr::V4(address) => address.to_bits().into(),
+        IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
+    };
+    mix(network) % ADDRESS_GROUPS
+}

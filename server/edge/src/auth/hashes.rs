@@ -1,0 +1,243 @@
+//! Hashes of the passwords of users: Rookery's own, and those of mosquitto and EMQX.
+
+use std::collections::HashSet;
+use std::num::NonZeroU32;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use md5::Digest as _;
+use parking_lot::Mutex;
+use ring::{digest, pbkdf2};
+use rookery_base::rng::Rng;
+
+use super::jwt::sha256;
+use super::tokens::same;
+
+/// Rounds of PBKDF2 for a new password. A node checks a whole fleet after its start, so this is far less than for a web site.
+const ROUNDS: NonZeroU32 = NonZeroU32::new(10_000).expect("it is not zero");
+/// With these, one check takes up to about half a second.
+const MAX_ROUNDS: u32 = 600_000;
+const MAX_BCRYPT_COST: u32 = 12;
+/// With at most so many rounds, a check takes about as long as that of a token's signature.
+const QUICK_ROUNDS: u32 = 200;
+/// Most passwords in each of the two generations of [`GoodPasswords`].
+const GENERATION: usize = 400_000;
+
+/// A parsed hash.
+#[derive(Clone)]
+pub struct PasswordHash(Form);
+
+#[derive(Clone)]
+enum Form {
+    Bcrypt(String),
+    Pbkdf2 {
+        algorithm: pbkdf2::Algorithm,
+        rounds: NonZeroU32,
+        salt: Vec<u8>,
+        hash: Vec<u8>,
+    },
+    /// Without an algorithm it is MD5, which ring lacks.
+    Digest {
+        algorithm: Option<&'static digest::Algorithm>,
+        is_salt_first: bool,
+        salt: Vec<u8>,
+        hash: Vec<u8>,
+    },
+}
+
+/// Why a text is not a usable hash. It does not repeat the text, which may be a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadHash {
+    /// Another algorithm, or no hash at all.
+    #[error("the hash is none of mosquitto's $6$ and $7$, bcrypt, PBKDF2, MD5 and SHA")]
+    Unknown,
+    /// It is cut off, or has wrong characters.
+    #[error("the hash is damaged, or belongs to another algorithm")]
+    Damaged,
+    /// A check would take too long.
+    #[error("the hash is too slow: bcrypt may have cost {MAX_BCRYPT_COST}, and PBKDF2 {MAX_ROUNDS} rounds")]
+    TooSlow,
+}
+
+/// Hashes a new password. Takes a few milliseconds.
+pub fn hash_password(password: &str, rng: &dyn Rng) -> String {
+    let (mut salt, mut hash) = ([0; 15], [0; 32]);
+    rng.fill(&mut salt);
+    pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, ROUNDS, &salt, password.as_bytes(), &mut hash);
+    hash_text(&format!("pbkdf2-sha256${ROUNDS}"), &salt, &hash)
+}
+
+/// The stored form of a hash. `algorithm` is, for example, `sha256-suffix` or `pbkdf2-sha256$4096`.
+pub fn hash_text(algorithm: &str, salt: &[u8], hash: &[u8]) -> String {
+    format!("${algorithm}${}${}", BASE64_STANDARD.encode(salt), BASE64_STANDARD.encode(hash))
+}
+
+/// The algorithm of a stored hash, for people.
+pub fn algorithm_of_hash(text: &str) -> &str {
+    match text.split('$').nth(1).unwrap_or_default() {
+        "6" => "sha512-suffix",
+        "7" => "pbkdf2-sha512",
+        "2a" | "2b" | "2y" => "bcrypt",
+        name => name,
+    }
+}
+
+impl PasswordHash {
+    /// Reads the stored form.
+    ///
+    /// # Errors
+    /// Why no password can be checked against it.
+    pub fn parse(text: &str) -> Result<Self, BadHash> {
+        let name = Some(algorithm_of_hash(text)).filter(|_| text.starts_with('$')).ok_or(BadHash::Unknown)?;
+        let fields = Vec::from_iter(text.split('$').skip(2));
+        let form = match name.split_once('-').unwrap_or((name, "")) {
+            ("bcrypt", "") => bcrypt_form(text),
+            ("pbkdf2", "sha1") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA1, &fields),
+            ("pbkdf2", "sha256") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA256, &fields),
+            ("pbkdf2", "sha512") => pbkdf2_form(pbkdf2::PBKDF2_HMAC_SHA512, &fields),
+            (name, position @ ("prefix" | "suffix")) => digest_form(name, position == "prefix", &fields),
+            _ => Err(BadHash::Unknown),
+        };
+        form.map(Self)
+    }
+
+    /// Whether a check takes so long that it needs a thread of its own.
+    pub fn is_slow(&self) -> bool {
+        match &self.0 {
+            Form::Bcrypt(_) => true,
+            Form::Pbkdf2 { rounds, .. } => rounds.get() > QUICK_ROUNDS,
+            Form::Digest { .. } => false,
+        }
+    }
+
+    /// Whether it is the hash of `password`.
+    pub fn verifies(&self, password: &[u8]) -> bool {
+        match &self.0 {
+            Form::Bcrypt(text) => bcrypt::verify(password, text).unwrap_or(false),
+            Form::Pbkdf2 { algorithm, rounds, salt, hash } => {
+                pbkdf2::verify(*algorithm, *rounds, salt, password, hash).is_ok()
+            }
+            Form::Digest { algorithm, is_salt_first, salt, hash } => {
+                let salted = if *is_salt_first { [salt, password] } else { [password, salt] }.concat();
+                match algorithm {
+                    Some(algorithm) => same(digest::digest(algorithm, &salted).as_ref(), hash),
+                    None => same(&md5::Md5::digest(&salted), hash),
+                }
+            }
+        }
+    }
+}
+
+fn bcrypt_form(text: &str) -> Result<Form, BadHash> {
+    match text.parse::<bcrypt::HashParts>().map(|parts| parts.get_cost()) {
+        Ok(4..=MAX_BCRYPT_COST) => Ok(Form::Bcrypt(text.to_owned())),
+        Ok(..4) | Err(_) => Err(BadHash::Damaged),
+        Ok(_) => Err(BadHash::TooSlow),
+    }
+}
+
+fn pbkdf2_form(algorithm: pbkdf2::Algorithm, fields: &[&str]) -> Result<Form, BadHash> {
+    let [rounds, salt, hash] = fields else { return Err(BadHash::Damaged) };
+    let (rounds, hash) = (rounds.parse::<NonZeroU32>().map_err(|_| BadHash::Damaged)?, decoded(hash)?);
+    match hash.len() {
+        _ if rounds.get() > MAX_ROUNDS => Err(BadHash::TooSlow),
+        16..=64 => Ok(Form::Pbkdf2 { algorithm, rounds, salt: decoded(salt)?, hash }),
+        _ => Err(BadHash::Damaged),
+    }
+}
+
+fn digest_form(name: &str, is_salt_first: bool, fields: &[&str]) -> Result<Form, BadHash> {
+    let algorithm = match name {
+        "md5" => None,
+        "sha1" => Some(&digest::SHA1_FOR_LEGACY_USE_ONLY),
+        "sha256" => Some(&digest::SHA256),
+        "sha512" => Some(&digest::SHA512),
+        _ => return Err(BadHash::Unknown),
+    };
+    let [salt, hash] = fields else { return Err(BadHash::Damaged) };
+    let (salt, hash) = (decoded(salt)?, decoded(hash)?);
+    let is_whole = hash.len() == algorithm.map_or(16, digest::Algorithm::output_len);
+    is_whole.then_some(Form::Digest { algorithm, is_salt_first, salt, hash }).ok_or(BadHash::Damaged)
+}
+
+fn decoded(text: &str) -> Result<Vec<u8>, BadHash> {
+    BASE64_STANDARD.decode(text).map_err(|_| BadHash::Damaged)
+}
+
+/// Remembers which passwords fit their hashes. Wrong ones are not kept, so a guesser displaces nothing.
+#[derive(Default)]
+pub struct GoodPasswords(Mutex<[HashSet<u128>; 2]>);
+
+impl GoodPasswords {
+    /// Whether `password` is known to fit the stored hash.
+    pub fn has(&self, hash: &str, password: &[u8]) -> bool {
+        let key = key_of(hash, password);
+        self.0.lock().iter().any(|generation| generation.contains(&key))
+    }
+
+    /// Checks `password` unless it is known, however long that takes.
+    pub fn check(&self, hash: &str, password: &[u8]) -> bool {
+        if self.has(hash, password) {
+            return true;
+        }
+        let fits = PasswordHash::parse(hash).is_ok_and(|parsed| parsed.verifies(password));
+        if fits {
+            let [young, old] = &mut *self.0.lock();
+            if young.len() >= GENERATION {
+                *old = std::mem::take(young);
+            }
+            young.insert(key_of(hash, password));
+        }
+        fits
+    }
+}
+
+fn key_of(hash: &str, password: &[u8]) -> u128 {
+    let both = sha256(&[hash.as_bytes(), b"\0", password].concat());
+    both.iter().take(16).fold(0, |key, byte| key << 8 | u128::from(*byte))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use rookery_base::rng::SystemRng;
+
+    use super::*;
+
+    /// Hashes of `sésame`, made with Python's hashlib and crypt.
+    const HASHES: &[&str] = &[
+        "$7$101$cGVwcGVy$QCh0QcTI716RnCcbIxTN20ElctK9qoyCP5Pp0f3ysdZlAckBQ8Ungc6Ph8hjhBfCiDX2l/pc8ngzAP35TxNX7Q==",
+        "$2b$04$bh9OhMqavgAehFdSct9KMerg/4N0rTD5waW0PRSYkdz9d0L8IwguW",
+        "$6$cGVwcGVy$I0kWqvdtA5F/5QpMjZoYq5gb39l8qUPMy3268SDhSIqi9rTn3dptR6hIfv6y9mlNjuW1WTVnuevAsRh2dx5v/g==",
+        "$md5-prefix$cGVwcGVy$Zqv+r1mK3B92zgZSvESAKg==",
+        "$sha1-suffix$$i69eePmkar6dL/jZzqrSAvOgn7E=",
+        "$sha256-suffix$cGVwcGVy$7FolftlbEtNlYTw2cC4Ogmbzj3RVr2tfi5m4YW361kc=",
+        "$pbkdf2-sha1$300$cGVwcGVy$8+0ibqjfHT1YFL0AYRh0vMW6GdE=",
+    ];
+
+    #[test]
+    fn each_form_accepts_its_password_and_no_other() {
+        for hash in HASHES.iter().copied().chain([&*hash_password("sésame", &SystemRng)]) {
+            let known = GoodPasswords::default();
+            assert!(known.check(hash, "sésame".as_bytes()) && known.has(hash, "sésame".as_bytes()), "{hash}");
+            assert!(!known.check(hash, b"sesame") && !known.has(hash, b"sesame") && !known.check(hash, b""), "{hash}");
+        }
+    }
+
+    #[test]
+    fn what_cannot_be_checked_is_refused() {
+        let error = |text: &str| PasswordHash::parse(text).err();
+        assert_eq!(["secret", "$argon2id$v=19$x"].map(error), [Some(BadHash::Unknown); 2]);
+        assert_eq!(["$7$101$AAAA$", "$6$AAAA$AAAA", "$2b$04$short"].map(error), [Some(BadHash::Damaged); 3]);
+        assert_eq!(error(&HASHES[0].replace("$101$", "$600001$")), Some(BadHash::TooSlow));
+        assert_eq!(error(&HASHES[1].replace("$04$", "$13$")), Some(BadHash::TooSlow));
+    }
+
+    proptest! {
+        #[test]
+        fn a_damaged_hash_accepts_no_other_password(hash in prop::sample::select(HASHES), at in 7..40_usize, with in "[$A=é]{0,3}") {
+            for damaged in [[&hash[..at], &with].concat(), [&hash[..at], &with, &hash[at + 1..]].concat()] {
+                prop_assert!(!PasswordHash::parse(&damaged).is_ok_and(|it| !it.is_slow() && it.verifies(b"other")));
+            }
+        }
+    }
+}

@@ -1,0 +1,264 @@
+//! The accept loop of one listener, and the handshakes of its connections.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use rookery_base::panics::catch_in;
+use rookery_broker::budgets::Budgets;
+use rookery_broker::core::{Applicant, Attempt, Transport};
+use rookery_broker::transport::Movable;
+use rookery_broker::{Counted, Mail, Seats, Source, Tally};
+use rookery_config::Network;
+use tokio::io::unix::AsyncFd;
+use tokio::time::{sleep, timeout_at};
+
+use super::budget::Budget;
+use super::handshake::{Arrived, Shaken, shake};
+use super::lost::Lost;
+use super::naming::Names;
+use super::proxy::read_header;
+use super::tls::ClientTls;
+use super::{Bounds, Failure, ListenerStats, Refusal, Visits, Workers, bind, bytes_of, setting};
+use crate::refusals;
+
+/// Pause after an accept error. File descriptors become free when connections end.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Most connections that are accepted at once and posted together before other tasks run.
+const BATCH: usize = 16;
+
+/// One listener.
+pub(super) struct Listener {
+    pub transport: Transport,
+    pub socket: AsyncFd<TcpListener>,
+    pub tls: Option<Arc<ClientTls>>,
+    /// The networks that proxies with the PROXY protocol connect from. `None`: clients connect directly.
+    pub proxies: Option<Arc<[Network]>>,
+    /// The host name of its default broker.
+    pub default_broker: Option<Arc<str>>,
+    pub bounds: Bounds,
+    pub seats: Arc<Seats>,
+    /// Handshakes in progress at all listeners, by source address.
+    pub handshakes: Arc<Tally>,
+    pub workers: Arc<dyn Workers>,
+    pub visits: Option<Visits>,
+    pub budgets: Arc<Budgets>,
+    pub stats: Arc<Mutex<ListenerStats>>,
+}
+
+/// A connection between accept and its worker.
+struct Accepted {
+    socket: Movable,
+    from: SocketAddr,
+    worker: usize,
+    /// Counts the handshake for its source address. `None` until a proxy has told the client's address.
+    _handshake: Option<Counted>,
+}
+
+/// What is known of a connection's client. The handshakes add to it.
+struct Caller {
+    from: SocketAddr,
+    names: Names,
+    /// See [`super::proxy::Proxied::certified`].
+    certified: Option<Arc<str>>,
+}
+
+impl Listener {
+    /// Accepts connections until it is aborted. This one task polls all handshakes of the listener, a limited number of
+    /// steps each time. So a flood of handshakes delays only itself, and other listeners get their turns (R18).
+    pub async fn run(self) {
+        let budget = Budget::new();
+        budget.per_turn(self.accept(&budget)).await;
+    }
+
+    async fn accept(&self, budget: &Budget) {
+        let mut handshakes = FuturesUnordered::new();
+        let mut paused = false;
+        let pause = sleep(ACCEPT_PAUSE);
+        tokio::pin!(pause);
+        loop {
+            tokio::select! {
+                accepted = self.next(), if !paused && handshakes.len() < self.bounds.handshakes => {
+                    match accepted {
+                        Ok(all) => {
+                            let pending = self.assign(all);
+                            let receive = |accepted| catch_in(budget.meter(self.receive(accepted)));
+                            handshakes.extend(pending.into_iter().map(receive));
+                        }
+                        Err(error) => {
+                            paused = self.accept_failed(&error);
+                            pause.set(sleep(ACCEPT_PAUSE));
+                        }
+                    }
+                }
+                () = &mut pause, if paused => paused = false,
+                Some(_) = handshakes.next(), if !handshakes.is_empty() => {}
+            }
+        }
+    }
+
+    /// Waits for connections and returns at least one. Their sockets are not registered with this runtime, because most
+    /// go to a worker at once.
+    async fn next(&self) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+        loop {
+            let mut readable = self.socket.readable().await?;
+            let mut all = Vec::new();
+            while all.len() < BATCH {
+                match readable.try_io(|listener| bind::accept(listener.get_ref())) {
+                    Ok(Ok(accepted)) => all.push(accepted),
+                    // If the error is permanent, the next call gets it again.
+                    Ok(Err(_)) if !all.is_empty() => break,
+                    Ok(Err(error)) => return Err(error),
+                    Err(_would_block) => break,
+                }
+            }
+            if !all.is_empty() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Assigns new connections to workers. Returns those that need a handshake first.
+    fn assign(&self, all: Vec<(TcpStream, SocketAddr)>) -> Vec<Accepted> {
+        self.stats.lock().accepted += all.len() as u64;
+        let mut pending = Vec::new();
+        let mut mail: BTreeMap<usize, Vec<Mail>> = BTreeMap::new();
+        for (socket, from) in all {
+            let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+            match self.admit(socket, from) {
+                Ok(accepted) if self.transport != Transport::Tcp || self.proxies.is_some() => pending.push(accepted),
+                Ok(Accepted { socket, worker, .. }) => {
+                    let adopt = self.adopt(Arrived::tcp(socket), &self.caller(from), Duration::ZERO);
+                    mail.entry(worker).or_default().extend(adopt);
+                }
+                Err(lost) => self.count(&lost, &self.caller(from)),
+            }
+        }
+        mail.into_iter().for_each(|(worker, mail)| self.workers.post(worker, mail));
+        pending
+    }
+
+    fn caller(&self, from: SocketAddr) -> Caller {
+        Caller { from, names: Names { default: self.default_broker.clone(), ..Names::default() }, certified: None }
+    }
+
+    fn admit(&self, socket: TcpStream, from: SocketAddr) -> Result<Accepted, Lost> {
+        if self.proxies.as_ref().is_some_and(|known| !known.iter().any(|network| network.contains(from.ip()))) {
+            return Err(Refusal::ProxySource.into());
+        }
+        let seat = self.seats.take().ok_or(Refusal::Connections)?;
+        let worker = seat.worker();
+        let charge = self.budgets.unauthenticated(bytes_of(self.transport));
+        let accepted = Accepted { worker, socket: Movable::parked(socket, seat, charge), from, _handshake: None };
+        if self.proxies.is_some() { Ok(accepted) } else { self.count_source(accepted) }
+    }
+
+    /// Counts the connection for its client's address.
+    fn count_source(&self, accepted: Accepted) -> Result<Accepted, Lost> {
+        let Accepted { mut socket, from, worker, .. } = accepted;
+        let source = Source::of(from.ip());
+        if !socket.settle(source) {
+            return Err(Refusal::Address.into());
+        }
+        // Plain MQTT has no handshake.
+        let handshake = match self.transport {
+            Transport::Tcp => None,
+            _ => Some(self.handshakes.count(source).ok_or(Refusal::Handshakes)?),
+        };
+        Ok(Accepted { socket, from, worker, _handshake: handshake })
+    }
+
+    /// Performs the handshakes of a connection and posts it to its worker.
+    async fn receive(&self, accepted: Accepted) {
+        let mut caller = self.caller(accepted.from);
+        let deadline = sleep(self.bounds.deadline).deadline();
+        let shaken = timeout_at(deadline, self.perform_handshakes(accepted, &mut caller)).await;
+        match shaken.unwrap_or(Err(Failure::Timeout.into())) {
+            Ok((Shaken::Mqtt(arrived), worker)) => {
+                self.hand_over(arrived, &caller, worker, (deadline - self.bounds.deadline).elapsed());
+            }
+            Ok((Shaken::Hub(visit), _)) => {
+                self.stats.lock().handed_over += 1;
+                if let Some(visits) = &self.visits {
+                    visits(visit, caller.from);
+                }
+            }
+            Err(lost) => self.count(&lost, &caller),
+        }
+    }
+
+    /// Returns the connection after its handshakes, and its worker.
+    async fn perform_handshakes(&self, mut accepted: Accepted, caller: &mut Caller) -> Result<(Shaken, usize), Lost> {
+        accepted.socket.attach().map_err(|_| Failure::Gone)?;
+        if self.proxies.is_some() {
+            let proxied = read_header(&mut accepted.socket).await?;
+            accepted.from = proxied.from.unwrap_or(accepted.from);
+            (caller.from, caller.names.proxied) = (accepted.from, proxied.server_name);
+            caller.certified = proxied.certified;
+            accepted = self.count_source(accepted)?;
+        }
+        let Accepted { socket, worker, _handshake, .. } = accepted;
+        Ok((
+            shake(self.transport, socket, self.tls.as_deref(), self.visits.is_some(), &mut caller.names).await?,
+            worker,
+        ))
+    }
+
+    fn hand_over(&self, arrived: Arrived, caller: &Caller, worker: usize, spent: Duration) {
+        self.workers.post(worker, Vec::from_iter(self.adopt(arrived, caller, spent)));
+    }
+
+    /// The mail with which the worker gets the connection.
+    fn adopt(&self, arrived: Arrived, caller: &Caller, spent: Duration) -> Option<Mail> {
+        let Arrived { mut incoming, resumed } = arrived;
+        if incoming.park().is_err() {
+            self.count(&Failure::Gone.into(), caller);
+            return None;
+        }
+        {
+            let mut stats = self.stats.lock();
+            stats.handed_over += 1;
+            stats.resumed += u64::from(resumed);
+        }
+        let (from, server_name, is_default) = (caller.from, caller.names.chosen(), caller.names.is_default());
+        Some(Mail::Adopt {
+            incoming: Box::new(incoming),
+            from,
+            server_name,
+            is_default,
+            proxy_certified: caller.certified.clone(),
+            transport: self.transport,
+            spent,
+        })
+    }
+
+    fn count(&self, lost: &Lost, Caller { from, names, .. }: &Caller) {
+        match lost {
+            Lost::Refused(refusal) => *self.stats.lock().refused.entry(*refusal).or_default() += 1,
+            Lost::Failed(failure) => *self.stats.lock().handshake_failures.entry(*failure).or_default() += 1,
+            Lost::Tls(_) => *self.stats.lock().handshake_failures.entry(Failure::Tls).or_default() += 1,
+        }
+        let Some((kind, why)) = lost.explained() else { return };
+        let detail = names.own.as_deref().unwrap_or(setting(self.transport)).to_owned();
+        // The client might have named another broker than the default one by its credential.
+        let server_name = names.chosen().filter(|_| !names.is_default());
+        let who = Applicant { from: *from, server_name, broker: None, client: String::new() };
+        self.workers.refused(refusals::Refusal { who, attempt: Attempt::Handshake, kind, why, detail, times: 1 });
+    }
+
+    /// Counts an accept error. Returns whether to pause.
+    fn accept_failed(&self, error: &io::Error) -> bool {
+        self.stats.lock().accept_errors += 1;
+        // Only this connection failed; the next one may be waiting already.
+        if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
+            return false;
+        }
+        tracing::warn!(listener = setting(self.transport), %error, "cannot accept a connection");
+        true
+    }
+}

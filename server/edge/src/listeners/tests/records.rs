@@ -1,0 +1,74 @@
+//! The TLS stream of workers, over pipes that cut its records anywhere.
+
+use rookery_broker::tls::TlsStream;
+use rookery_net::pki::{crypto_provider, server_config_for_clients};
+use rustls::crypto::ring::cipher_suite::{TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, TLS13_AES_128_GCM_SHA256};
+use rustls::version::TLS13;
+use rustls::{AlertDescription, NamedGroup, SupportedCipherSuite};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
+
+use super::*;
+
+/// Both ends after the handshake. `record`: the largest record of both, bytes.
+async fn ends(
+    suite: SupportedCipherSuite,
+    pipe: usize,
+    record: Option<usize>,
+) -> (tokio_rustls::client::TlsStream<DuplexStream>, TlsStream<DuplexStream>) {
+    let ((resolver, ca), (near, far)) = (resolver(), duplex(pipe));
+    let mut server = Arc::unwrap_or_clone(server_config_for_clients(resolver, &[], Arc::new(SystemClock)).unwrap());
+    let provider = CryptoProvider { cipher_suites: vec![suite], ..crypto_provider() };
+    let mut client = trusting_with(provider, &ca, &[suite.version()]);
+    (server.max_fragment_size, server.send_tls13_tickets, client.max_fragment_size) = (record, 0, record);
+    let client = TlsConnector::from(Arc::new(client)).connect(ServerName::try_from(NAME).unwrap(), near);
+    within(async { tokio::try_join!(client, TlsStream::accept(far, server.into(), Vec::new())) }).await.unwrap()
+}
+
+#[tokio::test]
+async fn bytes_arrive_whole_however_records_are_cut_and_keys_change() {
+    let sent = Vec::from_iter((0..150_000_u32).map(|at| (at % 251) as u8));
+    let of_tls13 = crypto_provider().cipher_suites.into_iter().filter(|suite| suite.version() == &TLS13);
+    for suite in of_tls13.chain([TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384]) {
+        for (pipe, record) in [(61, Some(64)), (1000, None), (1 << 20, Some(64)), (1 << 20, None)] {
+            let (mut client, mut server) = ends(suite, pipe, record).await;
+            assert_eq!(server.state().negotiated_key_exchange_group().unwrap().name(), NamedGroup::X25519);
+            let (mut there, mut back) = (Vec::new(), Vec::new());
+            let ask = async {
+                for part in sent.chunks(70_000) {
+                    client.write_all(part).await?;
+                    assert_eq!(client.get_mut().1.refresh_traffic_keys().is_ok(), suite.version() == &TLS13);
+                }
+                client.shutdown().await?;
+                client.read_to_end(&mut back).await
+            };
+            let echo = async {
+                server.read_to_end(&mut there).await?;
+                server.write_all(&there).await?;
+                server.shutdown().await
+            };
+            within(async { tokio::try_join!(ask, echo) }).await.unwrap();
+            assert!(back == sent, "{suite:?}, {pipe}, {record:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_read_after_a_damaged_record_and_the_client_hears_why() {
+    let (mut client, mut server) = ends(TLS13_AES_128_GCM_SHA256, 1 << 16, None).await;
+    client.write_all(b"a").await.unwrap();
+    client.get_mut().0.write_all(&[&[23, 3, 3, 0, 20][..], &[0; 20]].concat()).await.unwrap();
+    client.write_all(b"b").await.unwrap();
+    assert_eq!(server.read_u8().await.unwrap(), b'a');
+    for _ in 0..2 {
+        assert_eq!(within(server.read_u8()).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+    let heard = within(client.read_u8()).await.unwrap_err().downcast::<rustls::Error>().unwrap();
+    assert_eq!(heard, rustls::Error::AlertReceived(AlertDescription::BadRecordMac));
+}
+
+#[tokio::test]
+async fn an_end_without_the_closing_record_is_an_error() {
+    let (client, mut server) = ends(TLS13_AES_128_GCM_SHA256, 1 << 16, None).await;
+    drop(client);
+    assert_eq!(server.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+}

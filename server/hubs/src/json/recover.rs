@@ -1,0 +1,167 @@
+//! Continues a reliable connection on a new WebSocket.
+
+use std::sync::Arc;
+
+use hyper::upgrade::OnUpgrade;
+use rookery_base::ids::SessionId;
+use rookery_base::level::Level;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_edge::local::Refused;
+use rookery_shard::Note;
+use rookery_webpubsub::events::Source;
+use rookery_webpubsub::frames::Encoding;
+use rookery_webpubsub::profile::Profile;
+use rookery_webpubsub::token::{BadToken, Claims, is_recovery_token};
+
+use super::task::{Connection, Recovered};
+use crate::members::{Command, SessionState, Successor};
+use crate::notes::OwnNote;
+use crate::orders::Order;
+use crate::records::Who;
+use crate::serve::Caller;
+use crate::session::json::Dialect;
+use crate::session::{code, groups_in, seen_by_worker};
+use crate::socket::{Socket, WebSocket, websocket};
+use crate::{Hubs, fields};
+
+/// The close code and the reason. After [`code::POLICY`] the client makes a new connection, otherwise it tries again.
+struct Unrecovered(u16, String);
+
+/// Gives the connection its socket.
+type Attach = Box<dyn FnOnce(WebSocket) + Send>;
+
+impl From<Refused> for Unrecovered {
+    fn from(why: Refused) -> Self {
+        let is_final = why.reason == ReasonCode::NOT_AUTHORIZED;
+        Self(if is_final { code::POLICY } else { code::TRY_AGAIN }, why.to_string())
+    }
+}
+
+fn ended() -> Unrecovered {
+    Unrecovered(code::POLICY, "the connection has ended".to_owned())
+}
+
+fn busy() -> Unrecovered {
+    Unrecovered(code::TRY_AGAIN, "the connection cannot move to this node now".to_owned())
+}
+
+/// Returns the subprotocol. The protocol wants the socket to be accepted even for a refusal.
+pub(crate) fn recover(
+    hubs: &Arc<Hubs>,
+    name: &str,
+    by: Caller,
+    offered: &[String],
+    upgrade: OnUpgrade,
+) -> Option<String> {
+    let [id, token] =
+        ["awps_connection_id", "awps_reconnection_token"].map(|it| by.query.get(it).unwrap_or_default().to_owned());
+    let find = |encoding: Encoding| {
+        let is_offered = offered.iter().any(|name| name == encoding.reliable());
+        let is_good = |key: &_| is_offered && is_recovery_token(key, &encoding.recovery_name(&id), &token);
+        let pass =
+            hubs.find_by_key(name, &by.host, |key| is_good(key).then(Claims::default).ok_or(BadToken::Signature));
+        pass.inspect(|pass| by.admitted(pass)).map(|pass| (pass, encoding.reliable().to_owned()))
+    };
+    let found = find(Encoding::Json).or_else(|_| find(Encoding::Protobuf));
+    let (broker, chosen) = match &found {
+        Ok((pass, subprotocol)) => (Some(pass.hub.broker), Some(subprotocol.clone())),
+        Err(barred) => (barred.broker, offered.iter().find(|name| Encoding::of(name).is_some()).cloned()),
+    };
+    let connection = found.ok().map(|(pass, _)| {
+        let (hub, subprotocol, host) = (pass.hub.name.clone(), chosen.clone(), by.host.clone());
+        let source = Source { hub, connection: id.clone(), subprotocol, physical: None, host };
+        Connection {
+            hubs: hubs.clone(),
+            pass,
+            from: (by.from, by.transport()),
+            source,
+            dialect: Dialect::Reliable(token),
+        }
+    });
+    let task = hubs.clone();
+    hubs.spawn(async move {
+        let Ok(upgraded) = upgrade.await else { return };
+        let socket = websocket(upgraded, false, &by.charge).await;
+        let resumed = match connection {
+            Some(connection) => connection.resume().await,
+            None => Err(Unrecovered(code::POLICY, "the reconnection token is not valid".to_owned())),
+        };
+        match resumed {
+            Ok(attach) => attach(socket),
+            Err(Unrecovered(code, why)) => {
+                task.note_refusal(Who { broker, from: by.from, connection: &id, user: None }, "recovery", &why);
+                Socket::new(socket).close(code, &why).await;
+            }
+        }
+    });
+    chosen
+}
+
+impl Connection {
+    async fn resume(self) -> Result<Attach, Unrecovered> {
+        let (hubs, broker, id) = (&self.hubs, self.pass.hub.broker, &self.source.connection);
+        if let Some(member) = hubs.members.one(broker, id)
+            && let Ok(permit) = member.commands.clone().reserve_owned().await
+        {
+            return Ok(Box::new(|socket| _ = permit.send(Command::Attach(Box::new(socket)))));
+        }
+        if hubs.state().level() < Level::NOTES {
+            return self.resume_from_task().await;
+        }
+        let (session, note) = hubs.find_note(broker, id).await?.ok_or_else(ended)?;
+        self.resume_from_note(session, &note).await
+    }
+
+    fn order_to_yield(&self) -> Order {
+        Order::Yield(self.source.connection.clone(), Successor::Recovers)
+    }
+
+    async fn resume_from_note(mut self, session: SessionId, note: &Note) -> Result<Attach, Unrecovered> {
+        // The old task finishes its requests and stores their `ackId`s. If it is silent, the claim takes the session from it.
+        if let Some(keeper) = note.keeper.map(|it| it.incarnation).filter(|it| !self.hubs.has_ended(*it)) {
+            let report = self.hubs.at(keeper.node, note.key.broker, &self.order_to_yield()).await;
+            if report.found && report.session.is_none() {
+                return Err(busy());
+            }
+        }
+        self.pass.key = fields::key_in(note);
+        let opened = self.open(false).await?;
+        if opened.claim.is_none_or(|claim| claim.session.id != session) {
+            opened.client.end_session().await;
+            return Err(ended());
+        }
+        let member = self.add(&opened, fields::profile_in(note));
+        let own = OwnNote::of(&member, true).ok_or_else(busy)?;
+        let (note, stored) = own.open(fields::recovery(), true, None).await?;
+        member.set_profile(Profile { groups: groups_in(&stored), ..fields::profile_in(&note) });
+        let (state, subscriptions) = ((<_>::default(), fields::done_in(&note)), seen_by_worker(stored, &note.unseen));
+        Ok(Box::new(move |socket| {
+            _ = self.start(opened, member, Some(own), Some(Recovered { socket, state, subscriptions }))
+        }))
+    }
+
+    /// While the cluster has a node of 0.1.0, only the old task knows the connection.
+    async fn resume_from_task(mut self) -> Result<Attach, Unrecovered> {
+        let report = self.hubs.elsewhere(self.pass.hub.broker, &self.order_to_yield()).await;
+        let SessionState { mut profile, key, unacknowledged, done } = match (report.session, report.failure) {
+            (Some(state), _) => state,
+            (None, Some(why)) => return Err(Unrecovered(code::TRY_AGAIN, why)),
+            (None, None) => return Err(if report.found { busy() } else { ended() }),
+        };
+        profile.set_roles(profile.role_names.clone());
+        self.pass.key = key;
+        let why = match self.open(false).await {
+            Ok(opened) if opened.is_present && opened.claim.is_none() => {
+                let (member, state, subscriptions) = (self.add(&opened, profile), (unacknowledged, done), Vec::new());
+                return Ok(Box::new(move |socket| {
+                    _ = self.start(opened, member, None, Some(Recovered { socket, state, subscriptions }))
+                }));
+            }
+            Ok(_) => "the broker has not kept the connection's groups".to_owned(),
+            Err(why) => why.to_string(),
+        };
+        // The other node has left the last event to this one.
+        self.hubs.farewell(self.pass.hub.broker, self.source, profile, &why);
+        Err(Unrecovered(code::POLICY, why))
+    }
+}

@@ -1,0 +1,192 @@
+//! Proposes commands about notes to their shards. `fields` says what a note holds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rookery_base::backoff::Backoff;
+use rookery_base::consensus::ProposeError;
+use rookery_base::ids::{BrokerId, Epoch, GroupId, SessionId, SessionName};
+use rookery_base::level::Level;
+use rookery_base::limits::PUBLISH_TIMEOUT;
+use rookery_base::quota::{Limits, Quota};
+use rookery_broker::mqtt::codec::{Connack, ReasonCode};
+use rookery_broker::mqtt::session::CLAIM;
+use rookery_edge::local::Refused;
+use rookery_shard::worker_api::Subscription;
+use rookery_shard::{
+    Command, Edit, Keeper, Note, NoteAction, NoteCommand, NoteId, NoteOutcome, Outcome, Refusal, ShardLimits,
+    Subscribing,
+};
+use tokio::time::{sleep, timeout};
+
+use super::Hubs;
+use super::members::{Member, Membership};
+
+/// Commands that are on their way to one shard. They share its queue of proposals with claims.
+const PROPOSALS: Limits = Limits { node: 512, ..Limits::NONE };
+/// Between attempts to reach a shard.
+pub(super) const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+/// How long a client or a REST call waits for a shard, which may have to elect a leader.
+pub(super) const PATIENCE: Duration = PUBLISH_TIMEOUT;
+
+/// The turns for each shard.
+#[derive(Default)]
+pub(super) struct Proposals(Mutex<BTreeMap<GroupId, Quota>>);
+
+/// A connection's claim on a stored session. The shard holds that session's queue and note.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Claim {
+    pub session: SessionName,
+    pub epoch: Epoch,
+}
+
+pub(super) fn unavailable() -> Refused {
+    Refused::with(ReasonCode::SERVER_UNAVAILABLE, "a session shard does not answer")
+}
+
+impl Hubs {
+    /// The claim that a worker's CONNACK names.
+    pub(super) fn claim_in(&self, connack: &Connack, broker: BrokerId, client: &str) -> Option<Claim> {
+        let (_, text) = connack.properties.user_properties.iter().find(|(name, _)| name == CLAIM)?;
+        let (id, epoch) = text.split_once('.')?;
+        let session =
+            SessionName { shard: self.state().group_of_client(broker, client), id: SessionId(id.parse().ok()?) };
+        Some(Claim { session, epoch: Epoch(epoch.parse().ok()?) })
+    }
+
+    /// Proposes `action` until the shard has answered, however long that takes. `None`: the outcome stays unknown.
+    pub(super) async fn propose(&self, shard: GroupId, broker: BrokerId, action: NoteAction) -> Option<Outcome> {
+        // A late copy of a change could undo one that was made after its repetition.
+        let is_repeatable = !matches!(action, NoteAction::Change(..));
+        let sessions = self.state().broker(broker).map_or(0, |it| it.settings.limits.sessions);
+        let room = ShardLimits::note_bytes(sessions, self.state().shards_of_broker(broker));
+        let (command, mut failures) = (Command::Note(Box::new(NoteCommand { broker, room, action })).encode(), 0);
+        let turns = self.proposals.0.lock().entry(shard).or_insert_with(|| Quota::new(PROPOSALS)).clone();
+        let holder = self.state().holder(broker);
+        let _turn = turns.take(holder, 1).await;
+        loop {
+            match self.parts.consensus.propose(shard, command.clone()).await {
+                Ok(applied) => return Outcome::decode(&applied.outcome).ok(),
+                Err(ProposeError::Unavailable) => {}
+                Err(ProposeError::Unknown | ProposeError::Stopped(_)) if is_repeatable => {}
+                Err(_) => return None,
+            }
+            sleep(PAUSES.fail(&mut failures)).await;
+        }
+    }
+
+    /// The same for somebody who waits. An error tells a client why.
+    pub(super) async fn propose_soon(
+        &self,
+        shard: GroupId,
+        broker: BrokerId,
+        action: NoteAction,
+    ) -> Result<Outcome, Refused> {
+        match timeout(PATIENCE, Box::pin(self.propose(shard, broker, action)))
+            .await
+            .ok()
+            .flatten()
+            .ok_or_else(unavailable)?
+        {
+            Outcome::Refused(Refusal::QuotaExceeded) => Err(Refused::with(
+                ReasonCode::QUOTA_EXCEEDED,
+                "the hub has reached its limit of stored roles and state",
+            )),
+            Outcome::Refused(_) => {
+                Err(Refused::with(ReasonCode::SERVER_UNAVAILABLE, "the session has ended, or has a newer connection"))
+            }
+            outcome => Ok(outcome),
+        }
+    }
+}
+
+pub(super) fn about_notes(outcome: Outcome) -> Option<NoteOutcome> {
+    if let Outcome::Note(outcome) = outcome { Some(*outcome) } else { None }
+}
+
+/// The note that a connection's task keeps. When this is dropped, the shard is told that the task has left.
+pub(super) struct OwnNote {
+    hubs: Arc<Hubs>,
+    member: Arc<Member>,
+    shard: GroupId,
+    id: NoteId,
+    by: Keeper,
+    has_left: Mutex<bool>,
+}
+
+impl OwnNote {
+    /// `None` if the connection needs no note: it has no stored session, and no handler waits for its end.
+    /// Nor does a session of a level below 13 get one, since it passes from task to task.
+    pub fn of(member: &Membership, has_session: bool) -> Option<Self> {
+        let (hubs, state) = (member.hubs.clone(), member.hubs.state());
+        let (id, epoch) = match member.claim {
+            Some(Claim { session, epoch }) => (NoteId::Session(session.id), epoch),
+            None if !has_session
+                && state.level() >= Level::NOTES
+                && hubs.has_handler(member.broker, "disconnected") =>
+            {
+                (NoteId::Connection(hubs.parts.rng.u64()), Epoch(0))
+            }
+            None => return None,
+        };
+        let (shard, by) =
+            (state.group_of_client(member.broker, &member.id), Keeper { incarnation: hubs.parts.incarnation, epoch });
+        Some(Self { hubs, member: member.shared.clone(), shard, id, by, has_left: Mutex::new(false) })
+    }
+
+    async fn propose(&self, action: NoteAction) -> Result<Outcome, Refused> {
+        self.hubs.propose_soon(self.shard, self.member.broker, action).await
+    }
+
+    /// See [`NoteAction::Open`]. Returns the note and the subscriptions. The member gets a command for each later change.
+    pub async fn open(
+        &self,
+        edits: Vec<Edit>,
+        is_lossless: bool,
+        first: Option<Subscribing>,
+    ) -> Result<(Note, Vec<Subscription>), Refused> {
+        let (client, label) = (self.member.id.clone(), self.member.profile.lock().user.as_deref().map(Arc::from));
+        let open = NoteAction::Open { id: self.id, by: self.by, client, label, is_lossless, edits, first };
+        let Some(NoteOutcome::Opened(note, mut page)) = about_notes(self.propose(open).await?) else {
+            return Err(unavailable());
+        };
+        let mut all: Vec<Subscription> = Vec::new();
+        while let (Some(Outcome::Subscriptions { subscriptions, more }), NoteId::Session(id)) = (page.take(), self.id) {
+            all.extend(subscriptions);
+            if let Some((last, _)) = all.last().filter(|_| more) {
+                page = Some(self.propose(NoteAction::Filters { id, after: Some(last.clone()) }).await?);
+            }
+        }
+        Ok((note, all))
+    }
+
+    /// Changes a field. A failure is only logged: the task keeps the value in memory, and writes it again at its end.
+    pub async fn edit(&self, edit: Edit) {
+        if let Err(why) = self.propose(NoteAction::Edit { id: self.id, by: self.by, edits: vec![edit] }).await {
+            tracing::debug!(broker = %self.member.broker, %why, "the note of a hub's connection was not changed");
+        }
+    }
+
+    /// Ends the session. If this fails, the session expires.
+    pub async fn end_session(&self) {
+        let _ = self.propose(NoteAction::End { id: self.id, by: self.by }).await;
+    }
+
+    /// Stores the last `edits`. From then on, the shard's leader sends `disconnected` once the session has ended.
+    pub async fn leave(&self, edits: Vec<Edit>) {
+        let leave = NoteAction::Leave { id: self.id, by: self.by, edits };
+        *self.has_left.lock() = Box::pin(self.hubs.propose(self.shard, self.member.broker, leave)).await.is_some();
+    }
+}
+
+impl Drop for OwnNote {
+    fn drop(&mut self) {
+        if !*self.has_left.get_mut() && !*self.hubs.stops.borrow() {
+            let (hubs, shard, broker) = (self.hubs.clone(), self.shard, self.member.broker);
+            let leave = NoteAction::Leave { id: self.id, by: self.by, edits: Vec::new() };
+            self.hubs.spawn(async move { drop(hubs.propose(shard, broker, leave).await) });
+        }
+    }
+}

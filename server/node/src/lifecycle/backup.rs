@@ -1,0 +1,319 @@
+//! This node's answers to calls for a backup, one part at a time. The caller says where the next part begins. So this
+//! node keeps nothing between two calls, and any other node can continue the backup.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rookery_admin::api::{BackupAsked, BackupPart};
+use rookery_base::blocking::blocking_io;
+use rookery_base::consensus::SharedConsensus;
+use rookery_base::ids::{BrokerId, CellId, GroupId, NodeId};
+use rookery_base::rng::{Rng, SharedRng};
+use rookery_broker::core::CopyCursor;
+use rookery_broker::{Mail, Mailbox};
+use rookery_cluster::backup::{Item, PART_BYTES, Retained};
+use rookery_cluster::control::{Handover, SessionCopies};
+use rookery_cluster::feeds::{Feeds, MessagesCursor};
+use rookery_cluster::leases::driver::Lease;
+use rookery_edge::auth::{
+    CA_KEY_PURPOSE, LinkSecrets, Sealer, reseal, reseal_access_key, reseal_bucket, reseal_client_authority,
+    seal_headers, unseal_headers,
+};
+use rookery_metadata::{Entry, IngestEntry, Level, Metadata, State};
+use rookery_shard::{Command, Part};
+use rookery_storage::retained::Pages;
+use rookery_storage::retained::store::Store;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use crate::homes::calls::{HomeCalls, Question};
+
+/// The most retained messages in one part.
+const PAGE: Pages = Pages { messages: 2000, bytes: PART_BYTES, steps: 20_000 };
+/// A part of the topic tree without an upper end.
+const ALL: u64 = u64::MAX;
+/// How long a worker may take to answer.
+const WORKER_ANSWERS: Duration = Duration::from_secs(5);
+
+/// Where a part of the backup begins.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Stage {
+    Metadata(rookery_metadata::Cursor),
+    /// Retained messages of this broker after this topic, then of the brokers after it.
+    Retained(BrokerId, Option<String>),
+    /// Entries of this session shard, then of the shards after it.
+    Shard(GroupId, rookery_shard::Cursor),
+    /// Sessions that this node keeps, from the end of its last answer on; then the sessions of the following nodes.
+    Queues(NodeId, Vec<u8>),
+    /// Instead, if shards have the queues: messages of this shard, then of the shards after it.
+    Messages(GroupId, MessagesCursor),
+    /// As `Retained`, in this home, then in the homes after it.
+    RetainedInHome(CellId, BrokerId, Option<String>),
+}
+
+/// Items of a backup, and where the next part begins. `None`: this was the last part.
+type Found = (Vec<Item>, Option<Stage>);
+
+/// Retained messages, and the broker and topic after which the next ones begin.
+type RetainedPart = (Vec<Retained>, Option<(BrokerId, Option<String>)>);
+
+/// What backups are made from.
+pub struct Backups {
+    pub metadata: Metadata,
+    pub lease: Lease,
+    pub handover: Handover,
+    pub home_calls: HomeCalls,
+    pub retained: Store,
+    pub consensus: SharedConsensus,
+    pub sealer: Sealer,
+    pub rng: SharedRng,
+}
+
+impl Backups {
+    /// The part that `asked` names. `feeds` is set once this node serves, if shards have the queues.
+    ///
+    /// # Errors
+    /// The part cannot be made now; the text says why, for people.
+    pub async fn part(
+        &self,
+        asked: &BackupAsked,
+        workers: &[Arc<Mailbox>],
+        feeds: Option<&Feeds>,
+    ) -> Result<BackupPart, String> {
+        let stage = match asked.after.is_empty() {
+            true => Stage::Metadata(rookery_metadata::Cursor::START),
+            false => serde_json::from_slice(&asked.after)
+                .map_err(|_| "the position `after` is not from an earlier part of a backup")?,
+        };
+        let state = self.metadata.view();
+        let cluster = state.cluster().ok_or("the cluster is still being founded: try again in a few seconds")?.id;
+        if state.level() < Level::BACKUPS {
+            return Err(
+                "a node runs an earlier release, or did so a few seconds ago: upgrade every node, then try again"
+                    .to_owned(),
+            );
+        }
+        // Its sessions may have left their homes since.
+        let is_outdated = matches!(stage, Stage::Queues(..)) && state.level() > Level::BEFORE_QUEUES;
+        if is_outdated || (Level::REPLICATED_QUEUES..Level::QUEUES_IN_USE).contains(&state.level()) {
+            return Err("the cluster is finishing an upgrade: begin the backup again in a few seconds".to_owned());
+        }
+        let (items, next) = match stage {
+            Stage::Metadata(from) => {
+                let (entries, next) = state.entries(from);
+                let to = Sealer::new(asked.seal, &[]);
+                // As long as nodes can return to release 0.1.0, that release must be able to restore the backup.
+                let first = asked.after.is_empty() && state.level() >= Level::AUTHORITY_IN_BACKUPS;
+                let authority = first.then(|| authority_for(&self.sealer, &to, self.rng.as_ref(), &state));
+                let entries = entries.into_iter().map(|entry| sealed_for(&self.sealer, &to, self.rng.as_ref(), entry));
+                let items = authority.into_iter().chain(entries).collect::<Result<Vec<_>, _>>()?;
+                (items, Some(next.map_or(Stage::Retained(BrokerId(0), None), Stage::Metadata)))
+            }
+            Stage::Retained(..) if !self.retained.complete() => {
+                return Err("this node is still copying retained messages from the others: try again later, or through another node".to_owned());
+            }
+            Stage::Retained(broker, after) => {
+                let (items, next) = read_retained(&self.retained, broker, after).await?;
+                let next = next.map(|(broker, after)| Stage::Retained(broker, after));
+                (
+                    items.into_iter().map(Item::Retained).collect(),
+                    next.or(Some(after_retained(&state, CellId::CLUSTER))),
+                )
+            }
+            Stage::RetainedInHome(home, broker, after) => self.retained_in_home(&state, home, broker, after).await?,
+            Stage::Shard(group, from) => self.shard(&state, group, from).await?,
+            Stage::Queues(node, after) => self.queues(&state, workers, node, after).await?,
+            Stage::Messages(group, from) => messages(&state, feeds, group, from).await?,
+        };
+        let next = next.and_then(|next| serde_json::to_vec(&next).ok()).map(Bytes::from).unwrap_or_default();
+        let live = state.live_set();
+        // Once the shards have the queues, nothing is missing with a node.
+        let absent = state.nodes().filter(|node| state.level() <= Level::BEFORE_QUEUES && !live.contains_key(&node.id));
+        let absent = absent.map(|node| node.name.clone()).collect();
+        let items = items.iter().map(Item::encode).collect();
+        Ok(BackupPart { cluster, shards: state.shards(), items, next, absent })
+    }
+
+    async fn shard(&self, state: &State, group: GroupId, from: rookery_shard::Cursor) -> Result<Found, String> {
+        let asked = self.consensus.propose(group, Command::Copy { from }.encode()).await;
+        let answer = asked.map_err(|why| format!("session shard {group} does not answer: {why}"))?;
+        let Part { entries, next } = Part::decode(&answer.outcome).map_err(|why| why.to_string())?;
+        let next = match (next, next_shard(state, group)) {
+            (Some(from), _) => Stage::Shard(group, from),
+            (None, Some(shard)) => Stage::Shard(shard, rookery_shard::Cursor::START),
+            _ if state.level() >= Level::REPLICATED_QUEUES => Stage::Messages(GroupId(1), MessagesCursor::default()),
+            _ => Stage::Queues(NodeId(0), Vec::new()),
+        };
+        Ok((entries.into_iter().map(Item::Session).collect(), Some(next)))
+    }
+
+    async fn retained_in_home(
+        &self,
+        state: &State,
+        home: CellId,
+        broker: BrokerId,
+        after: Option<String>,
+    ) -> Result<Found, String> {
+        let region = state.home(home).map_or("", |home| &home.region);
+        let answer: Option<RetainedPart> = self.home_calls.ask_any(home, &Question::Retained(broker, after)).await;
+        let (items, next) =
+            answer.ok_or_else(|| format!("no node of the home {region} sends its retained messages"))?;
+        let next = next.map(|(broker, after)| Stage::RetainedInHome(home, broker, after));
+        Ok((items.into_iter().map(Item::Retained).collect(), next.or(Some(after_retained(state, home)))))
+    }
+
+    async fn queues(
+        &self,
+        state: &State,
+        workers: &[Arc<Mailbox>],
+        asked: NodeId,
+        after: Vec<u8>,
+    ) -> Result<Found, String> {
+        let Some(node) = state.live_set().keys().copied().find(|node| *node >= asked) else {
+            return Ok((Vec::new(), None));
+        };
+        // A position from one node's answer means nothing to another node.
+        let after = if node == asked { Bytes::from(after) } else { Bytes::new() };
+        let SessionCopies { sessions, next } = if self.lease.incarnation().is_some_and(|own| own.node == node) {
+            copied(workers, &after).await.ok_or("the workers of this node do not answer: is it stopping?")?
+        } else {
+            let copies = self.handover.copy(node, after).await;
+            copies.map_err(|why| format!("node {node} did not send its sessions: {why}"))?
+        };
+        let next = match next.is_empty() {
+            true => Stage::Queues(NodeId(node.0 + 1), Vec::new()),
+            false => Stage::Queues(node, next.to_vec()),
+        };
+        Ok((sessions.into_iter().map(Item::Queue).collect(), Some(next)))
+    }
+}
+
+/// A home without brokers is left out, so that a backup does not need its nodes.
+fn next_shard(state: &State, after: GroupId) -> Option<GroupId> {
+    let cells = state.cells().filter(|cell| *cell == CellId::CLUSTER || state.has_brokers(*cell));
+    cells.flat_map(|cell| state.shards_of(cell)).find(|shard| *shard > after)
+}
+
+/// What follows the retained messages of a cell.
+fn after_retained(state: &State, cell: CellId) -> Stage {
+    let homes = state.homes().filter(|home| home.id > cell && !home.awaits_retained && state.has_brokers(home.id));
+    match homes.map(|home| home.id).min() {
+        Some(home) => Stage::RetainedInHome(home, BrokerId(0), None),
+        None => Stage::Shard(GroupId(1), rookery_shard::Cursor::START),
+    }
+}
+
+async fn messages(state: &State, feeds: Option<&Feeds>, group: GroupId, from: MessagesCursor) -> Result<Found, String> {
+    let feeds = feeds.ok_or("this node does not serve yet: try again later, or through another node")?;
+    let (entries, next) = feeds.copy_messages(group, from).await?;
+    let next_shard = next_shard(state, group).map(|shard| Stage::Messages(shard, MessagesCursor::default()));
+    Ok((entries.into_iter().map(Item::Session).collect(), next.map(|from| Stage::Messages(group, from)).or(next_shard)))
+}
+
+/// The cluster's certificate authority for the backup. Its key is decrypted with `from` and encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt the key.
+pub(super) fn authority_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, state: &State) -> Result<Item, String> {
+    let cluster = state.cluster().ok_or("the cluster has no certificate authority yet")?;
+    let key = from.unseal(CA_KEY_PURPOSE, &cluster.sealed_ca_key);
+    let key = key.map_err(|error| format!("cannot decrypt the key of the certificate authority: {error}"))?;
+    let sealed_key = to.seal(CA_KEY_PURPOSE, &key, rng).into();
+    Ok(Item::Authority { certificate_pem: cluster.ca_pem.clone(), sealed_key })
+}
+
+/// A metadata record for the backup. The private keys of a broker are decrypted with `from` and encrypted with `to`.
+///
+/// # Errors
+/// `from` cannot decrypt a key.
+pub(super) fn sealed_for(from: &Sealer, to: &Sealer, rng: &dyn Rng, mut entry: Entry) -> Result<Item, String> {
+    if let Entry::Broker(broker) = &mut entry {
+        let sealed = reseal(broker, from, to, rng);
+        sealed.map_err(|error| format!("cannot decrypt the signing keys of broker {}: {error}", broker.name))?;
+    }
+    if let Entry::Trust(trust) = &mut entry
+        && let Some(authority) = trust.clients.as_mut().and_then(|clients| clients.authority.as_mut())
+    {
+        let sealed = reseal_client_authority(trust.broker, &authority.sealed_key, from, to, rng);
+        authority.sealed_key =
+            sealed.map_err(|error| format!("cannot decrypt the authority of broker {}: {error}", trust.broker))?;
+    }
+    if let Entry::Ingest(IngestEntry::Record(ingest)) = &mut entry {
+        let sealed = reseal_bucket(ingest, from, to, rng);
+        let sealed = sealed.map_err(|error| format!("cannot decrypt the secret of ingest {}: {error}", ingest.name))?;
+        sealed.into_iter().for_each(|sealed| ingest.replace_secret(sealed));
+    }
+    if let Entry::Link(rookery_metadata::Link { id, name, remote: rookery_metadata::Remote::Server(server), .. }) =
+        &mut entry
+    {
+        let secrets = LinkSecrets::unseal(*id, &server.secrets, from);
+        let secrets = secrets.map_err(|error| format!("cannot decrypt the secrets of link {name}: {error}"))?;
+        server.secrets = secrets.seal(*id, to, rng);
+    }
+    if let Entry::Hub(hub) = &mut entry {
+        for key in &mut hub.keys {
+            let sealed = reseal_access_key(hub.broker, key, from, to, rng);
+            *key = sealed.map_err(|error| format!("cannot decrypt the access keys of hub {}: {error}", hub.name))?;
+        }
+    }
+    if let Some((broker, stored)) = entry.headers_mut() {
+        let headers = unseal_headers(broker, Some(stored), from);
+        *stored = seal_headers(
+            broker,
+            headers.map_err(|error| format!("cannot decrypt the headers of broker {broker}: {error}"))?,
+            to,
+            rng,
+        );
+    }
+    Ok(Item::Metadata(entry))
+}
+
+/// Retained messages of `broker` after the topic `after`, or of the next broker that has any. Also returns where the
+/// next ones begin, if there are more.
+pub(super) fn retained(store: &Store, broker: BrokerId, after: Option<String>) -> std::io::Result<RetainedPart> {
+    let Some(found) = store.brokers().into_iter().filter(|id| *id >= broker).min() else {
+        return Ok((Vec::new(), None));
+    };
+    let after = after.filter(|_| found == broker);
+    let (records, last) = store.records(found, ALL, after.as_deref(), PAGE)?;
+    let items = records.into_iter().filter_map(|(topic, record)| {
+        let (topic, time, node) = (topic.into(), record.stamp.time.0, record.stamp.node);
+        let message = record.message?;
+        Some(Retained { broker: found, topic, time, node, expires: record.expires, message })
+    });
+    let next = match last {
+        Some(topic) => Some((found, Some(topic))),
+        None => found.0.checked_add(1).map(|next| (BrokerId(next), None)),
+    };
+    Ok((items.collect(), next))
+}
+
+/// As [`retained`], on a node that runs.
+///
+/// # Errors
+/// The disk fails, or the part may lack a damaged message that another node has.
+pub async fn read_retained(store: &Store, broker: BrokerId, after: Option<String>) -> Result<RetainedPart, String> {
+    let reader = store.clone();
+    let part = blocking_io(move || retained(&reader, broker, after)).await;
+    if store.awaits_repair() {
+        return Err("this node is repairing damaged retained messages: try again in a minute, or through another node"
+            .to_owned());
+    }
+    part.map_err(|error| format!("this node cannot read its retained messages ({error}): try another node"))
+}
+
+/// Copies of the sessions that this node's workers keep: the first ones, or those from the position that the last
+/// answer named. `None` if the workers do not answer.
+pub async fn copied(workers: &[Arc<Mailbox>], after: &[u8]) -> Option<SessionCopies> {
+    let (worker, from) = match after.is_empty() {
+        true => (0, CopyCursor::START),
+        false => serde_json::from_slice::<(u16, CopyCursor)>(after).ok()?,
+    };
+    let Some(mailbox) = workers.get(usize::from(worker)) else { return Some(SessionCopies::default()) };
+    let (reply, replied) = oneshot::channel();
+    mailbox.post(Mail::Copy { from, answer: Box::new(move |sessions, next| drop(reply.send((sessions, next)))) });
+    let (sessions, next) = tokio::time::timeout(WORKER_ANSWERS, replied).await.ok()?.ok()?;
+    let next = next.map_or((worker.checked_add(1)?, CopyCursor::START), |next| (worker, next));
+    Some(SessionCopies { sessions, next: serde_json::to_vec(&next).ok()?.into() })
+}

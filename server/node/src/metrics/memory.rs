@@ -1,0 +1,48 @@
+//! The metrics of the node's budgets for memory.
+
+use rookery_broker::budgets::Budgets;
+use rookery_broker::core::Stats;
+use rookery_telemetry::Page;
+
+pub fn budgets(budgets: &Budgets, page: &mut Page) {
+    let stats = budgets.stats();
+    page.gauge(
+        "rookery_unauthenticated_bytes",
+        "Memory of connections that have shown no credential.",
+        stats.unauthenticated,
+    );
+    page.gauge(
+        "rookery_client_bytes",
+        "Memory of subscriptions, sessions and connections, of all brokers.",
+        stats.clients,
+    );
+    page.gauges(
+        "rookery_broker_client_bytes",
+        "Memory of subscriptions and connections, for each broker with 1 MiB or more.",
+        stats.large.into_iter().map(|(broker, bytes)| ([("broker", broker.to_string())], bytes)),
+    );
+    let refused = [("unauthenticated", stats.evicted), ("client", stats.refused)];
+    page.counters(
+        "rookery_memory_refused_total",
+        "Connections and requests that were ended because a budget was used up, by the budget.",
+        refused.map(|(budget, n)| ([("budget", budget.to_owned())], n)),
+    );
+}
+
+/// What the workers have refused or delayed because of a broker's filters.
+pub(super) fn filters(workers: &[(Stats, usize)], page: &mut Page) {
+    let refused = ["memory", "shapes"].map(|limit| {
+        let n: u64 = workers.iter().filter_map(|(stats, _)| stats.subscriptions_refused.get(limit)).sum();
+        ([("reason", limit.to_owned())], n)
+    });
+    page.counters(
+        "rookery_subscriptions_refused_total",
+        "Subscriptions for which their broker had no room on this node, by reason.",
+        refused,
+    );
+    page.counter(
+        "rookery_matching_pauses_total",
+        "How often a publisher waited because its broker's topics were costly to match.",
+        workers.iter().map(|(stats, _)| stats.matching_pauses).sum::<u64>(),
+    );
+}

@@ -1,0 +1,403 @@
+//! The ports for administration (gRPC, REST) and monitoring (HTTP), and what they show of this node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::RwLock;
+use rookery_admin::api;
+use rookery_admin::api::{
+    BackupAsked, BackupPart, ClusterView, Crowding, Everywhere, Port, Protocol, Readiness, Service,
+};
+use rookery_admin::resources::tokens::actions::warning_of_expiry;
+use rookery_base::clock::SharedClock;
+use rookery_base::consensus::{BoxFuture, Consensus, GroupStatus, LogEnd};
+use rookery_base::distance::RoundTrip;
+use rookery_base::ids::{BrokerId, CellId, GroupId, LogIndex, NodeId};
+use rookery_base::threads::Threads;
+use rookery_base::topics::NamedQueue;
+use rookery_broker::budgets::Budgets;
+use rookery_cluster::control::{SharedControl, SharedMeta, await_everywhere};
+use rookery_cluster::join::reach::Report;
+use rookery_cluster::leases::driver::Lease;
+use rookery_cluster::placement;
+use rookery_config::Config;
+use rookery_metadata::{Metadata, Undelivered};
+use rookery_net::SharedDistances;
+use rookery_net::membership::Member;
+use rookery_net::swim::Members;
+use rookery_raft::Groups;
+use rookery_shard::worker_api::{ClientsAsked, ClientsFound, HookActivity, RefusalsWanted, SeenRefusal, Totals};
+use rookery_telemetry::{Health, Page};
+use rustls::server::ResolvesServerCert;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::cells::Cells;
+use super::clients;
+use crate::features::Features;
+use crate::homes::calls::{HomeCalls, Question};
+use crate::lifecycle::backup::Backups;
+use crate::lifecycle::stale_copy::Folder;
+use crate::lifecycle::{NodeError, note_address};
+use crate::peers::latency_warning;
+use crate::peers::links::Links;
+
+/// Threads that serve the port of the REST API, with the streams of messages over HTTP.
+const REST_THREADS: usize = 2;
+/// How long the ports may take to close.
+const CLOSE: Duration = Duration::from_secs(2);
+
+/// When a started node first checks whether the API tokens that can administer the cluster expire soon. By then it has
+/// the metadata.
+const FIRST_LOOK: Duration = Duration::from_secs(60);
+/// How often it checks after that.
+const LOOK_EVERY: Duration = Duration::from_secs(24 * 3600);
+
+/// The node's state as the API needs it.
+pub struct Admin {
+    pub node: NodeId,
+    pub groups: Groups,
+    pub metadata: Metadata,
+    pub lease: Lease,
+    pub meta: SharedMeta,
+    pub control: SharedControl,
+    pub cells: Arc<Cells>,
+    pub features: Arc<Features>,
+    pub home_calls: HomeCalls,
+    /// Knows whether the data folder is an older copy.
+    pub(super) folder: Arc<Folder>,
+    /// Knows which nodes and shards this one does not reach.
+    pub(super) links: Arc<Links>,
+    /// `None` until the node has an incarnation.
+    pub members: RwLock<Option<Members>>,
+    pub distances: SharedDistances,
+    /// Answers calls for backups.
+    pub(super) backups: Backups,
+}
+
+impl Admin {
+    /// Asks a question that any node answers at once.
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Option<T> {
+        tokio::time::timeout(clients::ANSWER, self.home_calls.ask(node, CellId::CLUSTER, &question)).await.ok()?
+    }
+}
+
+impl Everywhere for Admin {
+    fn everywhere(&self, index: LogIndex) -> BoxFuture<'_, Result<(), Vec<NodeId>>> {
+        Box::pin(async move {
+            let done = await_everywhere(self.node, &self.meta, &self.control, &*self.cells, index).await;
+            done.map_err(|missing| missing.0.iter().map(|incarnation| incarnation.node).collect())
+        })
+    }
+
+    fn in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move { self.home_calls.ask_any::<()>(home, &Question::Everywhere(index)).await.is_some() })
+    }
+
+    fn served_in_home(&self, home: CellId, index: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let (view, question) = (self.metadata.view(), Question::Serving(index));
+            let live = view.live_set().keys().filter(|node| view.is_in_cell(**node, home));
+            let answers = join_all(live.map(|node| self.home_calls.ask::<()>(*node, home, &question))).await;
+            answers.contains(&Some(()))
+        })
+    }
+}
+
+impl ClusterView for Admin {
+    fn ingests(&self) -> Option<&dyn rookery_delivery::ingest::IngestPort> {
+        Some(&*self.features.ingest)
+    }
+
+    fn me(&self) -> NodeId {
+        self.node
+    }
+
+    fn ready(&self) -> Readiness {
+        if self.lease.incarnation().is_none()
+            && let Some(advice) = self.folder.advice()
+        {
+            return Err(advice.to_owned());
+        }
+        if self.lease.incarnation().is_none() {
+            let why = self.links.complaint().map(|why| format!(": {why}")).unwrap_or_default();
+            return Err(format!("this node has not registered with the cluster yet{why}"));
+        }
+        if !self.lease.may_serve()
+            && let Some(waited) = self.lease.disk_hangs()
+        {
+            let seconds = waited.as_secs();
+            return Err(format!(
+                "a write to this node's disk has not finished for {seconds} s; the other nodes go on without this node until it does"
+            ));
+        }
+        if self.lease.status().borrow().is_quarantined {
+            return Err(
+                "this node keeps losing contact with the others; it serves again when its links are steady".to_owned()
+            );
+        }
+        if !self.lease.may_serve() {
+            return Err("this node has no lease: it cannot reach the leader of the metadata group".to_owned());
+        }
+        if !self.links.ports_open.load(Ordering::Relaxed) {
+            return Err("the ports for clients are not open yet".to_owned());
+        }
+        if self.metadata.view().drain_of(self.node).is_some() || self.links.remaining().is_some() {
+            return Err(api::health::DRAINED.to_owned());
+        }
+        let unserved = self.links.shards.unserved();
+        let serves_none = self.metadata.view().shards_of(CellId::CLUSTER).all(|shard| unserved.contains(&shard));
+        if serves_none || self.links.shards.is_searching(&unserved) {
+            return Err(format!("this node reaches no leader of {}", api::shards_named(&unserved)));
+        }
+        if self.links.shards.has_just_started() && self.cells.home().is_some_and(|home| !home.serves()) {
+            return Err("this node does not serve the brokers of its home yet".to_owned());
+        }
+        Ok(())
+    }
+
+    fn settled(&self) -> Readiness {
+        let status = |group| self.groups.status(group);
+        placement::unsettled(self.node, &self.metadata.view(), status).map_or(Ok(()), Err)
+    }
+
+    fn groups(&self) -> Vec<(GroupId, GroupStatus)> {
+        self.metadata.view().groups().map(|group| (group, self.groups.status(group))).collect()
+    }
+
+    fn members(&self) -> Vec<Member> {
+        self.members.read().as_ref().map(|members| members.members().to_vec()).unwrap_or_default()
+    }
+
+    fn round_trips(&self) -> Vec<(NodeId, RoundTrip)> {
+        let measured = self.distances.lock().all();
+        latency_warning::between(self.node, measured, &self.members())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        latency_warning::warnings(&self.metadata.view(), &self.round_trips())
+    }
+
+    fn reports(&self) -> BoxFuture<'_, BTreeMap<NodeId, Option<Report>>> {
+        Box::pin(self.links.reports())
+    }
+
+    fn clients(&self, nodes: Vec<NodeId>, asked: ClientsAsked) -> BoxFuture<'_, (ClientsFound, Vec<NodeId>)> {
+        Box::pin(async move { clients::everywhere(&self.cells.cluster(), nodes, &asked).await })
+    }
+
+    fn log_ends(&self, node: NodeId) -> BoxFuture<'_, Option<BTreeMap<GroupId, LogEnd>>> {
+        Box::pin(self.home_calls.ask(node, CellId::CLUSTER, &Question::LogEnds))
+    }
+
+    fn refusals(&self, node: NodeId, wanted: RefusalsWanted) -> BoxFuture<'_, Option<Vec<SeenRefusal>>> {
+        Box::pin(self.ask(node, Question::Refusals(wanted)))
+    }
+
+    fn backlog(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Undelivered>>> {
+        Box::pin(self.ask(node, Question::Backlog))
+    }
+
+    fn history(&self, node: NodeId) -> BoxFuture<'_, Option<Vec<Totals>>> {
+        Box::pin(self.ask(node, Question::History))
+    }
+
+    fn hook_activity(&self, node: NodeId, broker: BrokerId) -> BoxFuture<'_, Option<[HookActivity; 2]>> {
+        Box::pin(self.ask(node, Question::HookActivity(broker)))
+    }
+
+    fn set_queue(&self, queue: NamedQueue, as_of: LogIndex) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            match (self.metadata.view().cell_of(queue.broker), self.cells.cluster().feeds.get()) {
+                (CellId::CLUSTER, None) => false,
+                (CellId::CLUSTER, Some(feeds)) => feeds.set_queue(&queue, as_of).await,
+                (home, _) => self.home_calls.ask_any::<()>(home, &Question::SetQueue(queue, as_of)).await.is_some(),
+            }
+        })
+    }
+
+    fn end_queue(&self, queue: NamedQueue) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let cluster = self.cells.cluster();
+            let Some(feeds) = cluster.feeds.get() else { return false };
+            feeds.end_queue(&queue).await
+        })
+    }
+
+    fn backup(&self, asked: BackupAsked) -> BoxFuture<'_, Result<BackupPart, String>> {
+        Box::pin(async move {
+            let cluster = self.cells.cluster();
+            self.backups.part(&asked, cluster.mailboxes(), cluster.feeds.get()).await
+        })
+    }
+}
+
+/// The node's metrics, with those of its administration API.
+struct WithApi {
+    health: Arc<dyn Health>,
+    service: Service,
+    crowding: Arc<Crowding>,
+}
+
+impl Health for WithApi {
+    fn ready(&self) -> Result<(), String> {
+        self.health.ready()
+    }
+
+    fn exception(&self) -> Option<String> {
+        self.health.exception()
+    }
+
+    fn metrics(&self, page: &mut Page) {
+        self.health.metrics(page);
+        page.counters(
+            "rookery_api_refused_total",
+            "Calls of the administration API refused because of their API token, by reason.",
+            self.service.refused().map(|(why, n)| ([("reason", why.to_owned())], n)),
+        );
+        page.counters(
+            "rookery_api_crowded_total",
+            "Connections that were closed, and requests that were refused, because a port of the API was full.",
+            self.crowding.counted().map(|(outcome, n)| ([("outcome", outcome.to_owned())], n)),
+        );
+    }
+}
+
+/// The ports for administration and monitoring while they are open.
+pub struct ApiPorts {
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+    /// Those of the REST port, if it is open.
+    _rest_threads: Option<Threads>,
+}
+
+impl ApiPorts {
+    /// Opens the gRPC port, and the others if they are not off.
+    ///
+    /// # Errors
+    /// A port cannot be opened. Then none is.
+    pub async fn open(
+        config: &Config,
+        service: Service,
+        health: Arc<dyn Health>,
+        certificates: Arc<dyn ResolvesServerCert>,
+        clock: SharedClock,
+        budgets: &Arc<Budgets>,
+    ) -> Result<Self, NodeError> {
+        let grpc = bind("api.grpc", config.api.grpc).await?;
+        let rest = match config.api.rest {
+            Some(at) => Some((bind("api.rest", at).await?, at)),
+            None => None,
+        };
+        let http = match config.api.http {
+            Some(at) => Some(bind("api.http", at).await?),
+            None => None,
+        };
+        let stop = watch::Sender::new(false);
+        let mut tasks = JoinSet::new();
+        let uses_tls = |at| config.api.uses_tls(at);
+        let grpc_tls =
+            uses_tls(config.api.grpc).then(|| Protocol::Grpc.tls(certificates.clone(), clock.clone())).transpose()?;
+        let mut administration = vec![(Protocol::Grpc, grpc, grpc_tls, Handle::current())];
+        let mut rest_threads = None;
+        if let Some((rest, at)) = rest {
+            let rest_tls = uses_tls(at).then(|| Protocol::Rest.tls(certificates.clone(), clock.clone())).transpose()?;
+            // Clients publish and subscribe there, and Raft and leases must not wait for them (R18).
+            let threads = Threads::start("rest", REST_THREADS).map_err(NodeError::Threads)?;
+            let rest = move_port(rest, &threads).map_err(|error| NodeError::Port { what: "api.rest", at, error })?;
+            administration.push((Protocol::Rest, rest, rest_tls, threads.handle()));
+            rest_threads = Some(threads);
+        }
+        if let Err(error) = note_address(config) {
+            tracing::warn!(%error, "cannot save the address of the administration API: on this machine, commands with `--data-dir` need `--endpoint` too");
+        }
+        tasks.spawn(warn_of_expiry(service.clone(), stop.subscribe()));
+        let (uses, ended) = (service.clone(), stopped(stop.subscribe()));
+        tasks.spawn(async move {
+            tokio::select! {
+                () = uses.remember_uses() => {}
+                () = ended => {}
+            }
+        });
+        let crowding = Arc::<Crowding>::default();
+        let health = Arc::new(WithApi { health, service: service.clone(), crowding: crowding.clone() });
+        let port = |listener, tls| Port { listener, tls, clock: clock.clone(), crowding: crowding.clone() };
+        for (protocol, listener, tls, threads) in administration {
+            let (port, ended) = (port(listener, tls), stopped(stop.subscribe()));
+            tasks.spawn_on(api::serve(protocol, service.clone(), port, budgets.clone(), ended), &threads);
+        }
+        if let Some(http) = http {
+            tasks.spawn(api::serve_monitoring(
+                rookery_telemetry::router(health),
+                port(http, None),
+                stopped(stop.subscribe()),
+            ));
+        }
+        Ok(Self { stop, tasks, _rest_threads: rest_threads })
+    }
+
+    /// Closes the ports. Calls in progress get a moment to finish.
+    pub async fn close(mut self) {
+        self.stop.send_replace(true);
+        let all = async { while self.tasks.join_next().await.is_some() {} };
+        // A monitoring system may keep its connection open; the node does not wait for it.
+        if tokio::time::timeout(CLOSE, all).await.is_err() {
+            self.tasks.shutdown().await;
+        }
+    }
+}
+
+/// Logs a warning once a day if all API tokens that can administer the cluster expire soon.
+async fn warn_of_expiry(service: Service, stop: watch::Receiver<bool>) {
+    let ended = stopped(stop);
+    tokio::pin!(ended);
+    let mut pause = FIRST_LOOK;
+    while tokio::time::timeout(pause, &mut ended).await.is_err() {
+        if let Some(warning) = warning_of_expiry(&service) {
+            tracing::warn!("{warning}");
+        }
+        pause = LOOK_EVERY;
+    }
+}
+
+async fn stopped(mut stop: watch::Receiver<bool>) {
+    // An error means that the sender is gone, which also means stop.
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+async fn bind(what: &'static str, at: SocketAddr) -> Result<TcpListener, NodeError> {
+    TcpListener::bind(at).await.map_err(|error| NodeError::Port { what, at, error })
+}
+
+/// Moves a port to `threads`: its connections wake no others.
+fn move_port(port: TcpListener, threads: &Threads) -> std::io::Result<TcpListener> {
+    let (port, handle) = (port.into_std()?, threads.handle());
+    let _inside = handle.enter();
+    TcpListener::from_std(port)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[test]
+    fn a_port_needs_only_the_threads_that_serve_it() {
+        let threads = Threads::on_demand("rest", 1);
+        let other = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let port = move_port(other.block_on(TcpListener::bind("127.0.0.1:0")).unwrap(), &threads).unwrap();
+        drop(other);
+        let at = port.local_addr().unwrap();
+        let (accepted, connected) =
+            threads.handle().block_on(async { tokio::join!(port.accept(), TcpStream::connect(at)) });
+        assert!(accepted.is_ok() && connected.is_ok(), "{accepted:?} {connected:?}");
+    }
+}

@@ -1,0 +1,85 @@
+//! Connects the queues in shards with the rest of the node.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rookery_base::clock::UnixMillis;
+use rookery_base::consensus::BoxFuture;
+use rookery_base::disk::SharedDisk;
+use rookery_base::ids::{BrokerId, GroupId, LogIndex, SessionId};
+use rookery_base::limits::QUEUED_BYTES;
+use rookery_base::topics::NamedQueue;
+use rookery_broker::Mail;
+use rookery_cluster::claims::Claims;
+use rookery_cluster::feeds::{BrokerQueueLimits, DiskFill, Feeds, FeedsConfig, FeedsHost};
+use rookery_cluster::forward::Forward;
+use rookery_metadata::Metadata;
+use rookery_shard::{QueueLimits, QueueSize};
+use rookery_storage::retained::store::Store;
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
+
+use super::services::NodeServices;
+
+/// The queues in shards, before this incarnation uses them.
+pub(super) struct Queues {
+    pub config: FeedsConfig,
+    pub forward: Forward,
+    /// The threads of the shards.
+    pub threads: Handle,
+    /// The data folder.
+    pub folder: (SharedDisk, PathBuf),
+}
+
+impl Queues {
+    pub fn start(self, services: &NodeServices, tasks: &mut JoinSet<()>) {
+        let feeds = services.feeds.get_or_init(|| Feeds::new(self.config, self.threads.clone()));
+        services.sessions.attach_feeds(feeds.clone());
+        services.mailboxes().iter().for_each(|mailbox| mailbox.post(Mail::ShardQueues(Box::new(feeds.clone()))));
+        tasks.spawn_on(feeds.clone().run(self.forward.heard_from_all()), &self.threads);
+    }
+}
+
+pub(super) struct QueueHost {
+    pub metadata: Metadata,
+    /// Has the cluster time.
+    pub retained: Store,
+    /// Weak, because the services keep the feeds.
+    pub services: std::sync::Weak<NodeServices>,
+    pub disk: SharedDisk,
+    pub data: PathBuf,
+}
+
+impl FeedsHost for QueueHost {
+    fn limits(&self, broker: BrokerId) -> BrokerQueueLimits {
+        let view = self.metadata.view();
+        let Some(limits) = view.broker(broker).map(|broker| &broker.settings.limits) else { return <_>::default() };
+        let most = QueueSize { messages: limits.queue_messages.into(), bytes: limits.queue_bytes };
+        let or = |limit: u64, otherwise: u64| if limit == 0 { otherwise } else { limit };
+        BrokerQueueLimits {
+            each: QueueLimits { most, age: limits.queue_age_s, when_full: limits.queue_full },
+            total: QueueSize {
+                messages: or(limits.queued_messages, u64::MAX),
+                bytes: or(limits.queued_bytes, QUEUED_BYTES),
+            },
+        }
+    }
+
+    fn named_queues(&self) -> (LogIndex, Vec<Arc<Vec<NamedQueue>>>) {
+        let view = self.metadata.view();
+        (view.applied(), view.queues_by_broker().cloned().collect())
+    }
+
+    fn time(&self) -> Option<UnixMillis> {
+        self.retained.shared_time()
+    }
+
+    fn disk_fill(&self) -> DiskFill {
+        self.disk.space(&self.data).map_or(DiskFill::Room, |(free, size)| DiskFill::of(free, size))
+    }
+
+    fn ended(&self, shard: GroupId, sessions: Vec<SessionId>) -> BoxFuture<'_, Option<Vec<SessionId>>> {
+        let claims: Option<Claims> = self.services.upgrade().map(|services| services.sessions.clone());
+        Box::pin(async move { claims?.ask_ended(shard, sessions).await })
+    }
+}

@@ -1,0 +1,89 @@
+//! What a step of a worker's core sees of the node.
+
+use std::sync::Arc;
+
+use rookery_base::clock::{Moment, UnixMillis};
+use rookery_base::ids::{BrokerId, CellId, NodeId};
+use rookery_broker::core::{Admitted, Settings, Transport, View};
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_edge::admission::{settings_of, still_admits};
+use rookery_edge::auth::Denied;
+use rookery_metadata::NodeRecord;
+
+use super::NodeServices;
+
+/// Most nodes in a Server Reference.
+const REFERENCES: usize = 8;
+
+impl View for NodeServices {
+    fn elsewhere(&self, transport: Transport) -> Option<String> {
+        let state = self.metadata.view();
+        let own = state.node(self.incarnation()?.node);
+        let others = state.taking_clients(self.cell).filter_map(|node| state.node(node));
+        let mut others: Vec<_> =
+            others.filter(|it| own.is_none_or(|own| own.id != it.id) && !address(it, transport).is_empty()).collect();
+        // A node that has lost its lease names all regions, because its own may be cut off.
+        let region = own.filter(|own| own.drain.is_some()).map(|own| &own.card.region);
+        if others.iter().any(|it| Some(&it.card.region) == region) {
+            others.retain(|it| Some(&it.card.region) == region);
+        }
+        let known: Vec<&str> = others.into_iter().map(|it| address(it, transport)).take(REFERENCES).collect();
+        (!known.is_empty()).then(|| known.join(" "))
+    }
+
+    fn serving_until(&self) -> Moment {
+        self.lease.serving_until_as(self.incarnation())
+    }
+
+    fn wall(&self) -> UnixMillis {
+        self.clock.wall()
+    }
+
+    fn admits(&self, admitted: &Admitted) -> Result<(), ReasonCode> {
+        let state = self.metadata.view();
+        still_admits(&state, admitted, self.clock.wall()).map_err(|denied| match denied {
+            Denied::NoBroker => ReasonCode::ADMINISTRATIVE_ACTION,
+            _ => ReasonCode::NOT_AUTHORIZED,
+        })
+    }
+
+    fn settings(&self, broker: BrokerId) -> Option<Arc<Settings>> {
+        let state = self.metadata.view();
+        state.broker(broker).map(|broker| Arc::new(settings_of(&state, broker)))
+    }
+
+    fn is_in_cell(&self, broker: BrokerId) -> bool {
+        self.metadata.view().cell_of(broker) == self.cell
+    }
+
+    fn is_cut_off(&self, now: Moment) -> bool {
+        self.cell != CellId::CLUSTER && self.contact.is_lost(now)
+    }
+
+    fn serves_cut_off(&self, broker: BrokerId) -> bool {
+        self.contact.lost_for(self.clock.now()) < self.metadata.view().cut_off_limit(broker)
+    }
+
+    fn is_in_other_region(&self, node: NodeId) -> bool {
+        let state = self.metadata.view();
+        let region = |node| state.node(node).map(|it| &it.card.region);
+        self.incarnation().is_some_and(|own| region(own.node) != region(node))
+    }
+
+    fn node_name(&self, node: NodeId) -> String {
+        self.metadata.view().node(node).map_or_else(|| node.to_string(), |record| record.name.clone())
+    }
+}
+
+/// Where a node takes clients of this transport; empty if it takes none.
+fn address(node: &NodeRecord, transport: Transport) -> &str {
+    let at = &node.card.addresses;
+    match transport {
+        Transport::Tcp => &at.mqtt,
+        Transport::Tls => &at.mqtts,
+        Transport::Ws => &at.ws,
+        Transport::Wss => &at.wss,
+        // Its connection ends inside this node.
+        Transport::Http => "",
+    }
+}

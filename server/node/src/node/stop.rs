@@ -1,0 +1,127 @@
+//! Stops a node in an order that keeps the clients of the other nodes from waiting.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rookery_base::ids::CellId;
+use rookery_broker::mqtt::codec::ReasonCode;
+use rookery_broker::{Mail, Stop};
+use rookery_cluster::placement;
+use tokio::time::timeout;
+
+use super::homes::{self, SessionSaver};
+use super::incarnation::Running;
+use super::services::NodeServices;
+use super::switch::Stage;
+use super::{End, Node};
+use crate::lifecycle::NodeError;
+
+/// How long a stopping node may take to end its lease in the metadata. Then the others need not wait until the lease
+/// expires.
+const FAREWELL: Duration = Duration::from_secs(2);
+
+impl Node {
+    pub(super) async fn stop(mut self, running: [Option<Running>; 2], end: &Result<End, NodeError>) {
+        self.admin.links.ports_open.store(false, Ordering::Relaxed);
+        if let Some(api) = self.api.take() {
+            api.close().await;
+        }
+        self.client_ports.get().into_iter().for_each(|ports| ports.listeners.stop_accepting());
+        self.cells.proxy.mailbox.post(Mail::Stop(Stop { reason: reason_of(end), save: None }));
+        let mut running = Vec::from_iter(running.into_iter().flatten());
+        // The home comes first. A node that is being removed reaches no peer once its lease of the cluster has ended.
+        for running in running.iter_mut().rev() {
+            self.end_workers(running, end).await;
+        }
+        self.placement = None;
+        placement::step_down(self.files.node, &self.groups, &self.metadata).await;
+        join_all(running.into_iter().map(|running| self.end_rest(running))).await;
+        let _ = timeout(FAREWELL, self.proxy.join_next()).await;
+        self.client_ports.take();
+        for services in self.cells.all() {
+            services.lease.stop();
+            services.sessions.stop();
+        }
+        self.tasks.shutdown().await;
+        if let Some(port) = self.port.take() {
+            port.close().await;
+        }
+        self.groups.shutdown().await;
+        self.messages.close().await;
+        self.stores.close();
+    }
+
+    /// Ends an incarnation of one cell, while the rest of the node goes on.
+    pub(super) async fn end_incarnation(&self, services: &NodeServices, running: Option<Running>) {
+        if let Some(mut running) = running {
+            self.end_workers(&mut running, &Ok(End::IncarnationOver)).await;
+            self.end_rest(running).await;
+        }
+        services.sessions.stop();
+    }
+
+    /// Closes the connections, and ends the lease.
+    async fn end_workers(
+        &self,
+        Running { services, workers, forward, .. }: &mut Running,
+        end: &Result<End, NodeError>,
+    ) {
+        services.stats.lock().take();
+        services.stops.store(true, Ordering::Relaxed);
+        if services.cell == CellId::CLUSTER {
+            self.admin.links.ports_open.store(false, Ordering::Relaxed);
+        }
+        let has_served = services.cell != CellId::CLUSTER || *services.stage.borrow() > Stage::Loading;
+        if has_served && matches!(end, Ok(End::Stopped)) {
+            homes::leave(services, reason_of(end)).await;
+        }
+        let session_saver = self.session_saver(services, end);
+        for worker in &*workers {
+            worker.mailbox().post(Mail::Stop(Stop { reason: reason_of(end), save: session_saver.save() }));
+        }
+        for worker in std::mem::take(workers) {
+            worker.ended().await;
+        }
+        // The other nodes wait for the workers until the lease has ended, so that does not wait for the disk.
+        let end_lease = async {
+            if !matches!(end, Ok(End::IncarnationOver)) {
+                let _ = timeout(FAREWELL, services.lease.end()).await;
+            }
+        };
+        tokio::join!(session_saver.finish(), end_lease);
+        forward.stop();
+    }
+
+    async fn end_rest(&self, Running { services, swim, mut tasks, .. }: Running) {
+        if let Some((members, task)) = swim {
+            self.admin.members.write().take();
+            let _ = timeout(FAREWELL, members.leave()).await;
+            // Whether or not the cluster confirmed the end of the lease: the next incarnation opens the same port.
+            task.abort();
+            let _ = task.await;
+            services.features.end().await;
+        }
+        tasks.shutdown().await;
+    }
+
+    /// Where the workers save their sessions at the end of this incarnation. If the data folder no longer belongs to this
+    /// node, they save nothing.
+    fn session_saver(&self, services: &Arc<NodeServices>, end: &Result<End, NodeError>) -> SessionSaver {
+        match end {
+            _ if !services.is_home.load(Ordering::Relaxed) => SessionSaver::nowhere(),
+            Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => SessionSaver::nowhere(),
+            _ => SessionSaver::begin(services, &self.stores.disk, &self.config.node.data_dir),
+        }
+    }
+}
+
+fn reason_of(end: &Result<End, NodeError>) -> ReasonCode {
+    match end {
+        Ok(End::IncarnationOver) | Err(NodeError::Removed { .. } | NodeError::Superseded { .. }) => {
+            ReasonCode::USE_ANOTHER_SERVER
+        }
+        Ok(End::Stopped) | Err(_) => ReasonCode::SERVER_SHUTTING_DOWN,
+    }
+}

@@ -1,0 +1,223 @@
+//! `rookery client`.
+
+pub mod trace;
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use rookery_admin::api::view::View as _;
+use rookery_admin::resources::clients::api::Described;
+use rookery_base::plain::plain;
+use rookery_proto::admin::clients_client::ClientsClient;
+use rookery_proto::admin::{
+    Client, DescribeClientRequest, KickClientRequest, ListClientsRequest, ListRefusalsReply, ListRefusalsRequest,
+};
+use rookery_telemetry::tell;
+use serde_json::{Value, json};
+
+use crate::cli::Failure;
+use crate::cli::connect::{Api, call};
+use crate::cli::output::{self, Output};
+
+/// Most clients in one answer of the API.
+const PART: u32 = 1000;
+
+/// What is known of a client that is gone.
+const KNOWN_WHEN_GONE: &[&str] = &["client_id", "broker", "namespace", "state"];
+
+/// A client and its broker.
+#[derive(Clone, Debug, Args)]
+pub struct Which {
+    /// The client ID.
+    client_id: String,
+    /// Name or ID of its broker.
+    #[arg(long)]
+    broker: String,
+    /// Name or ID of the broker's namespace.
+    #[arg(long, visible_alias = "ns")]
+    namespace: String,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ClientCommand {
+    /// List connected clients and kept sessions.
+    List {
+        /// Only those of this broker.
+        #[arg(long)]
+        broker: Option<String>,
+        /// Only those of this namespace.
+        #[arg(long, visible_alias = "ns")]
+        namespace: Option<String>,
+        /// Only those at this node: its name or number.
+        #[arg(long)]
+        node: Option<String>,
+        /// Only those whose client IDs begin with this.
+        #[arg(long, value_name = "TEXT")]
+        prefix: Option<String>,
+        /// Show at most so many, in the order of their client IDs.
+        #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        limit: u32,
+    },
+    /// Show what clients were refused lately, why, and what you can do.
+    Refusals {
+        /// Only those of this client ID.
+        client_id: Option<String>,
+        /// Only those of this broker.
+        #[arg(long)]
+        broker: Option<String>,
+        /// Only those of this namespace. That leaves out clients whose broker is not known.
+        #[arg(long, visible_alias = "ns")]
+        namespace: Option<String>,
+        /// Show at most so many, the latest first.
+        #[arg(long, value_name = "NUMBER", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+        limit: u32,
+    },
+    /// Describe a client: its node, subscriptions and queue, and how its last ten connections ended.
+    Describe {
+        #[command(flatten)]
+        which: Which,
+    },
+    /// Disconnect a client. It may connect again at once: `rookery broker revoke` keeps it out.
+    Kick {
+        #[command(flatten)]
+        which: Which,
+        /// End its session too: its subscriptions and the messages that wait for it. Also if it is not connected.
+        #[arg(long)]
+        session: bool,
+    },
+}
+
+pub fn run(api: &Api, command: ClientCommand) -> Result<(), Failure> {
+    match command {
+        ClientCommand::List { broker: Some(_), namespace: None, .. }
+        | ClientCommand::Refusals { broker: Some(_), namespace: None, .. } => {
+            return Err(Failure::usage("the namespace of the broker is missing").hint("set --namespace"));
+        }
+        ClientCommand::List { broker, namespace, node, prefix, limit } => {
+            let mut message = ListClientsRequest {
+                namespace: namespace.unwrap_or_default(),
+                broker: broker.unwrap_or_default(),
+                node: node.unwrap_or_default(),
+                prefix: prefix.unwrap_or_default(),
+                limit: 0,
+                after: String::new(),
+            };
+            let (mut clients, mut absent) = (Vec::new(), Vec::new());
+            loop {
+                let missing = limit.saturating_sub(u32::try_from(clients.len()).unwrap_or(u32::MAX));
+                message.limit = missing.min(PART);
+                let part = call!(api, ClientsClient.list(message))?;
+                clients.extend(part.clients);
+                absent.extend(part.absent);
+                message.after = part.next;
+                if message.after.is_empty() || clients.len() >= limit as usize {
+                    break;
+                }
+            }
+            absent.sort();
+            absent.dedup();
+            list(api.output, &clients, &message.after, &absent);
+        }
+        ClientCommand::Refusals { client_id, broker, namespace, limit } => {
+            let [client_id, broker, namespace] = [client_id, broker, namespace].map(Option::unwrap_or_default);
+            let message = ListRefusalsRequest { namespace, broker, client_id, limit };
+            refusals(api.output, &call!(api, ClientsClient.refusals(message))?);
+        }
+        ClientCommand::Describe { which: Which { client_id, broker, namespace } } => {
+            let message = DescribeClientRequest { namespace, broker, client_id };
+            let client = call!(api, ClientsClient.describe(message))?;
+            describe(api.output, &client);
+        }
+        ClientCommand::Kick { which: Which { client_id, broker, namespace }, session } => {
+            let message = KickClientRequest { namespace, broker, client_id: client_id.clone(), session };
+            // A second kick would disconnect the client's next connection.
+            let reply = api.call_once(|via| {
+                let message = message.clone();
+                async move { ClientsClient::new(via).kick(message).await }
+            })?;
+            match api.output {
+                Output::Json => output::json(&reply),
+                Output::Table => output::print(&kicked(&client_id, reply.disconnected, reply.session_ended)),
+            }
+        }
+    }
+    Ok(())
+}
+
+fn kicked(client: &str, disconnected: bool, session_ended: bool) -> String {
+    let client = plain(client);
+    match (disconnected, session_ended) {
+        (true, false) => format!(
+            "client {client} was disconnected. It may connect again at once: `rookery broker revoke` keeps it out"
+        ),
+        (true, true) => format!(
+            "client {client} was disconnected, and its session has ended. It may connect again at once: `rookery broker \
+             revoke` keeps it out"
+        ),
+        (false, _) => format!("the session of client {client} has ended"),
+    }
+}
+
+fn list(output: Output, clients: &[Client], next: &str, absent: &[String]) {
+    let objects: Vec<Value> = clients.iter().map(|client| as_released(client.value(), client)).collect();
+    match output {
+        Output::Json => output::json(&json!({"clients": objects, "next": next, "absent": absent})),
+        Output::Table => {
+            let columns = ["client_id", "broker", "namespace", "state", "node", "since", "address", "credential"];
+            output::list(output, &columns, &objects);
+            if !next.is_empty() {
+                tell("there may be more: --limit shows them");
+            }
+            warn(absent);
+        }
+    }
+}
+
+fn refusals(output: Output, reply: &ListRefusalsReply) {
+    if output == Output::Json {
+        return output::json(reply);
+    }
+    if reply.refusals.is_empty() {
+        tell("no refusals are known");
+    }
+    // One paragraph for each reason, since a whole fleet is often refused for the same one.
+    let mut shown = BTreeSet::new();
+    for first in reply.refusals.iter().filter(|it| shown.insert((&it.what, &it.reason))) {
+        let same = reply.refusals.iter().filter(|it| (&it.what, &it.reason) == (&first.what, &first.reason));
+        output::print(&format!("{} refused: {}\n{}", first.what, plain(&first.reason), first.advice));
+        let columns = ["last_on", "times", "client_id", "broker", "namespace", "address", "node", "detail"];
+        output::list(output, &columns, &Vec::from_iter(same.cloned()));
+        output::print("");
+    }
+    warn(&reply.absent);
+}
+
+fn warn(absent: &[String]) {
+    if !absent.is_empty() {
+        tell(&format!("warning: no answer from {}; what they know is missing", plain(&absent.join(", "))));
+    }
+}
+
+fn describe(output: Output, client: &Client) {
+    match output {
+        Output::Json => return output::json(&as_released(Described(client.clone()).value(), client)),
+        Output::Table if client.state == "gone" => output::object(output, KNOWN_WHEN_GONE, client),
+        Output::Table => output::describe(output, client),
+    }
+    if !client.subscriptions.is_empty() {
+        output::print("");
+        output::list(output, &["filter", "qos"], &client.subscriptions);
+    }
+    if !client.connects.is_empty() {
+        output::print("");
+        let columns = ["connected_on", "ended_on", "node", "address", "credential", "reason"];
+        output::list(output, &columns, &client.connects);
+    }
+    warn(&client.absent);
+}
+
+/// Where the REST API has null, the command line has always printed an empty text.
+fn as_released(mut shown: Value, client: &Client) -> Value {
+    shown["since"] = client.since.value();
+    shown
+}

@@ -1,0 +1,80 @@
+//! `rookery dev`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use rookery_webpubsub::names::{HUB_RULE, is_hub};
+
+use super::serve::{control_plane, stop_signal};
+use crate::cli::Failure;
+use crate::cli::output::{Output, print};
+use crate::dev::{self, DevError, DevOptions, Order, PortChoice};
+
+#[derive(Debug, Args)]
+pub struct DevCommand {
+    /// How many nodes, 1 to 9. [default: as many as the folder has; in a new folder 3, or 3 for each region]
+    #[arg(long)]
+    nodes: Option<u64>,
+    /// Spread the nodes over these regions, such as eu,us,ap, with round trips of 80 to 150 ms between them.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    regions: Vec<String>,
+    /// The folder for the data of all nodes.
+    #[arg(long, default_value = "rookery-data", alias = "dev-dir", global = true)]
+    data_dir: PathBuf,
+    /// standard: the usual ports for node 1, and these plus 10000 N for node N up to 5; auto: any free ports.
+    #[arg(long, value_enum, default_value = "standard")]
+    ports: PortChoice,
+    /// Admit clients without a credential to the demo broker, until `rookery broker anonymous --off`.
+    #[arg(long)]
+    anonymous: bool,
+    /// Also create this hub, and print its connection string for programs that were written for Azure Web PubSub.
+    #[arg(long, value_name = "NAME", value_parser = hub_name)]
+    hub: Option<String>,
+    /// table: text for people; json: one line of JSON.
+    #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
+    output: Output,
+    #[command(subcommand)]
+    order: Option<Order>,
+}
+
+fn hub_name(text: &str) -> Result<String, &'static str> {
+    is_hub(text).then(|| text.to_owned()).ok_or(HUB_RULE)
+}
+
+pub fn run(command: DevCommand) -> Result<(), Failure> {
+    if let Some(order) = &command.order {
+        return change(&command, order);
+    }
+    let options = DevOptions {
+        nodes: command.nodes,
+        regions: command.regions.iter().map(|name| name.trim().to_owned()).collect(),
+        data_dir: command.data_dir,
+        ports: command.ports,
+        anonymous: command.anonymous,
+        hub: command.hub,
+        json: command.output == Output::Json,
+    };
+    control_plane()?.block_on(async { dev::run(options, stop_signal()?).await.map_err(Failure::refused) })
+}
+
+fn change(command: &DevCommand, order: &Order) -> Result<(), Failure> {
+    if command.nodes.is_some()
+        || !command.regions.is_empty()
+        || command.ports != PortChoice::Standard
+        || command.anonymous
+        || command.hub.is_some()
+    {
+        return Err(Failure::usage(
+            "--anonymous, --hub, --nodes, --regions and --ports apply only when the cluster starts",
+        ));
+    }
+    let done = control_plane()?.block_on(dev::order(&command.data_dir, order)).map_err(|error| match error {
+        DevError::NotRunning(_) => Failure::unreachable(error),
+        _ => Failure::refused(error),
+    })?;
+    match command.output {
+        Output::Table => print(&done.text),
+        Output::Json => print(&serde_json::to_string(&done).map_err(Failure::refused)?),
+    }
+    Ok(())
+}

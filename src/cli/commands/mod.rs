@@ -1,0 +1,30 @@
+//! The commands, with a module for each resource of the API. They print the same views as the REST API.
+
+pub(crate) mod access;
+pub(crate) mod accounts;
+pub(crate) mod audit;
+pub(crate) mod bench;
+pub(crate) mod brokers;
+pub(crate) mod changes;
+pub(crate) mod clients;
+pub(crate) mod cluster;
+pub(crate) mod config;
+pub(crate) mod console;
+pub(crate) mod credentials;
+pub(crate) mod dev;
+pub(crate) mod health;
+pub(crate) mod hooks;
+pub(crate) mod hubs;
+pub(crate) mod imports;
+pub(crate) mod ingest;
+pub(crate) mod keys;
+pub(crate) mod links;
+pub(crate) mod logins;
+pub(crate) mod messages;
+pub(crate) mod namespaces;
+pub(crate) mod push;
+pub(crate) mod queues;
+pub(crate) mod serve;
+pub(crate) mod tokens;
+pub(crate) mod traffic;
+pub(crate) mod users;

@@ -1,0 +1,208 @@
+//! `rookery serve`, and the commands that prepare a node for it, such as `rookery cluster init` and `rookery cluster
+//! join`.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use rookery_base::clock::{SharedClock, SystemClock, wait_for_slot};
+use rookery_base::mutants::Mutant;
+use rookery_base::rng::{SharedRng, SystemRng};
+use rookery_config::{Config, Flags};
+use rookery_net::TokioNet;
+use rookery_node::lifecycle::recover::{Recovered, Survey};
+use rookery_node::lifecycle::restore::{Choices, Contents};
+use rookery_node::lifecycle::{NodeError, bootstrap, recover, restore};
+use rookery_node::node;
+use rookery_telemetry::tell;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cli::Failure;
+
+/// Threads of the control plane (R18): Raft, SWIM, leases and gRPC. Threads wake each other up, which costs a small
+/// machine time even when nothing happens. So a small machine has only one.
+const CONTROL_THREADS: usize = 2;
+
+/// Most files that a node needs besides its client connections: for logs, other nodes, administrators, monitoring, and
+/// tenants' hooks.
+const FILES_BESIDE: u64 = 2048;
+
+#[derive(Debug, Args)]
+pub(crate) struct ServeCommand {
+    /// A TOML file with the node's settings.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Flags,
+    /// Stop when the parent process ends.
+    #[arg(long, hide = true)]
+    with_parent: bool,
+    /// Delay the traffic to other regions, as the `rookery dev` in this folder does.
+    #[arg(long, value_name = "DIR", hide = true)]
+    dev_regions: Option<PathBuf>,
+}
+
+/// Runs a node until SIGINT or SIGTERM.
+pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
+    let runtime = control_plane()?;
+    outlive_hangups(&runtime)?;
+    let mut config = load(command.config.as_deref(), &command.settings)?;
+    rookery_telemetry::start_log(&config.log).map_err(Failure::refused)?;
+    rookery_telemetry::end_on_panic();
+    if let Some(mutant) = Mutant::chosen() {
+        tracing::error!(?mutant, "this node breaks a promise on purpose, because CHAOS_MUTANT is set");
+    }
+    let files = most_files();
+    let (wanted, most) = (config.limits.connections, connections_within(files));
+    if wanted > most {
+        tracing::info!(
+            files,
+            wanted,
+            most,
+            "limits.connections is reduced, because this process may open too few files: raise `ulimit -n`"
+        );
+        config.limits.connections = most;
+    }
+    if command.with_parent {
+        rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM))
+            .map_err(Failure::refused)?;
+    }
+    let net = match &command.dev_regions {
+        Some(folder) => crate::dev::distant_net(folder, &config.node.region).map_err(Failure::refused)?,
+        None => Arc::new(TokioNet),
+    };
+    let served = runtime.block_on(async {
+        let stop = stop_signal()?;
+        node::serve(config, net, stop).await.map_err(failure)
+    });
+    // The remaining tasks have been told to stop. Blocking work on files is not awaited.
+    runtime.shutdown_background();
+    served
+}
+
+/// Raises the limit of open files as far as possible, and returns it.
+fn most_files() -> u64 {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let found = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: found.maximum, maximum: found.maximum });
+    let now = if raised.is_ok() { found.maximum } else { found.current };
+    now.unwrap_or(u64::MAX)
+}
+
+/// How many client connections leave enough `files` for logs, other nodes and administrators. A node that cannot open a
+/// file for its log stops.
+fn connections_within(files: u64) -> usize {
+    let reserve = (files / 4).min(FILES_BESIDE);
+    usize::try_from(files - reserve).unwrap_or(usize::MAX).max(1)
+}
+
+/// Creates a cluster. Returns the cluster's secrets, which are shown only once, and this node's address for other
+/// nodes.
+pub(crate) fn init(file: Option<&Path>, settings: &Flags) -> Result<(bootstrap::Founded, String), Failure> {
+    rookery_net::pki::install_crypto();
+    let config = load(file, settings)?;
+    let clock: SharedClock = Arc::new(SystemClock);
+    let founded = bootstrap::init(&config, &clock, &SystemRng).map_err(failure)?;
+    Ok((founded, config.cluster.advertised(config.cluster.listen)))
+}
+
+/// Creates a cluster from the backup `from`. Returns the same as [`init`], and the backup's content.
+pub(crate) fn restore(
+    file: Option<&Path>,
+    settings: &Flags,
+    from: &Path,
+    choices: Choices,
+) -> Result<(bootstrap::Founded, String, Contents), Failure> {
+    rookery_net::pki::install_crypto();
+    let config = load(file, settings)?;
+    let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
+    let (founded, contents) = restore::restore(&config, &clock, &rng, from, choices).map_err(failure)?;
+    if contents.queued > config.limits.buffers as u64 {
+        tell(&format!(
+            "rookery: {} MiB are queued for clients, and this node may keep {}: raise limits.buffer_mib before you start it, or \
+             what is new for these clients is dropped",
+            contents.queued >> 20,
+            config.limits.buffers >> 20
+        ));
+    }
+    Ok((founded, config.cluster.advertised(config.cluster.listen), contents))
+}
+
+/// Creates a cluster from this node's data after the old cluster is lost. Returns the same as [`init`], and what was
+/// recovered. `None` if the user did not confirm.
+pub(crate) fn recover(
+    file: Option<&Path>,
+    settings: &Flags,
+    choices: Choices,
+    confirm: impl FnOnce(&Survey) -> bool,
+) -> Result<Option<(bootstrap::Founded, String, Recovered)>, Failure> {
+    rookery_net::pki::install_crypto();
+    let config = load(file, settings)?;
+    let (clock, rng): (SharedClock, SharedRng) = (Arc::new(SystemClock), Arc::new(SystemRng));
+    let recovered = recover::recover(&config, &clock, &rng, choices, confirm).map_err(failure)?;
+    let at = config.cluster.advertised(config.cluster.listen);
+    Ok(recovered.map(|(founded, recovered)| (founded, at, recovered)))
+}
+
+/// Joins the cluster of the node at `at`.
+pub(crate) fn join(file: Option<&Path>, settings: &Flags, at: &str, token: &str) -> Result<bootstrap::Joined, Failure> {
+    rookery_net::pki::install_crypto();
+    let config = load(file, settings)?;
+    let joined = control_plane()?.block_on(bootstrap::join(&config, &TokioNet, Arc::new(SystemClock), at, token));
+    joined.map_err(failure)
+}
+
+fn load(file: Option<&Path>, settings: &Flags) -> Result<Config, Failure> {
+    Config::load(file, std::env::vars_os(), settings).map_err(Failure::usage)
+}
+
+pub(crate) fn control_plane() -> Result<tokio::runtime::Runtime, Failure> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = (cores / 2).clamp(1, CONTROL_THREADS);
+    wait_for_slot(&SystemClock);
+    rookery_base::threads::runtime("control", threads).map_err(Failure::refused)
+}
+
+/// Ignores SIGHUP, which only asks for changed certificates to be loaded. By default it would end the process, and
+/// systemd would take that for a normal stop.
+fn outlive_hangups(runtime: &tokio::runtime::Runtime) -> Result<(), Failure> {
+    let _context = runtime.enter();
+    // After a process has listened for a signal once, that signal no longer ends it.
+    signal(SignalKind::hangup()).map(drop).map_err(Failure::refused)
+}
+
+/// Resolves at the first SIGINT or SIGTERM.
+pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>, Failure> {
+    let mut interrupt = signal(SignalKind::interrupt()).map_err(Failure::refused)?;
+    let mut terminate = signal(SignalKind::terminate()).map_err(Failure::refused)?;
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}
+
+pub(crate) fn failure(error: NodeError) -> Failure {
+    match error {
+        NodeError::NoMember(_)
+        | NodeError::Member(_)
+        | NodeError::NotEmpty { .. }
+        | NodeError::NoMetadata(_)
+        | NodeError::Recovering(_) => Failure::usage(error),
+        NodeError::Join(_) => Failure::unreachable(error),
+        NodeError::Removed { .. } | NodeError::Superseded { .. } => Failure::gone(error),
+        other => Failure::refused(other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::connections_within;
+
+    #[test]
+    fn clients_do_not_get_every_file() {
+        assert_eq!([256, 1024, 1 << 20].map(connections_within), [192, 768, (1 << 20) - 2048]);
+        assert_eq!(connections_within(0), 1);
+    }
+}

@@ -1,6 +1,0 @@
-//! A broker's rules for users, anonymous clients and certificates, and its revocation lists.
-
-pub mod actions;
-pub mod api;
-pub mod cli;
-pub mod lists;

@@ -1,5 +1,0 @@
-//! Accounts, which own namespaces.
-
-pub(crate) mod actions;
-pub(crate) mod api;
-pub(crate) mod cli;

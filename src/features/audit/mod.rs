@@ -1,5 +1,0 @@
-//! Reading the audit log. [`crate::api`] writes it.
-
-pub(crate) mod actions;
-pub(crate) mod api;
-pub(crate) mod cli;

@@ -1,5 +1,0 @@
-//! The changes of the metadata and the membership, for programs that follow them.
-
-pub(crate) mod actions;
-pub(crate) mod api;
-pub(crate) mod cli;

@@ -1,5 +1,0 @@
-//! Namespaces: groups of brokers.
-
-pub(crate) mod actions;
-pub(crate) mod api;
-pub(crate) mod cli;

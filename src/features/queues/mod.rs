@@ -1,6 +1,0 @@
-//! Named queues. Their settings are in the metadata, and their messages in the shards.
-
-pub mod actions;
-pub mod api;
-pub mod cli;
-pub mod feature;

@@ -1,6 +1,0 @@
-//! What flows through the brokers: counters, and samples by topic and by client.
-
-pub(crate) mod actions;
-pub(crate) mod api;
-pub(crate) mod cli;
-pub(crate) mod history;
