@@ -4,13 +4,15 @@
 pub(super) mod errors;
 mod foreign;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use futures_util::FutureExt as _;
+use futures_util::future::LocalBoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use rookery_base::clock::{Clock as _, SystemClock};
 use rookery_base::rng::{Rng as _, SystemRng};
 use rookery_edge::client::{read_text, system_authorities};
@@ -315,6 +317,18 @@ impl Api {
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
+        let reply = Cell::new(None);
+        let attempt = |via| call(via).map_ok(|response| reply.set(Some(response.into_inner()))).boxed_local();
+        self.try_endpoints(repeatable, &attempt).await?;
+        Ok(reply.take().expect("the successful attempt has stored its reply"))
+    }
+
+    /// Makes `call` at one endpoint after another. It is not generic, so that it is compiled once for all commands.
+    async fn try_endpoints<'a>(
+        &self,
+        repeatable: bool,
+        call: &(dyn Fn(Authorized) -> LocalBoxFuture<'a, Result<(), Status>> + 'a),
+    ) -> Result<(), Failure> {
         let (mut maybe_done, mut lost_majority) = (false, false);
         let mut last = Failure::unreachable("there is no server to call");
         for attempt in 0..RETRIES {
@@ -336,9 +350,9 @@ impl Api {
                     }
                 };
                 match call(InterceptedService::new(channel, self.bearer.clone())).await {
-                    Ok(response) => {
+                    Ok(()) => {
                         self.answered.store(at, Ordering::Relaxed);
-                        return Ok(response.into_inner());
+                        return Ok(());
                     }
                     Err(status) => {
                         reached = true;

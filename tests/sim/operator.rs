@@ -194,7 +194,7 @@ impl World {
                     tokio::time::sleep(ms(500)).await;
                 }
             }
-            serve_on(host, config, async { drop(stop.await) }).await.map_err(|error| error.to_string())
+            serve_on(host, config, Box::pin(async { drop(stop.await) })).await.map_err(|error| error.to_string())
         });
     }
 

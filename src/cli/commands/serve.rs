@@ -73,7 +73,7 @@ pub(crate) fn serve(command: &ServeCommand) -> Result<(), Failure> {
     };
     let served = runtime.block_on(async {
         let stop = stop_signal()?;
-        node::serve(config, net, stop).await.map_err(failure)
+        node::serve(config, net, Box::pin(stop)).await.map_err(failure)
     });
     // The remaining tasks have been told to stop. Blocking work on files is not awaited.
     runtime.shutdown_background();

@@ -37,6 +37,7 @@ mod switch;
 
 use std::sync::Arc;
 
+use futures_util::future::LocalBoxFuture;
 use rookery_base::clock::SharedClock;
 use rookery_base::ids::CellId;
 use rookery_base::rng::SharedRng;
@@ -78,17 +79,24 @@ enum End {
 ///
 /// # Errors
 /// Why the node cannot serve.
-pub async fn serve(config: Config, net: SharedNet, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+pub async fn serve(config: Config, net: SharedNet, stop: LocalBoxFuture<'_, ()>) -> Result<(), NodeError> {
     serve_on(Arc::new(ThisMachine(net)), fit_cgroup(config), stop).await
 }
 
-/// As [`serve`], on any host.
+/// As [`serve`], on any host. The futures are boxed, because otherwise each calling crate would compile the whole node.
 ///
 /// # Errors
 /// Why the node cannot serve.
-pub async fn serve_on(host: Arc<dyn Host>, config: Config, stop: impl Future<Output = ()>) -> Result<(), NodeError> {
+pub fn serve_on(
+    host: Arc<dyn Host>,
+    config: Config,
+    stop: LocalBoxFuture<'_, ()>,
+) -> LocalBoxFuture<'_, Result<(), NodeError>> {
+    Box::pin(run(host, config, stop))
+}
+
+async fn run(host: Arc<dyn Host>, config: Config, mut stop: LocalBoxFuture<'_, ()>) -> Result<(), NodeError> {
     rookery_net::pki::install_crypto();
-    tokio::pin!(stop);
     let node = tokio::select! {
         () = &mut stop => return Ok(()),
         node = Box::pin(start::when_disk_has_space(&host, &config)) => node?,
