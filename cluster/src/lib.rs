@@ -1,7 +1,4 @@
-//! What makes several Rookery nodes one: membership (SWIM), metadata and session shards (Raft), and the
-//! forwarding of publishes. This crate knows no MQTT packets: topic names are text, messages are bytes.
-//!
-//! Pure modules take inputs and return outputs; they touch no socket, clock, disk, thread or lock.
+//! The drivers that make several nodes one cluster: claims, feeds, forwarding, leases and placement.
 
 pub mod backup;
 pub mod claims;

@@ -5,6 +5,7 @@
 //! every replica reaches the same state. Readers hold an `Arc<State>`, which is cheap to clone and never changes (P1).
 //!
 //! `encoding` says how records are stored and how they get new fields. `released` has the layouts of earlier releases.
+//! An unknown field is never skipped, and a new field does not change those layouts.
 //!
 //! [`handle`] is the driver: the [`Metadata`] handle over `consensus::Consensus`.
 

@@ -1,5 +1,7 @@
 //! The network, as an argument: how a node listens and dials ([`Net`]), and its connections to its peers
 //! ([`PeerChannels`]).
+//!
+//! [`pki`] has the certificates and cipher suites. [`membership`] is the pure state of SWIM, and [`swim`] its UDP driver.
 
 mod accepted;
 mod book;

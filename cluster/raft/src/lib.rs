@@ -8,7 +8,7 @@
 //! `snapshot` (openraft's state machine over a `Replicated`, in memory, with a snapshot file), `replica` (one
 //! group here), `pulse` (when leaders send heartbeats and followers stand for election; pure) and its driver
 //! `node_heartbeats`, `batcher` (proposals become entries and find the leader), `replay` (a state from its files
-//! alone), `net` (calls between nodes).
+//! alone), `net` (calls between nodes), `log_sizes` and `net/window` (how much log is kept and in flight; pure).
 
 mod batcher;
 mod codec;

@@ -2,6 +2,7 @@
 //!
 //! Each client has a task here, and that task is an MQTT 5 client of a worker. So limits, hooks, claims and routing hold
 //! for it as for any client. The task adds what MQTT does not have: users, roles, events, and orders of the REST API.
+//! Workers and shards know nothing of these.
 //!
 //! - `serve` answers HTTP requests, `admit` checks their tokens, and `rest` carries out those of the REST API.
 //! - `members` knows this node's connections. `orders` carries out the REST calls of any node on them. `select`

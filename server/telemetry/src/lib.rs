@@ -1,4 +1,6 @@
 //! The node's log, metrics and health pages. Depends on no other part of the node; the others pass plain numbers.
+//!
+//! Each line of the log is escaped here, so no other code has to escape what it logs.
 
 mod escape;
 mod http;

@@ -81,7 +81,9 @@ fn links_lead_somewhere() {
 /// Files and folders of the tree that a page names as code, such as `cluster/src/limits.rs`.
 fn named(text: &str) -> Vec<&str> {
     let code = prose(text).flat_map(|line| line.split('`').skip(1).step_by(2));
-    let inside = |name: &&str| ["broker/", "cluster/", "src/", "tests/"].iter().any(|folder| name.starts_with(folder));
+    let inside = |name: &&str| {
+        ["base/", "broker/", "cluster/", "server/", "src/", "tests/"].iter().any(|folder| name.starts_with(folder))
+    };
     code.filter(inside).filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || "/_.-".contains(c))).collect()
 }
 
