@@ -21,7 +21,7 @@ use crate::pings::PERIOD;
 pub const MAX_MESSAGE_BYTES: usize = MAX_PACKET_BYTES + (64 << 10);
 /// Most bytes of control frames that wait in the library. If there are more, only the last ping is answered
 /// (RFC 6455 §5.5.3).
-pub const CONTROL_BYTES: usize = 1 << 10;
+pub(crate) const CONTROL_BYTES: usize = 1 << 10;
 /// A buffer for output is kept for the next messages if it has at most so many bytes.
 pub const KEPT_BYTES: usize = 4 << 10;
 /// The error of a read at a frame without a mask (RFC 6455 §5.1). Paho for Python does not mask its pongs. So the library

@@ -1,4 +1,4 @@
-//! The server's end of an MQTT client's WebSocket.
+//! The server's end of a WebSocket, for MQTT listeners and for hubs.
 //!
 //! tungstenite keeps its buffers in a `WebSocketContext`, and never shrinks them. To free that memory, we drop the context
 //! when no message is partly read and no pong waits. The next read creates a new context.
@@ -22,6 +22,7 @@ const READ_BYTES: usize = 4 << 10;
 /// WebSocket over `S`, for a single task. Messages to the client are written with [`Measured::push`].
 pub struct WebSocket<S> {
     stream: Measured<S>,
+    max_message_bytes: usize,
     /// `None` while the connection is idle.
     state: Option<Box<WebSocketContext>>,
     /// Whether `state` may have a pong that is not sent yet.
@@ -33,7 +34,13 @@ pub struct WebSocket<S> {
 impl<S> WebSocket<S> {
     /// The WebSocket on a connection whose handshake is done.
     pub fn new(stream: Measured<S>) -> Self {
-        Self { stream, state: None, owes_pong: false, has_ended: false }
+        Self::with_limit(stream, MAX_MESSAGE_BYTES)
+    }
+
+    /// A WebSocket that accepts messages of at most `max_message_bytes`, which must not exceed [`MAX_MESSAGE_BYTES`].
+    pub fn with_limit(stream: Measured<S>, max_message_bytes: usize) -> Self {
+        debug_assert!(max_message_bytes <= MAX_MESSAGE_BYTES, "`Measured` does not count larger frames");
+        Self { stream, max_message_bytes, state: None, owes_pong: false, has_ended: false }
     }
 
     /// The stream below it.
@@ -50,7 +57,7 @@ impl<S> WebSocket<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     /// The next message or control frame; `None` at the end, and after an error. The caller must not keep a message, because
     /// it no longer counts in the connection's charge after the next call.
-    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Message, Error>>> {
+    pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Message, Error>>> {
         if self.has_ended {
             return Poll::Ready(None);
         }
@@ -67,7 +74,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     }
 
     /// Writes all messages and control frames that wait.
-    pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
+    pub fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Error>> {
         match self.state {
             Some(_) => self.call(cx, |state, stream| state.flush(stream)).map(ok_if_closed),
             None => Pin::new(&mut self.stream).poll_flush(cx).map_err(Error::Io),
@@ -75,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
     }
 
     /// Sends a close frame. Only the `frame` of the first call counts.
-    pub(crate) fn poll_close(&mut self, cx: &mut Context<'_>, frame: Option<CloseFrame>) -> Poll<Result<(), Error>> {
+    pub fn poll_close(&mut self, cx: &mut Context<'_>, frame: Option<CloseFrame>) -> Poll<Result<(), Error>> {
         self.call(cx, |state, stream| state.close(stream, frame)).map(ok_if_closed)
     }
 
@@ -104,22 +111,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         cx: &mut Context<'_>,
         library: impl FnOnce(&mut WebSocketContext, &mut NonBlocking<'_, '_, Measured<S>>) -> Result<T, Error>,
     ) -> Poll<Result<T, Error>> {
-        match library(self.state.get_or_insert_with(new_state), &mut NonBlocking { stream: &mut self.stream, cx }) {
+        let state = self.state.get_or_insert_with(|| new_state(self.max_message_bytes));
+        match library(state, &mut NonBlocking { stream: &mut self.stream, cx }) {
             Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
             result => Poll::Ready(result),
         }
     }
 }
 
-fn new_state() -> Box<WebSocketContext> {
+fn new_state(max_message_bytes: usize) -> Box<WebSocketContext> {
     let config = WebSocketConfig::default()
         // `Measured` checks the masks.
         .accept_unmasked_frames(true)
         .write_buffer_size(0)
         .max_write_buffer_size(CONTROL_BYTES)
         .read_buffer_size(READ_BYTES)
-        .max_message_size(Some(MAX_MESSAGE_BYTES))
-        .max_frame_size(Some(MAX_MESSAGE_BYTES));
+        .max_message_size(Some(max_message_bytes))
+        .max_frame_size(Some(max_message_bytes));
     Box::new(WebSocketContext::new(Role::Server, Some(config)))
 }
 

@@ -96,7 +96,7 @@ async fn admit(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Result<
     hubs.spawn(async move {
         // Otherwise the connection ends when it has waited long enough for its socket.
         if let Ok(upgraded) = upgrade.await {
-            let _ = member.commands.send(Command::Attach(Box::new(websocket(upgraded, false, &charge).await))).await;
+            let _ = member.commands.send(Command::Attach(Box::new(websocket(upgraded, false, &charge)))).await;
         }
     });
     Ok(connection.source.subprotocol)

@@ -199,6 +199,9 @@ impl Link {
             // Only now, so that all that was ready goes out together.
             let before = (takes_packets(self), self.has_room());
             let _ = self.client.poll_write(cx);
+            if let Err(broken) = self.socket.hold_backlog(self.client.backlog_bytes()) {
+                return ready(Input::Broken(broken));
+            }
             if !wants.corked
                 && let Poll::Ready(Err(broken)) = self.socket.poll_flush(cx)
             {

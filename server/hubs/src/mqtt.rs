@@ -61,7 +61,7 @@ pub(super) fn begin(hubs: &Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> R
 
 /// Reads the CONNECT. Returns the connection if it is admitted; otherwise closes it.
 async fn greet(hubs: Arc<Hubs>, arrival: Arrival, upgrade: OnUpgrade) -> Option<Box<(Link, MqttSession)>> {
-    let mut socket = Socket::new(websocket(upgrade.await.ok()?, true, &arrival.charge).await);
+    let mut socket = Socket::new(websocket(upgrade.await.ok()?, true, &arrival.charge));
     let mut input = BytesMut::new();
     let read = timeout(CONNECT_DEADLINE, read_connect(&mut socket, &mut input)).await;
     let (version, most, connack) = match read.unwrap_or(Err((None, "the client has sent no CONNECT in time"))) {

@@ -11,19 +11,17 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use rookery_broker::budgets::{Charge, NoMemory};
-use rookery_broker::measured::{CONTROL_BYTES, KEPT_BYTES, Measured, UNMASKED};
+use rookery_broker::measured::{KEPT_BYTES, Measured, UNMASKED};
 use rookery_broker::mqtt::session::hub::PACKET_BYTES;
 use rookery_broker::pings;
 use rookery_webpubsub::data::MAX_MESSAGE_BYTES;
 use tokio::io::{AsyncWrite as _, AsyncWriteExt as _};
 use tokio::time::{Sleep, sleep, timeout};
-use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
-use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::session::{Broken, FRAME_BYTES, NO_MEMORY, code, cut};
@@ -39,20 +37,16 @@ const SMALL_PACKETS: usize = 64 << 10;
 /// Frames are written together until they have so many bytes.
 const WRITE_BYTES: usize = 32 << 10;
 
-pub(super) type WebSocket = WebSocketStream<Measured<TokioIo<Upgraded>>>;
+pub(super) type WebSocket = rookery_broker::websocket::WebSocket<TokioIo<Upgraded>>;
 
 /// The WebSocket on a connection whose handshake is done. It gets pings, but with `mqtt` only after
 /// [`Socket::start_mqtt_pings`].
-pub(super) async fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
-    let most = Some(if mqtt { PACKET_BYTES + SMALL_PACKETS } else { MAX_MESSAGE_BYTES });
-    let config = WebSocketConfig::default().read_buffer_size(4 << 10).write_buffer_size(0);
-    let config = config.max_write_buffer_size(CONTROL_BYTES).max_message_size(most).max_frame_size(most);
+pub(super) fn websocket(upgraded: Upgraded, mqtt: bool, charge: &Charge) -> WebSocket {
     let mut stream = Measured::new(TokioIo::new(upgraded), charge);
     if !mqtt {
         stream.start_pings();
     }
-    // `Measured` checks the masks.
-    WebSocketStream::from_raw_socket(stream, Role::Server, Some(config.accept_unmasked_frames(true))).await
+    WebSocket::with_limit(stream, if mqtt { PACKET_BYTES + SMALL_PACKETS } else { MAX_MESSAGE_BYTES })
 }
 
 /// Without a WebSocket, frames wait for one.
@@ -65,6 +59,8 @@ pub(super) struct Socket {
     pub packets: BytesMut,
     /// See [`Socket::hold_input`].
     input: usize,
+    /// See [`Socket::hold_backlog`].
+    backlog: usize,
     unflushed: bool,
     stall: Option<Pin<Box<Sleep>>>,
 }
@@ -101,15 +97,24 @@ impl Socket {
         self.queued + self.packets.len()
     }
 
-    /// Counts `bytes` that are kept of the client's frames, in a buffer that never shrinks.
+    /// Counts the `bytes` that the session now keeps of the client's frames.
     pub fn hold_input(&mut self, bytes: usize) -> Result<(), NoMemory> {
-        self.input = self.input.max(bytes);
+        self.input = bytes;
         self.settle()
+    }
+
+    /// Counts the `bytes` of the client's packets that now wait for its worker.
+    pub fn hold_backlog(&mut self, bytes: usize) -> Result<(), Broken> {
+        if bytes == self.backlog {
+            return Ok(());
+        }
+        self.backlog = bytes;
+        self.settle().map_err(|NoMemory| Broken::Offence(code::TRY_AGAIN, NO_MEMORY))
     }
 
     /// Brings the connection's charge up to date. Frames count only if the socket has not taken all earlier ones.
     fn settle(&mut self) -> Result<(), NoMemory> {
-        let bytes = self.input + if self.unflushed { self.waiting() } else { 0 };
+        let bytes = self.input + self.backlog + if self.unflushed { self.waiting() } else { 0 };
         self.stream.as_mut().map_or(Ok(()), |stream| stream.get_mut().hold_beside(bytes))
     }
 
@@ -163,14 +168,14 @@ impl Socket {
         }
     }
 
-    /// The next frame with text or bytes.
+    /// The next frame with text or bytes. It shares the read buffer, so the caller must copy what it keeps.
     pub fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<Message, Broken>> {
         let Some(stream) = &mut self.stream else { return Poll::Pending };
-        Poll::Ready(Err(match ready!(stream.poll_next_unpin(cx)) {
+        Poll::Ready(Err(match ready!(stream.poll_next(cx)) {
             Some(Ok(frame @ (Message::Text(_) | Message::Binary(_)))) => return Poll::Ready(Ok(frame)),
             Some(Ok(Message::Close(frame))) => {
                 // Answers the close frame, because a reliable connection drops its socket at once.
-                let _ = stream.poll_flush_unpin(cx);
+                let _ = stream.poll_flush(cx);
                 match frame.map_or(code::NORMAL, |frame| frame.code.into()) {
                     code::NORMAL => Broken::Left,
                     code::GOING_AWAY => Broken::WentAway,
@@ -205,9 +210,8 @@ impl Socket {
             let stream = self.stream.as_mut()?;
             let frame = CloseFrame { code: code.into(), reason: cut(reason, REASON_BYTES).into() };
             // Pongs may fill the library's buffer.
-            let _ = stream.flush().await;
-            let _ = stream.close(Some(frame)).await;
-            let _ = stream.flush().await;
+            let _ = poll_fn(|cx| stream.poll_flush(cx)).await;
+            let _ = poll_fn(|cx| stream.poll_close(cx, Some(frame.clone()))).await;
             // To drop a socket with unread bytes resets it, and the client may lose the last frames.
             stream.get_mut().shutdown().await.ok()?;
             tokio::io::copy(stream.get_mut().get_mut(), &mut tokio::io::sink()).await.ok()

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
 use rookery_broker::core::{Admitted, Transport};
+use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Connack, Connect, DecodeError, Disconnect, EncodeError, MAX_PACKET, Packet, ReasonCode, Sender, Version, decode,
     encode, split,
@@ -33,6 +34,8 @@ pub struct Client {
     pub worker: Arc<Mailbox>,
     /// Encoded packets that wait for the worker.
     pub output: BytesMut,
+    /// The largest size of `output` since it was last empty.
+    backlog_bytes: usize,
     input: BytesMut,
     stream: DuplexStream,
     is_closed: bool,
@@ -65,7 +68,14 @@ impl Local {
         connect: Connect,
     ) -> Result<(Client, Connack), Refused> {
         let (worker, stream) = self.open(by, from)?;
-        let mut client = Client { worker, output: BytesMut::new(), input: BytesMut::new(), stream, is_closed: false };
+        let mut client = Client {
+            worker,
+            output: BytesMut::new(),
+            backlog_bytes: 0,
+            input: BytesMut::new(),
+            stream,
+            is_closed: false,
+        };
         let connect = Connect { version: Version::V5, user_name: None, password: None, ..connect };
         let sent = client.send(&Packet::Connect(Box::new(connect)));
         sent.map_err(|why| Refused::with(ReasonCode::MALFORMED_PACKET, why.to_string()))?;
@@ -93,6 +103,11 @@ impl Client {
         self.output.len() < PIPE_BYTES
     }
 
+    /// The memory of the packets that [`Client::poll_write`] could not pass to the worker, in bytes.
+    pub fn backlog_bytes(&self) -> usize {
+        self.backlog_bytes
+    }
+
     /// Whether a write has found that the worker closed its end. Its last packets can still be read.
     pub fn is_closed(&self) -> bool {
         self.is_closed
@@ -100,10 +115,14 @@ impl Client {
 
     /// Writes what is queued, or drops it if the worker has closed its end.
     pub fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.backlog_bytes = self.backlog_bytes.max(self.output.len());
         while !self.output.is_empty() {
             let written = ready!(Pin::new(&mut self.stream).poll_write(cx, &self.output));
             self.is_closed |= written.is_err();
             self.output.advance(written.unwrap_or(self.output.len()));
+        }
+        if std::mem::take(&mut self.backlog_bytes) > KEPT_BYTES {
+            self.output = BytesMut::new();
         }
         Poll::Ready(())
     }
@@ -173,5 +192,33 @@ impl Client {
     pub async fn disconnect(mut self) {
         self.output.extend_from_slice(&[0xe0, 0]);
         self.finish().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_large_packet_is_a_backlog_until_the_worker_has_it_and_is_then_freed() {
+        let (stream, mut worker) = tokio::io::duplex(PIPE_BYTES);
+        let output = BytesMut::zeroed(2 * PIPE_BYTES);
+        let mut client = Client {
+            worker: Arc::default(),
+            output,
+            backlog_bytes: 0,
+            input: BytesMut::new(),
+            stream,
+            is_closed: false,
+        };
+        assert_eq!(poll_fn(|cx| client.poll_write(cx)).now_or_never(), None);
+        assert_eq!(client.backlog_bytes(), 2 * PIPE_BYTES);
+
+        worker.read_exact(&mut vec![0; PIPE_BYTES]).await.unwrap();
+        poll_fn(|cx| client.poll_write(cx)).await;
+        assert_eq!(client.backlog_bytes(), 0);
+        assert!(!client.output.try_reclaim(1), "the buffer is still allocated");
     }
 }

@@ -81,7 +81,7 @@ pub(crate) fn recover(
     let task = hubs.clone();
     hubs.spawn(async move {
         let Ok(upgraded) = upgrade.await else { return };
-        let socket = websocket(upgraded, false, &by.charge).await;
+        let socket = websocket(upgraded, false, &by.charge);
         let resumed = match connection {
             Some(connection) => connection.resume().await,
             None => Err(Unrecovered(code::POLICY, "the reconnection token is not valid".to_owned())),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Ack, Connack, Disconnect, Forwardable, MessageProperties, Packet, PacketId, Publish, PublishHead, PublishRef, QoS,
     ReasonCode, Sender, Suback, Unsuback, Version, decode, encode, encode_publish, encode_within, split,
@@ -73,6 +74,8 @@ pub struct MqttSession {
     is_starting: bool,
     /// The client's bytes that are not handled yet.
     input: BytesMut,
+    /// The size of the allocation behind `input`, whose capacity leaves out the bytes that were handled.
+    input_memory: usize,
     aliases: BTreeMap<u16, String>,
     /// Publishes that the worker has not answered.
     publishes: BTreeSet<PacketId>,
@@ -97,7 +100,9 @@ impl MqttSession {
             groups,
             throttle,
             is_starting,
-            input,
+            // The copy frees the bytes of the CONNECT.
+            input: BytesMut::from(&input[..]),
+            input_memory: input.len(),
             aliases,
             publishes,
             raised,
@@ -171,12 +176,15 @@ impl MqttSession {
         match input {
             Input::Frame(Message::Binary(bytes)) => {
                 self.input.extend_from_slice(&bytes);
-                let aliases: usize = self.aliases.values().map(String::len).sum();
-                step.effects.push(Effect::Buffer(self.input.capacity() + aliases));
+                self.input_memory = self.input_memory.max(self.input.capacity());
+                self.count_input(step);
             }
             Input::Frame(_) => return Err(end(code::UNSUPPORTED, "offence", "MQTT is sent in binary frames")),
             Input::Memory(false) => return Err(self.dismiss(step, "broker", ReasonCode::QUOTA_EXCEEDED, NO_MEMORY)),
-            Input::Resume => return self.read(step),
+            Input::Resume => {
+                self.read(step)?;
+                self.free_input(step);
+            }
             Input::Broken(Broken::Offence(code, why)) => return Err(end(code, "offence", why)),
             Input::Broken(_) => return Err(end(code::NORMAL, "lost", "the network connection was lost")),
             Input::Closed => return Err(end(code::NORMAL, "broker", "the node has ended the connection")),
@@ -194,6 +202,20 @@ impl MqttSession {
             Input::Memory(true) | Input::Attached | Input::Yield | Input::Overflow | Input::Undelivered(_) => {}
         }
         Ok(())
+    }
+
+    fn count_input(&self, step: &mut Step<'_>) {
+        let aliases: usize = self.aliases.values().map(String::len).sum();
+        step.effects.push(Effect::Buffer(self.input_memory + aliases));
+    }
+
+    /// Frees a large input buffer once all its packets are handled.
+    fn free_input(&mut self, step: &mut Step<'_>) {
+        if self.input.is_empty() && self.input_memory > KEPT_BYTES {
+            self.input = BytesMut::new();
+            self.input_memory = 0;
+            self.count_input(step);
+        }
     }
 
     /// Queues a packet for the client; `false` if the client cannot take it.

@@ -101,6 +101,8 @@ impl JsonSession {
 
     fn on_simple(&mut self, step: &mut Step<'_>, data: Data) -> Result<(), End> {
         let Dialect::ToGroup { group, no_echo } = self.dialect.clone() else {
+            // The event outlives the frame, whose buffer may be much larger.
+            let data = Data { bytes: Bytes::copy_from_slice(&data.bytes), ..data };
             self.raise(step, "message".to_owned(), data, Waiter::Request(None));
             return Ok(());
         };

@@ -143,3 +143,11 @@ fn the_worker_hears_from_a_client_that_bytes_per_s_has_paused() {
     let answers = [(); 2].map(|()| test.input(Input::Packet(Packet::Pingresp)));
     assert_eq!(answers, [vec![], vec![Out::Client(Packet::Pingresp)]]);
 }
+
+#[test]
+fn the_buffer_of_a_large_packet_is_freed_when_the_packet_is_handled() {
+    let mut test = Test::new(Version::V5);
+    let publish = Publish { topic: "g".to_owned(), payload: vec![7; 100_000].into(), ..Publish::default() };
+    let out = test.packet(&Packet::Publish(Box::new(publish)));
+    assert!(matches!(out[..], [Out::Worker(Packet::Publish(_)), Out::Do(Effect::Buffer(0))]));
+}
