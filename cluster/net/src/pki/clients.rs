@@ -24,7 +24,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 use super::ca::params;
 use super::chains::topics_extension;
 use super::tls::Time;
-use super::{PkiError, compact_keys};
+use super::{PkiError, crypto_provider};
 
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3650 * 24 * 3600);
 /// Most certificates of an authority that its owner has: old and new ones while it is replaced, for example.
@@ -187,7 +187,7 @@ pub fn server_config_with_certificates(
     alpn: &[&[u8]],
     clock: SharedClock,
 ) -> Result<Arc<ServerConfig>, PkiError> {
-    let provider = Arc::new(compact_keys::provider());
+    let provider = Arc::new(crypto_provider());
     let mut config = ServerConfig::builder_with_details(provider.clone(), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_client_cert_verifier(Arc::new(HasKey(provider)))

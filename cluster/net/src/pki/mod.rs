@@ -8,7 +8,6 @@ mod ageless;
 mod ca;
 mod chains;
 mod clients;
-mod compact_keys;
 mod lists;
 mod names;
 mod resolver;

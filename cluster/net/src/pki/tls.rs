@@ -25,7 +25,7 @@ use rustls::{
 use super::ageless::{Called, Calling, moment_of, name_in};
 use super::ca::certificate;
 use super::names::{NodeName, node_of, validity_of};
-use super::{CaHash, PkiError, compact_keys, crypto_provider};
+use super::{CaHash, PkiError, crypto_provider};
 
 /// The protocol between nodes: HTTP/2 with this version of the messages. A node offers all versions that it knows. TLS
 /// picks a common one, or refuses the connection with `no_application_protocol` before any message is sent.
@@ -187,7 +187,7 @@ pub fn server_config_for_clients(
     alpn: &[&[u8]],
     clock: SharedClock,
 ) -> Result<Arc<ServerConfig>, PkiError> {
-    let mut config = ServerConfig::builder_with_details(Arc::new(compact_keys::provider()), Arc::new(Time(clock)))
+    let mut config = ServerConfig::builder_with_details(Arc::new(crypto_provider()), Arc::new(Time(clock)))
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_no_client_auth()
         .with_cert_resolver(resolver);
