@@ -1,87 +1,93 @@
-//! Remembers tokens with a valid signature, by their SHA-256. What can change (key, revocation, times) is not
-//! remembered. A look-up by hash takes the same time however close a guessed token is to a real one.
+//! A bounded cache, for tokens, external logins and passwords that were checked before.
+//!
+//! Its keys are hashes of credentials. So a look-up takes the same time however close a guess is to a real credential.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::hash::Hash;
 
-use rookery_base::clock::UnixMillis;
+/// Approximate size of a cached token or login without its strings, in bytes.
+pub(super) const OVERHEAD: usize = 256;
 
-use super::admits::Verified;
+/// A value in a [`Cache`], and the bounds of that cache.
+pub(super) trait Entry: Clone {
+    /// Maximum number of entries in each of the two generations.
+    const GENERATION: usize = 16_384;
+    /// Maximum size of each of the two generations, in bytes. With usual claims, the number is reached first.
+    const GENERATION_BYTES: usize = 8 << 20;
 
-/// Most tokens in each of the two generations.
-pub(super) const GENERATION: usize = 16_384;
-/// Most bytes in each of the two generations. With usual claims, [`GENERATION`] is reached first.
-pub(super) const GENERATION_BYTES: usize = 8 << 20;
-/// Roughly how many bytes a token takes besides its texts.
-const OVERHEAD: usize = 256;
+    /// Its approximate size in memory.
+    fn bytes(&self) -> usize;
+}
 
-/// The facts about a token that never change.
+/// Two generations of entries. When the young generation is full, it replaces the old one.
 #[derive(Debug)]
-pub(super) struct Signed {
-    pub(super) verified: Verified,
-    pub(super) not_before: Option<UnixMillis>,
+pub(super) struct Cache<K, V> {
+    young: HashMap<K, V>,
+    young_bytes: usize,
+    old: HashMap<K, V>,
 }
 
-impl Signed {
-    /// Roughly how many bytes of memory it takes.
-    pub(super) fn bytes(&self) -> usize {
-        let Verified { client_id, jti, acl, .. } = &self.verified;
-        OVERHEAD + client_id.len() + jti.len() + acl.bytes()
+impl<K, V> Default for Cache<K, V> {
+    fn default() -> Self {
+        Self { young: HashMap::new(), young_bytes: 0, old: HashMap::new() }
     }
 }
 
-/// Two generations of tokens. A full young generation replaces the old generation. A token that is looked up moves to
-/// the young one, so tokens in use stay.
-#[derive(Debug, Default)]
-pub(super) struct Cache {
-    young: Generation,
-    old: Generation,
-}
+impl<K: Eq + Hash, V: Entry> Cache<K, V> {
+    /// Looks an entry up without evicting any other.
+    pub(super) fn peek(&self, key: &K) -> Option<&V> {
+        self.young.get(key).or_else(|| self.old.get(key))
+    }
 
-#[derive(Debug, Default)]
-struct Generation {
-    tokens: HashMap<[u8; 32], Arc<Signed>>,
-    bytes: usize,
-}
-
-impl Cache {
-    pub(super) fn get(&mut self, hash: &[u8; 32]) -> Option<Arc<Signed>> {
-        if let Some(signed) = self.young.tokens.get(hash) {
-            return Some(signed.clone());
+    /// Looks an entry up and moves it to the young generation, so that entries in use stay.
+    pub(super) fn get(&mut self, key: &K) -> Option<V> {
+        if let Some(value) = self.young.get(key) {
+            return Some(value.clone());
         }
-        let signed = self.old.remove(hash)?;
-        self.insert(*hash, signed.clone());
-        Some(signed)
+        let (key, value) = self.old.remove_entry(key)?;
+        self.insert(key, value.clone());
+        Some(value)
     }
 
-    pub(super) fn insert(&mut self, hash: [u8; 32], signed: Arc<Signed>) {
-        if !self.young.has_room(&signed) {
+    pub(super) fn insert(&mut self, key: K, value: V) {
+        let bytes = value.bytes();
+        if self.young.len() >= V::GENERATION || self.young_bytes + bytes > V::GENERATION_BYTES {
             self.old = std::mem::take(&mut self.young);
+            self.young_bytes = 0;
         }
-        self.young.insert(hash, signed);
+        self.young_bytes += bytes;
+        if let Some(replaced) = self.young.insert(key, value) {
+            self.young_bytes -= replaced.bytes();
+        }
     }
 
     #[cfg(test)]
-    pub(super) fn size(&self) -> (usize, usize) {
-        (self.young.tokens.len() + self.old.tokens.len(), self.young.bytes + self.old.bytes)
+    pub(super) fn len(&self) -> usize {
+        self.young.len() + self.old.len()
     }
 }
 
-impl Generation {
-    fn has_room(&self, signed: &Signed) -> bool {
-        self.tokens.len() < GENERATION && self.bytes + signed.bytes() <= GENERATION_BYTES
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn insert(&mut self, hash: [u8; 32], signed: Arc<Signed>) {
-        self.bytes += signed.bytes();
-        if let Some(before) = self.tokens.insert(hash, signed) {
-            self.bytes -= before.bytes();
+    impl Entry for &str {
+        const GENERATION_BYTES: usize = 6;
+
+        fn bytes(&self) -> usize {
+            self.len()
         }
     }
 
-    fn remove(&mut self, hash: &[u8; 32]) -> Option<Arc<Signed>> {
-        let signed = self.tokens.remove(hash)?;
-        self.bytes -= signed.bytes();
-        Some(signed)
+    #[test]
+    fn a_replaced_entry_counts_once_and_hides_its_older_value() {
+        let mut cache = Cache::default();
+        cache.insert(1, "one");
+        cache.insert(2, "two");
+        for _ in 0..10 {
+            cache.insert(1, "new");
+        }
+        assert_eq!(cache.peek(&1), Some(&"new"));
+        assert_eq!(cache.peek(&2), Some(&"two"));
     }
 }

@@ -1,6 +1,5 @@
 //! Hashes of the passwords of users: Rookery's own, and those of mosquitto and EMQX.
 
-use std::collections::HashSet;
 use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -9,6 +8,7 @@ use parking_lot::Mutex;
 use ring::{digest, pbkdf2};
 use rookery_base::rng::Rng;
 
+use super::cache::{Cache, Entry};
 use super::jwt::sha256;
 use super::tokens::same;
 
@@ -19,8 +19,6 @@ const MAX_ROUNDS: u32 = 600_000;
 const MAX_BCRYPT_COST: u32 = 12;
 /// With at most so many rounds, a check takes about as long as that of a token's signature.
 const QUICK_ROUNDS: u32 = 200;
-/// Most passwords in each of the two generations of [`GoodPasswords`].
-const GENERATION: usize = 400_000;
 
 /// A parsed hash.
 #[derive(Clone)]
@@ -165,13 +163,25 @@ fn decoded(text: &str) -> Result<Vec<u8>, BadHash> {
 
 /// Remembers which passwords fit their hashes. Wrong ones are not kept, so a guesser displaces nothing.
 #[derive(Default)]
-pub struct GoodPasswords(Mutex<[HashSet<u128>; 2]>);
+pub struct GoodPasswords(Mutex<Cache<u128, Good>>);
+
+/// Marks a password that fits its hash.
+#[derive(Clone)]
+struct Good;
+
+impl Entry for Good {
+    const GENERATION: usize = 400_000;
+
+    fn bytes(&self) -> usize {
+        size_of::<u128>()
+    }
+}
 
 impl GoodPasswords {
     /// Whether `password` is known to fit the stored hash.
     pub fn has(&self, hash: &str, password: &[u8]) -> bool {
         let key = key_of(hash, password);
-        self.0.lock().iter().any(|generation| generation.contains(&key))
+        self.0.lock().peek(&key).is_some()
     }
 
     /// Checks `password` unless it is known, however long that takes.
@@ -181,11 +191,8 @@ impl GoodPasswords {
         }
         let fits = PasswordHash::parse(hash).is_ok_and(|parsed| parsed.verifies(password));
         if fits {
-            let [young, old] = &mut *self.0.lock();
-            if young.len() >= GENERATION {
-                *old = std::mem::take(young);
-            }
-            young.insert(key_of(hash, password));
+            let key = key_of(hash, password);
+            self.0.lock().insert(key, Good);
         }
         fits
     }

@@ -14,7 +14,7 @@ use rookery_metadata::{Kid, MAX_CLIENT_ID_BYTES, MAX_JTI_BYTES, State};
 use serde::{Deserialize, Serialize};
 
 use super::admits::{ClientIds, Denied, Verified};
-use super::cache::{Cache, Signed};
+use super::cache::{Cache, Entry, OVERHEAD};
 use super::passwords::{self, is_password};
 use super::provider;
 
@@ -108,9 +108,24 @@ pub struct Verifier(Arc<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    cache: Mutex<Cache>,
+    /// Tokens with a valid signature, by their SHA-256.
+    cache: Mutex<Cache<[u8; 32], Arc<Signed>>>,
     hits: AtomicU64,
     misses: AtomicU64,
+}
+
+/// The facts about a token that never change. Its key, its revocation and its times are checked at each use.
+#[derive(Debug)]
+pub(super) struct Signed {
+    pub(super) verified: Verified,
+    pub(super) not_before: Option<UnixMillis>,
+}
+
+impl Entry for Arc<Signed> {
+    fn bytes(&self) -> usize {
+        let Verified { client_id, jti, acl, .. } = &self.verified;
+        OVERHEAD + client_id.len() + jti.len() + acl.bytes()
+    }
 }
 
 impl Verifier {

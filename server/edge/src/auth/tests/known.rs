@@ -5,7 +5,8 @@ use std::sync::Arc;
 use rookery_base::topics::Acl;
 
 use super::*;
-use crate::auth::cache::{Cache, GENERATION, GENERATION_BYTES, Signed};
+use crate::auth::cache::{Cache, Entry as _};
+use crate::auth::jwt::Signed;
 
 fn recognise(world: &World, expected: Option<BrokerId>, token: &str, now: UnixMillis) -> Option<Verified> {
     world.verifier.recognise(&world.state, expected, token, now, || false)
@@ -84,10 +85,10 @@ fn the_memory_of_tokens_is_bounded_by_their_number() {
     let verified = world.verify(None, &world.one(A, None).token).unwrap();
     let signed = Arc::new(Signed { verified, not_before: None });
     let mut cache = Cache::default();
-    for n in 0..5 * GENERATION {
+    for n in 0..5 * Arc::<Signed>::GENERATION {
         cache.insert(hash(n), signed.clone());
         assert!(cache.get(&hash(0)).is_some(), "what is used stays");
-        assert!(cache.size().0 <= 2 * GENERATION);
+        assert!(cache.len() <= 2 * Arc::<Signed>::GENERATION);
     }
     assert!(cache.get(&hash(1)).is_none());
 }
@@ -103,8 +104,7 @@ fn the_memory_of_tokens_is_bounded_by_their_bytes() {
     for n in 0..20 {
         cache.insert(hash(n), signed.clone());
         cache.insert(hash(n), signed.clone());
-        let (count, bytes) = cache.size();
-        assert!(bytes <= 2 * GENERATION_BYTES && bytes == count * signed.bytes(), "{count} of {bytes} bytes");
+        assert!(cache.len() * signed.bytes() <= 2 * Arc::<Signed>::GENERATION_BYTES, "{} tokens", cache.len());
     }
     assert!(cache.get(&hash(19)).is_some() && cache.get(&hash(0)).is_none());
 }
