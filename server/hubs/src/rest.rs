@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use hyper::body::Incoming;
 use hyper::{Request, header};
 use rookery_broker::core::{Admitted, HookMessage, Verdict};
 use rookery_broker::mqtt::codec::{Publish, QoS, ReasonCode};
 use rookery_broker::{Mail, Mailbox};
-use rookery_edge::local::{BodyMemory, Published, Refused};
+use rookery_edge::local::{BodyError, Published, Refused, read_body};
 use rookery_webpubsub::data::{Data, MAX_MESSAGE_BYTES, metadata_of};
 use rookery_webpubsub::names::{SERVER_MESSAGES, topic_of};
 use rookery_webpubsub::profile::{Scope, Selection};
@@ -29,8 +28,6 @@ use super::serve::{Caller, Response, bearer, hub_name, last, refusal, response, 
 
 /// How long a body may take to arrive.
 const BODY_DEADLINE: Duration = Duration::from_secs(30);
-/// This much of a body that is too large is read, because most callers read the answer only after they have sent all.
-const DRAINED_BYTES: usize = 16 << 20;
 /// The publisher of the REST API's messages, as hooks and traces show it.
 const PUBLISHER: &str = "$webpubsub/rest";
 
@@ -96,8 +93,9 @@ impl Hubs {
         let (head, body) = request.into_parts();
         let (head, mut memory) =
             (Request::from_parts(head, ()), self.parts.local.body_memory(pass.hub.broker, PUBLISHER));
-        let late = |_| Err(Problem::new(408, "the body has not arrived in time"));
-        let body = tokio::time::timeout(BODY_DEADLINE, read(body, &mut memory)).await.unwrap_or_else(late)?;
+        let body = read_body(Body::new(body), MAX_MESSAGE_BYTES, BODY_DEADLINE, Some(&mut memory))
+            .await
+            .map_err(body_problem)?;
         let headers = head.headers().iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap_or("\0")));
         let (method, content_type) = (head.method().as_str(), text(&head, header::CONTENT_TYPE));
         let request =
@@ -227,17 +225,11 @@ fn page(mut connections: Vec<(String, Option<String>)>, most: usize, top: Option
     json!({"value": value, "nextLink": next}).to_string()
 }
 
-async fn read(body: Incoming, memory: &mut BodyMemory) -> Result<Bytes, Problem> {
-    let (mut kept, mut size, mut parts) = (Vec::new(), 0, Body::new(body).into_data_stream());
-    while size <= DRAINED_BYTES
-        && let Some(part) = parts.next().await
-    {
-        let part = part.map_err(|_| Problem::new(400, "the body has ended too early"))?;
-        size += part.len();
-        if size <= MAX_MESSAGE_BYTES {
-            memory.hold(size).await.map_err(|why| problem(&why))?;
-            kept.extend_from_slice(&part);
-        }
+fn body_problem(error: BodyError) -> Problem {
+    match error {
+        BodyError::Incomplete => Problem::new(400, "the body has ended too early"),
+        BodyError::TooLarge(_) => Problem::new(413, "a body has at most 1 MiB"),
+        BodyError::TooSlow(_) => Problem::new(408, "the body has not arrived in time"),
+        BodyError::NoMemory(refused) => problem(&refused),
     }
-    (size <= MAX_MESSAGE_BYTES).then(|| kept.into()).ok_or_else(|| Problem::new(413, "a body has at most 1 MiB"))
 }

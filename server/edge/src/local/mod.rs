@@ -26,7 +26,7 @@ mod tests;
 use std::sync::Arc;
 
 pub use ask::{Asked, Expected, MOST_PATIENCE};
-pub use body::BodyMemory;
+pub use body::{BodyError, BodyMemory, MAX_DRAINED_BYTES, read_body};
 pub use client::Client;
 pub use durable::{Durable, SESSION_EXPIRY};
 pub use error::Refused;

@@ -4,7 +4,6 @@
 
 mod admit;
 mod ask;
-mod body;
 mod document;
 mod fields;
 pub(crate) mod note;

@@ -4,12 +4,12 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use rookery_broker::mqtt::codec::{PayloadFormat, Publish, ReasonCode};
-use rookery_edge::local::{BodyMemory, Checked, Published, Refused};
+use rookery_edge::local::{BodyMemory, Checked, Published, Refused, read_body};
 use serde_json::{Value, json};
 
-use super::body::read;
 use super::note::{Note, usual};
 use super::{AdmittedRequest, code};
+use crate::api::rest::body::BODY_DEADLINE;
 use crate::api::rest::codes::{Failure, INVALID, MAYBE_PUBLISHED, NOT_JSON, TOO_LARGE, UNAVAILABLE};
 use crate::api::rest::envelope;
 
@@ -38,7 +38,7 @@ pub async fn publish(admitted: AdmittedRequest<'_>, body: Body) -> Result<Respon
             Some(Published::Unknown) | None => Err(unknown()),
         };
     }
-    let body = read(body, MAX_LINES_BYTES, &mut memory).await?;
+    let body = read_body(body, MAX_LINES_BYTES, BODY_DEADLINE, Some(&mut memory)).await?;
     let (lines, packets) = lines(&admitted, &body, &mut memory).await?;
     drop(body);
     let outcomes = admitted.messages.publish_checked(&admitted.by, &packets).await;
@@ -47,7 +47,7 @@ pub async fn publish(admitted: AdmittedRequest<'_>, body: Body) -> Result<Respon
 
 /// The message that the body is the payload of. It is in `memory`.
 pub async fn message(admitted: &AdmittedRequest<'_>, body: Body, memory: &mut BodyMemory) -> Result<Publish, Failure> {
-    let payload = read(body, admitted.by.settings.max_packet, memory).await?;
+    let payload = read_body(body, admitted.by.settings.max_packet, BODY_DEADLINE, Some(memory)).await?;
     let mut message = usual(&admitted.given, admitted.by.settings.qos());
     let content_type = admitted.request.header(CONTENT_TYPE.as_str()).filter(|kind| *kind != FORM);
     let says_text = content_type.is_some_and(|kind| kind.starts_with("text/") || kind.contains("json"));

@@ -13,6 +13,7 @@ use futures_util::StreamExt as _;
 use rookery_base::blocking::spawn_blocking;
 use rookery_base::clock::UnixMillis;
 use rookery_edge::auth::{IngestKey, Lifetime};
+use rookery_edge::local::MAX_DRAINED_BYTES;
 use rookery_ingest::compressed::gunzip;
 use rookery_ingest::frame::MAX_BODY_BYTES;
 use rookery_ingest::log::{Log, Refused, Request};
@@ -22,7 +23,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Status;
-use crate::api::rest::body::{self, BODY_DEADLINE, MAX_DRAINED_BYTES};
+use crate::api::rest::body::{self, BODY_DEADLINE};
 use crate::api::rest::codes::Failure;
 use crate::api::rest::{Endpoint, Routed};
 use crate::api::view::View as _;
