@@ -25,6 +25,7 @@ mod segments;
 mod session;
 mod shard;
 mod streams;
+mod tls;
 mod topics;
 mod world;
 
@@ -68,6 +69,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "jwt", run: Plain(auth::jwt), seeds: auth::jwt_seeds },
     Target { name: "upgrade", run: Plain(handshakes::upgrade), seeds: handshakes::upgrade_seeds },
     Target { name: "frames", run: Plain(frames::run), seeds: frames::seeds },
+    Target { name: "tls", run: Plain(tls::run), seeds: tls::seeds },
     Target { name: "proxy", run: Plain(handshakes::proxy), seeds: handshakes::proxy_seeds },
     Target { name: "shard", run: Plain(replicas::run::<ShardState>), seeds: replicas::seeds::<ShardState> },
     Target { name: "metadata", run: Plain(replicas::run::<State>), seeds: metadata::seeds },
