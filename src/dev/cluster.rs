@@ -41,7 +41,8 @@ const ALLOW: &str = "ROOKERY_OUTBOUND_ALLOW";
 /// The variable for `listeners.default_broker`.
 const DEFAULT_BROKER: &str = "ROOKERY_LISTENERS_DEFAULT_BROKER";
 /// With these variables, a node would use the data, the address or the peers of a real node on this machine.
-const NOT_INHERITED: [&str; 3] = ["ROOKERY_NODE_DATA_DIR", "ROOKERY_CLUSTER_ADVERTISE", "ROOKERY_CLUSTER_SEEDS"];
+const NOT_INHERITED: [&str; 4] =
+    ["ROOKERY_NODE_DATA_DIR", "ROOKERY_INGEST_FOLDER", "ROOKERY_CLUSTER_ADVERTISE", "ROOKERY_CLUSTER_SEEDS"];
 
 /// Runs the cluster until `stop` resolves, then stops it.
 ///

@@ -72,8 +72,12 @@ async fn dev_goes_on_in_a_renamed_folder() {
 async fn dev_does_not_use_the_data_folder_of_a_real_node() {
     let base = folder();
     let (own, real) = (base.join("dev"), base.join("real"));
-    let mut running = Talker::start(dev(&own).args(["--nodes", "1"]).env("ROOKERY_NODE_DATA_DIR", &real));
+    let variables = [("ROOKERY_NODE_DATA_DIR", &real), ("ROOKERY_INGEST_FOLDER", &real)];
+    let mut running = Talker::start(dev(&own).args(["--nodes", "1"]).envs(variables));
     running.line("Ctrl-C").await;
+    let create = "ingest create readings --broker hello --namespace demo --output json --dev-dir".split(' ');
+    let created = output(Command::new(PROGRAM).args(create).arg(&own)).await;
+    assert!(created.contains("/dev/ingest/demo/hello/readings"), "{created}");
     assert!(running.interrupt().await);
     assert!(!real.exists());
     fs::remove_dir_all(&base).unwrap();
