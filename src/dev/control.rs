@@ -72,13 +72,18 @@ async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> 
     Ok(serde_json::from_slice(&bytes)?)
 }
 
+/// Connects to the `rookery dev` that runs in `folder`.
+pub(super) async fn connect(folder: &Path) -> Result<UnixStream, DevError> {
+    let connected = async { UnixStream::connect(address(folder)?).await };
+    connected.await.map_err(|_| DevError::NotRunning(folder.to_owned()))
+}
+
 /// Gives an order to the `rookery dev` that runs in `folder`, and waits until it is carried out.
 ///
 /// # Errors
 /// None runs there, or it says why it has not done it.
 pub async fn order(folder: &Path, order: &Order) -> Result<Done, DevError> {
-    let connected = async { UnixStream::connect(address(folder)?).await };
-    let mut stream = connected.await.map_err(|_| DevError::NotRunning(folder.to_owned()))?;
+    let mut stream = connect(folder).await?;
     let answer = async {
         send(&mut stream, order).await?;
         receive::<Result<Done, String>>(&mut stream).await

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use rookery_webpubsub::names::{HUB_RULE, is_hub};
 
 use super::serve::{control_plane, stop_signal};
 use crate::cli::Failure;
 use crate::cli::output::{Output, print};
-use crate::dev::{self, DevError, DevOptions, Order, PortChoice};
+use crate::dev::{self, DevError, DevOptions, Done, Order, PortChoice};
 
 #[derive(Debug, Args)]
 pub struct DevCommand {
@@ -34,7 +34,15 @@ pub struct DevCommand {
     #[arg(long, value_enum, default_value = "table", ignore_case = true, global = true)]
     output: Output,
     #[command(subcommand)]
-    order: Option<Order>,
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Print commands to try with the running cluster: other MQTT clients, administration and faults.
+    Examples,
+    #[command(flatten)]
+    Order(Order),
 }
 
 fn hub_name(text: &str) -> Result<String, &'static str> {
@@ -42,8 +50,8 @@ fn hub_name(text: &str) -> Result<String, &'static str> {
 }
 
 pub fn run(command: DevCommand) -> Result<(), Failure> {
-    if let Some(order) = &command.order {
-        return change(&command, order);
+    if let Some(action) = &command.action {
+        return act(&command, action);
     }
     let options = DevOptions {
         nodes: command.nodes,
@@ -57,7 +65,7 @@ pub fn run(command: DevCommand) -> Result<(), Failure> {
     control_plane()?.block_on(async { dev::run(options, stop_signal()?).await.map_err(Failure::refused) })
 }
 
-fn change(command: &DevCommand, order: &Order) -> Result<(), Failure> {
+fn act(command: &DevCommand, action: &Action) -> Result<(), Failure> {
     if command.nodes.is_some()
         || !command.regions.is_empty()
         || command.ports != PortChoice::Standard
@@ -68,7 +76,13 @@ fn change(command: &DevCommand, order: &Order) -> Result<(), Failure> {
             "--anonymous, --hub, --nodes, --regions and --ports apply only when the cluster starts",
         ));
     }
-    let done = control_plane()?.block_on(dev::order(&command.data_dir, order)).map_err(|error| match error {
+    let acting = async {
+        match action {
+            Action::Examples => dev::examples(&command.data_dir).await.map(|text| Done { text, node: None }),
+            Action::Order(order) => dev::order(&command.data_dir, order).await,
+        }
+    };
+    let done = control_plane()?.block_on(acting).map_err(|error| match error {
         DevError::NotRunning(_) => Failure::unreachable(error),
         _ => Failure::refused(error),
     })?;

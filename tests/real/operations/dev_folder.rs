@@ -82,3 +82,29 @@ async fn dev_does_not_use_the_data_folder_of_a_real_node() {
     assert!(!real.exists());
     fs::remove_dir_all(&base).unwrap();
 }
+
+#[tokio::test]
+async fn dev_greets_with_one_screen_and_prints_more_examples_on_request() {
+    let base = folder();
+    fs::create_dir_all(&base).unwrap();
+    let mut running = Talker::start(dev(Path::new("my data")).args(["--nodes", "1"]).current_dir(&base));
+    let mut screen = vec![running.line("").await];
+    while !screen.last().unwrap().contains("Ctrl-C") {
+        screen.push(running.line("").await);
+    }
+    assert!(screen[0].starts_with("Console: http://") && screen.len() <= 15, "{screen:#?}");
+    let more = screen.iter().find_map(|line| line.strip_prefix("More examples: ")).expect("a hint");
+    assert!(more.ends_with("--dev-dir './my data'"), "{more}");
+
+    let examples = output(shell(more).current_dir(&base)).await;
+    for tool in ["mosquitto_sub", "MQTT.js", "wrangler", "dev kill 1"] {
+        assert!(examples.contains(tool), "{examples}");
+    }
+    let list = examples.lines().find(|line| line.contains(" broker list ")).expect("an example");
+    assert!(output(&mut shell(list)).await.contains("hello"));
+
+    assert!(running.interrupt().await);
+    let refused = run(shell(more).current_dir(&base)).await;
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("no `rookery dev` runs"), "{refused:?}");
+    fs::remove_dir_all(&base).unwrap();
+}
