@@ -2,21 +2,19 @@
 
 import asyncio
 import contextlib
-import json
 import os
-import signal
 import struct
 import subprocess
 import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any
+
+from harness import Dev, cpu_seconds, memory_kib, packet, print_row, text
 
 PAYLOAD_BYTES = 100
 # Publishes that one publisher sends before it waits for their PUBACKs.
 WINDOW = 200
 CLIENTS_AT_ONCE = 500
-CREDENTIALS_PER_CALL = 100
 PATIENCE_SECONDS = 300
 REMOVAL_SECONDS = 1800
 # The exit code of a command that has stopped waiting for its change.
@@ -28,62 +26,33 @@ class Refused(Exception):
     """A node has not admitted a client."""
 
 
-class Cluster:
-    """`rookery dev`."""
+class Cluster(Dev):
+    """Three nodes, and the tokens of their clients."""
 
-    def __init__(self, program: str, folder: Path) -> None:
-        self.program, self.folder = program, folder
+    def __init__(self, stack: contextlib.ExitStack, program: str) -> None:
+        super().__init__(stack, program, 3)
         self.tokens: dict[str, str] = {}
-        self.start()
-
-    def start(self) -> None:
-        command = [self.program, "dev", "--ports", "auto", "--output", "json", "--data-dir", str(self.folder)]
-        self.dev = subprocess.Popen(command, stdout=subprocess.PIPE)
-        assert self.dev.stdout
-        self.nodes = json.loads(self.dev.stdout.readline())["nodes"]
-
-    def kill(self) -> None:
-        for node in self.nodes:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(node["pid"], signal.SIGKILL)
-        # `rookery dev` would wait for the return of a node that `dev kill` has ended.
-        self.stop()
-
-    def stop(self) -> None:
-        self.dev.terminate()
-        self.dev.wait()
-
-    def run(self, *command: str) -> Any:
-        where = ["--data-dir" if command[0] == "dev" else "--dev-dir", str(self.folder), "--output", "json"]
-        return json.loads(subprocess.check_output([self.program, *command, *where]))
 
     def remove(self, node: int) -> None:
         """Returns when no group needs the node any more."""
-        command = [self.program, "cluster", "remove", str(node), "--yes", "--dev-dir", str(self.folder)]
+        command = [str(self.program), "cluster", "remove", str(node), "--yes", "--dev-dir", str(self.folder)]
         deadline = time.monotonic() + REMOVAL_SECONDS
         while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode == STILL_GOING_ON:
             assert time.monotonic() < deadline, done.stderr
         # The removal may have ended between two commands.
         assert not done.returncode or "there is no node" in done.stderr, done.stderr
 
-    def broker(self, action: str, *flags: str) -> Any:
-        return self.run("broker", action, "hello", "--namespace", "demo", *flags)
-
     def issue(self, count: int) -> list[str]:
-        new: dict[str, str] = {}
-        while len(new) < count:
-            new |= self.broker("issue", "--number", str(min(CREDENTIALS_PER_CALL, count - len(new))))
+        new = self.credentials(count)
         self.tokens |= new
         return list(new)
 
     def memory_mib(self, field: str) -> int:
-        statuses = (Path(f"/proc/{node['pid']}/status").read_text() for node in self.nodes)
-        return max(int(status.split(f"{field}:")[1].split()[0]) for status in statuses) >> 10
+        return max(memory_kib(node["pid"], field) for node in self.nodes) >> 10
 
     def cpu_seconds(self) -> dict[int, float]:
         """The CPU time that each node has used so far, by process ID."""
-        fields = {node["pid"]: Path(f"/proc/{node['pid']}/stat").read_text().rpartition(")")[2].split() for node in self.nodes}
-        return {pid: (int(its[11]) + int(its[12])) / os.sysconf("SC_CLK_TCK") for pid, its in fields.items()}
+        return {node["pid"]: cpu_seconds(node["pid"]) for node in self.nodes}
 
     def read_mib(self) -> dict[int, float]:
         """What each process has read so far, and not found in the page cache."""
@@ -112,21 +81,12 @@ class Cluster:
         seconds = time.monotonic() - began
         cells = [what, f"{seconds:.2f} s", f"{growth(cpu, self.cpu_seconds()):.2f} s", f"{growth(read, self.read_mib()):.0f} MiB"]
         cells += (f"{self.memory_mib(field)} MiB" for field in ("VmRSS", "VmHWM"))
-        print("|", " | ".join(cells), f"| {self.disk_mib()} MiB |", flush=True)
+        print_row(*cells, f"{self.disk_mib()} MiB")
 
 
 def growth(before: dict[int, float], after: dict[int, float]) -> float:
     """How much a counter has grown, summed over the processes that still run."""
     return sum(count - before.get(pid, 0) for pid, count in after.items())
-
-
-def text(value: str) -> bytes:
-    return struct.pack("!H", len(value)) + value.encode()
-
-
-def packet(kind: int, body: bytes) -> bytes:
-    length = len(body)
-    return bytes([kind, length] if length < 128 else [kind, length & 127 | 128, length >> 7]) + body
 
 
 class Client:
