@@ -1,4 +1,4 @@
-//! PURE. Reads text as editors and shells save it.
+//! PURE. Reads text as editors and shells save it, and shortens it.
 
 /// The text in `bytes`, without its byte-order mark.
 ///
@@ -19,9 +19,20 @@ pub fn tidy_pem(text: &str) -> String {
     text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN")
 }
 
+/// The longest prefix of `text` that has at most `max_bytes` and splits no character.
+pub fn prefix(text: &str, max_bytes: usize) -> &str {
+    let end = (0..=max_bytes.min(text.len())).rfind(|at| text.is_char_boundary(*at));
+    &text[..end.unwrap_or(0)]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prefix_splits_no_character() {
+        assert_eq!([0, 1, 3, 4, 99].map(|bytes| prefix("a€b", bytes)), ["", "a", "a", "a€", "a€b"]);
+    }
 
     #[test]
     fn joined_files_have_each_part_on_its_own_lines() {

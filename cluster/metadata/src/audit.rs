@@ -12,6 +12,7 @@ use imbl::OrdMap;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{AccountId, NamespaceId, TokenId};
 use rookery_base::level::Level;
+use rookery_base::text::prefix;
 use serde::{Deserialize, Serialize};
 
 use super::administration::Administer;
@@ -202,8 +203,7 @@ fn push(state: &mut State, number: u64, record: AuditRecord, author: Option<Auth
 fn cut(text: &mut String) {
     const MORE: &str = "...";
     if text.len() > MAX_AUDIT_TEXT {
-        let end = (0..=MAX_AUDIT_TEXT - MORE.len()).rev().find(|at| text.is_char_boundary(*at));
-        text.truncate(end.unwrap_or_default());
+        text.truncate(prefix(text, MAX_AUDIT_TEXT - MORE.len()).len());
         text.push_str(MORE);
     }
 }

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use parking_lot::Mutex;
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, NodeId};
+use rookery_base::text::prefix;
 use serde::{Deserialize, Serialize};
 
 use super::Hubs;
-use super::session::cut;
 
 /// Refused connections that a node remembers for one hub.
 pub(super) const REFUSALS: usize = 100;
@@ -94,7 +94,7 @@ impl Hubs {
         self.records.count(Counter::Refused, label);
         let Some(broker) = who.broker else { return };
         let texts = [who.connection, who.user.unwrap_or_default(), reason];
-        let [connection, user, reason] = texts.map(|text| cut(text, TEXT_BYTES).to_owned());
+        let [connection, user, reason] = texts.map(|text| prefix(text, TEXT_BYTES).to_owned());
         let (at, node, state) = (self.parts.clock.wall(), self.parts.node, self.state());
         let mut all = self.records.refusals.lock();
         if !all.contains_key(&broker) {

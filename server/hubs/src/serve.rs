@@ -15,6 +15,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use rookery_base::text::prefix;
 use rookery_broker::budgets::{Charge, Payer};
 use rookery_broker::core::Transport;
 use rookery_edge::read_buffer::ReadBuffer;
@@ -31,7 +32,6 @@ use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body
 use super::admit::Pass;
 use super::handlers::Failure;
 use super::records::{HANDLER_ANSWERED, Who};
-use super::session::cut;
 use super::{Hubs, json, mqtt};
 
 /// How long the head of the next request may take to come.
@@ -273,7 +273,7 @@ impl Arrival {
                 .map_err(|why| refuse(500, "the event handler has failed", &why, Verdict::default()))?,
             Ok(answer) => {
                 let (status, body) = (answer.status, String::from_utf8_lossy(&answer.body));
-                let noted = format!("{HANDLER_ANSWERED} {status}: {}", cut(&body, 200));
+                let noted = format!("{HANDLER_ANSWERED} {status}: {}", prefix(&body, 200));
                 let verdict = Verdict::read(&answer.body).unwrap_or_default();
                 let status = if (400..600).contains(&status) { status } else { 500 };
                 return Err(refuse(status, "the application has refused the connection", &noted, verdict));

@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use rookery_base::text::prefix;
 use rookery_broker::budgets::{Charge, NoMemory};
 use rookery_broker::measured::{KEPT_BYTES, Measured, UNMASKED};
 use rookery_broker::mqtt::session::hub::PACKET_BYTES;
@@ -24,7 +25,7 @@ use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::CloseFrame;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::session::{Broken, FRAME_BYTES, NO_MEMORY, code, cut};
+use super::session::{Broken, FRAME_BYTES, NO_MEMORY, code};
 
 /// A client that takes no frame for so long is disconnected.
 const STALL: Duration = Duration::from_secs(60);
@@ -208,7 +209,7 @@ impl Socket {
             // Fails if the library has answered the client's close frame already.
             let _ = poll_fn(|cx| self.poll_write(cx)).await;
             let stream = self.stream.as_mut()?;
-            let frame = CloseFrame { code: code.into(), reason: cut(reason, REASON_BYTES).into() };
+            let frame = CloseFrame { code: code.into(), reason: prefix(reason, REASON_BYTES).into() };
             // Pongs may fill the library's buffer.
             let _ = poll_fn(|cx| stream.poll_flush(cx)).await;
             let _ = poll_fn(|cx| stream.poll_close(cx, Some(frame.clone()))).await;

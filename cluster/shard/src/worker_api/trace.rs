@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rookery_base::clock::UnixMillis;
 use rookery_base::ids::{BrokerId, ClientId, NodeId};
+use rookery_base::text::prefix;
 use rookery_base::topics::matches;
 
 /// A trace ends when nobody has asked for its steps for this long.
@@ -60,8 +61,7 @@ pub fn cut(text: &str) -> String {
     if text.len() <= TRACED_TEXT {
         return text.to_owned();
     }
-    let end = (0..=TRACED_TEXT).rev().find(|at| text.is_char_boundary(*at)).unwrap_or_default();
-    format!("{}…", &text[..end])
+    format!("{}…", prefix(text, TRACED_TEXT))
 }
 
 /// Whether a subscriber could take a message now, for people.

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
+use rookery_base::text::prefix;
 use rookery_metadata::AdminProtocol;
 use tonic::metadata::MetadataValue;
 use tonic::service::Routes;
@@ -166,8 +167,7 @@ pub(super) fn status(error: ApiError) -> Status {
     }
     let mut message = error.message;
     if message.len() > MAX_ERROR_BYTES {
-        let end = (0..=MAX_ERROR_BYTES).rfind(|at| message.is_char_boundary(*at)).unwrap_or_default();
-        message.replace_range(end.., "...");
+        message = format!("{}...", prefix(&message, MAX_ERROR_BYTES));
     }
     let mut status = Status::with_error_details(code, message, details);
     if error.kind == ApiErrorKind::NoMajority {

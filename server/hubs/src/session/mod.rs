@@ -230,8 +230,3 @@ fn next_id(last: &mut u16, is_used: impl Fn(PacketId) -> bool) -> PacketId {
         }
     }
 }
-
-/// The beginning of a text, with at most `bytes` bytes.
-pub fn cut(text: &str, bytes: usize) -> &str {
-    &text[..(0..=bytes.min(text.len())).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0)]
-}

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use rookery_base::text::prefix;
 use rookery_broker::measured::KEPT_BYTES;
 use rookery_broker::mqtt::codec::{
     Ack, Connack, Disconnect, Forwardable, MessageProperties, Packet, PacketId, Publish, PublishHead, PublishRef, QoS,
@@ -17,7 +18,7 @@ use tokio_tungstenite::tungstenite::Message;
 
 use super::groups::{Asker, Groups, refusal};
 use super::rights::{may_publish, may_receive, may_subscribe};
-use super::{BATCH_BYTES, Broken, Effect, End, Input, NO_MEMORY, Step, Throttle, Wants, code, cut, end, publishes};
+use super::{BATCH_BYTES, Broken, Effect, End, Input, NO_MEMORY, Step, Throttle, Wants, code, end, publishes};
 use crate::properties::{HubProperties, addressed};
 
 /// The QoS of the subscriptions to groups that the client has not asked for itself.
@@ -232,7 +233,7 @@ impl MqttSession {
     /// Ends the connection with a DISCONNECT, which MQTT 3.1.1 does not have.
     fn dismiss(&mut self, step: &mut Step<'_>, cause: &'static str, reason: ReasonCode, why: &str) -> End {
         let mut packet = Disconnect::new(reason);
-        packet.properties.reason_string = Some(cut(why, REASON_BYTES).replace('\0', ""));
+        packet.properties.reason_string = Some(prefix(why, REASON_BYTES).replace('\0', ""));
         self.disconnect(step, cause, packet)
     }
 
