@@ -149,6 +149,8 @@ impl Stream {
     }
 
     /// Waits for credit, and sends. Drops the bytes if the stream has ended.
+    ///
+    /// Frames are queued in encoded form, so none keeps the buffer behind `bytes` alive.
     pub async fn write(&self, mut bytes: Bytes) {
         while !bytes.is_empty() {
             let part = bytes.split_to(bytes.len().min(FRAME_BYTES));
@@ -159,8 +161,7 @@ impl Stream {
                 Some(state.end)
             };
             if self.when(take).await.is_none() {
-                // A slice would keep the whole buffer of a WebSocket, which no budget counts any more.
-                self.send(Frame::Data(Bytes::copy_from_slice(&part))).await;
+                self.send(Frame::Data(part)).await;
             }
         }
     }
@@ -231,5 +232,25 @@ impl Stream {
 impl Drop for Stream {
     fn drop(&mut self) {
         self.tunnel.streams.lock().iter_mut().for_each(|streams| _ = streams.remove(&self.number));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use rookery_broker::budgets::{Budgets, Payer};
+
+    use super::*;
+
+    #[test]
+    fn a_queued_frame_is_one_copy_and_does_not_share_the_buffer_of_its_socket() {
+        let (tunnel, outgoing) = Tunnel::new();
+        let stream = tunnel.stream(1, Budgets::unlimited().of(Payer::Cluster).hold());
+        stream.accept().now_or_never().unwrap();
+        let read = Bytes::from(vec![7; 4 * FRAME_BYTES]);
+        let allocated = allocation_counter::measure(|| stream.write(read.clone()).now_or_never().unwrap());
+        assert_eq!(outgoing.0.len(), 5, "the credit and four frames wait");
+        assert!(read.is_unique(), "no budget counts the buffer of a WebSocket after its next read");
+        assert!(allocated.bytes_total < 5 * FRAME_BYTES as u64, "{allocated:?}");
     }
 }
